@@ -125,6 +125,13 @@ impl Target for Redis {
                 self.master().command::<()>(&["DEL", &name]).map_err(io::Error::other)?;
             }
         }
+        // `inspect` counts the subscribers of the present master only.
+        for server in self.all() {
+            let channels = || server.command::<Vec<String>>(&["PUBSUB", "CHANNELS", &format!("*{key}*")]);
+            if until("the subscriptions end", || Ok(channels()?.is_empty())).is_err() {
+                left.extend(channels().map_err(io::Error::other)?.iter().map(|name| format!("a subscriber of {name}")));
+            }
+        }
         Ok(left)
     }
 }

@@ -65,6 +65,9 @@ struct Channel {
     signal: Arc<Signal>,
     waiters: usize,
     subscribed: Subscribed,
+    /// The nodes that may have the subscription. A failed request may have been applied, and a node keeps a channel that
+    /// is not sharded when its slot moves away.
+    nodes: Vec<PubSubNode>,
     /// The waiters that wait for the confirmation of the server.
     joining: Vec<oneshot::Sender<()>>,
     /// The last pause after a failure, or zero if there was none.
@@ -87,7 +90,7 @@ impl Channel {
     }
 }
 
-/// Whether the server has the subscription, and on which connection.
+/// Whether waiters can rely on the subscription, and on which connection.
 #[derive(Clone, Default)]
 enum Subscribed {
     #[default]
@@ -172,19 +175,16 @@ impl State {
                 deferred.insert((until, Arc::clone(name)));
                 return false;
             }
-            let command = match (&channel.subscribed, channel.waiters) {
+            let (command, node) = match (&channel.subscribed, channel.waiters, channel.nodes.last()) {
                 // The reply to the request marks the channel as changed again, if necessary.
-                (Subscribed::Requested(_), _) | (Subscribed::On(_), 1..) => return false,
-                // The last request has failed, but the server may have the subscription.
-                (Subscribed::No, 0) if !channel.pause.is_zero() => PubSubCommand::Unsubscribe,
-                (Subscribed::No, 0) => {
+                (Subscribed::Requested(_), ..) | (Subscribed::On(_), 1.., _) => return false,
+                (Subscribed::No, 1.., _) => (PubSubCommand::Subscribe, node_of(name)),
+                (_, 0, Some(node)) => (PubSubCommand::Unsubscribe, node.clone()),
+                (_, 0, None) => {
                     channels.remove(name);
                     return false;
                 }
-                (Subscribed::No, _) => PubSubCommand::Subscribe,
-                (Subscribed::On(_), 0) => PubSubCommand::Unsubscribe,
             };
-            let node = node_of(name);
             if busy.contains(&node) {
                 return true;
             }
@@ -194,6 +194,9 @@ impl State {
             });
             if batch.command != command || batch.channels.len() == BATCH {
                 return true;
+            }
+            if batch.node != PubSubNode::Unknown && !channel.nodes.contains(&batch.node) {
+                channel.nodes.push(batch.node.clone());
             }
             channel.subscribed = Subscribed::Requested(batch.number);
             batch.channels.push(Arc::clone(name));
@@ -369,30 +372,7 @@ impl Subscriptions {
         }
         match batch.command {
             PubSubCommand::Subscribe => self.joined(batch, &answer, sent_at, limit),
-            PubSubCommand::Unsubscribe => {
-                // Unsubscribing is tried once, because no waiter depends on it. A subscription that is left over ends
-                // with its connection.
-                let state = &mut *self.state();
-                let has_only_found_node = batch.node == PubSubNode::Unknown && answer.is_ok();
-                for (at, name) in batch.channels.iter().enumerate() {
-                    if let Some(channel) = state.channels.get_mut(name) {
-                        channel.pause = if has_only_found_node { FIRST_PAUSE } else { Duration::ZERO };
-                    }
-                    // A server may refuse the command for a while, and a full one does inside a transaction. The
-                    // subscription then remains, and is ended later.
-                    if let Ok(Some(PubSubReply { liveness, outcomes })) = &answer
-                        && let Some(Err(failure)) = outcomes.get(at)
-                        && ["OOM", "BUSY", "LOADING", "TRYAGAIN"].iter().any(|code| failure.is_server_code(code))
-                        && !liveness.has_ended()
-                        && let Some(channel) = state.awaiting(name, batch.number)
-                    {
-                        channel.subscribed = Subscribed::On(Arc::clone(liveness));
-                        state.deferred.insert((Moment::now().saturating_add(PROOF_INTERVAL), Arc::clone(name)));
-                    } else {
-                        state.mark_unsubscribed(name, batch.number);
-                    }
-                }
-            }
+            PubSubCommand::Unsubscribe => self.left(batch, answer.ok().flatten().as_ref()),
             // If this request fails, the last proof expires when its reply is overdue.
             PubSubCommand::Ping => {
                 let state = self.state();
@@ -430,6 +410,27 @@ impl Subscriptions {
                 }
                 // For waiters that were subscribed before the connection was lost: messages may have been missed.
                 channel.signal.wake();
+            }
+        }
+    }
+
+    /// Applies the end of a request that unsubscribes. Only a refusal that passes is worth another one: a request without
+    /// a reply still arrives, or the subscription ends with its connection.
+    fn left(&self, batch: &Batch, reply: Option<&PubSubReply>) {
+        // A full server refuses each command inside a transaction.
+        const PASSING: [&str; 5] = ["OOM", "BUSY", "LOADING", "TRYAGAIN", "CLUSTERDOWN"];
+
+        let state = &mut *self.state();
+        for (at, name) in batch.channels.iter().enumerate() {
+            state.mark_unsubscribed(name, batch.number);
+            let Some(channel) = state.channels.get_mut(name) else { continue };
+            channel.pause = Duration::ZERO;
+            let failure = reply.and_then(|reply| reply.outcomes.get(at)?.as_ref().err());
+            if !failure.is_some_and(|failure| PASSING.iter().any(|code| failure.is_server_code(code))) {
+                channel.nodes.retain(|node| *node != batch.node);
+            } else if channel.waiters == 0 {
+                state.changed.remove(name);
+                state.deferred.insert((Moment::now().saturating_add(PROOF_INTERVAL), Arc::clone(name)));
             }
         }
     }

@@ -162,3 +162,43 @@ async fn a_subscription_is_kept_for_a_second_after_its_last_waiter() {
     assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Unsubscribe, vec!["a"])]);
     assert!(subscriptions.rejoin(|| "a".to_owned()).is_none(), "it is ending");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_channel_whose_slot_has_moved_is_unsubscribed_on_both_nodes() {
+    let (subscriptions, liveness) = (Arc::new(Subscriptions::default()), Arc::new(Liveness::default()));
+    let [old, new] = [1, 2].map(|port| PubSubNode::At(Address { host: "a".to_owned(), port }));
+    let next = |master: &PubSubNode| {
+        let batch = subscriptions.state().batches(&HashSet::new(), |_| master.clone()).pop()?;
+        subscriptions.answered(&batch, confirmed(&batch, &liveness), Moment::now(), LIMIT);
+        Some((batch.command, batch.node))
+    };
+    let waiter = subscriptions.add("a");
+    assert_eq!(next(&old), Some((PubSubCommand::Subscribe, old.clone())));
+    subscriptions.ended(|_| true);
+    assert_eq!(next(&new), Some((PubSubCommand::Subscribe, new.clone())), "the old node does not delay the waiter");
+    drop(waiter);
+    tokio::time::advance(KEPT).await;
+    assert_eq!(next(&new), Some((PubSubCommand::Unsubscribe, new.clone())));
+    assert_eq!(next(&new), Some((PubSubCommand::Unsubscribe, old)));
+    assert!(next(&new).is_none() && subscriptions.state().channels.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_subscription_is_ended_and_never_relied_on() {
+    let subscriptions = Arc::new(Subscriptions::default());
+    let refuse = |command| {
+        let batch = requests(&subscriptions).pop().expect("there is a request");
+        assert_eq!(batch.command, command);
+        let loading = redis::parse_redis_value(b"-LOADING not yet\r\n").unwrap().extract_error().unwrap_err();
+        let reply = PubSubReply { liveness: Arc::default(), outcomes: vec![Err(loading.into())] };
+        subscriptions.answered(&batch, Ok(Some(reply)), Moment::now(), LIMIT);
+    };
+    let waiter = subscriptions.add("a");
+    refuse(PubSubCommand::Subscribe);
+    drop(waiter);
+    refuse(PubSubCommand::Unsubscribe);
+    assert!(subscriptions.rejoin(|| "a".to_owned()).is_none(), "the server has never confirmed it");
+    assert!(requests(&subscriptions).is_empty());
+    tokio::time::advance(PROOF_INTERVAL).await;
+    assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Unsubscribe, vec!["a"])]);
+}

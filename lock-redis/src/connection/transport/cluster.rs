@@ -224,6 +224,10 @@ impl Cluster {
         channels: &[Arc<str>],
     ) -> Result<Option<PubSubReply>, Failure> {
         let PubSubNode::At(address) = node else { return Ok(None) };
+        // The connections to a former master are closed.
+        if command == PubSubCommand::Unsubscribe && !self.topology().nodes.contains_key(address) {
+            return Ok(None);
+        }
         let node = self.node(address)?;
         let answer = node.pushes.send_pubsub(command, channels, self.is_sharded(), self.options.request_limit).await;
         let suggests_failover = match &answer {
