@@ -128,3 +128,20 @@ async fn report_holder(backend: &Arc<dyn Backend>, key: &LockKey) -> std::conver
         tokio::time::sleep(LOOK).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_granted_ttl_follows_the_deadline_only_when_a_renewal_is_overdue() {
+        let secs = Duration::from_secs;
+        let lock = Locks::new(lock_memory::Memory::new()).lock("a").unwrap().with_lease(Lease::fixed(secs(30)));
+        let guard = lock.acquire().await.unwrap();
+        tokio::time::advance(secs(9)).await;
+        assert_eq!(granted_ttl(&guard, None), secs(30));
+        assert_eq!(granted_ttl(&guard, Some(secs(12))), secs(12));
+        tokio::time::advance(secs(15)).await;
+        assert!((secs(8)..=secs(9)).contains(&granted_ttl(&guard, None)));
+    }
+}
