@@ -1,6 +1,7 @@
 //! A fixed part of the sweep finds nothing in the sound strategies, and the sweep finds the flaws of others.
 
 use futures_util::TryStreamExt;
+use futures_util::future::join_all;
 use lock_lab::mutation;
 use lock_lab::strategy::named;
 use lock_lab::sweep::{self, Subject};
@@ -54,10 +55,36 @@ async fn a_backend_that_bypasses_the_proxies_is_an_error() {
     assert!(error.contains("sends no request"), "{error}");
 }
 
+/// The request arrives while another client holds the lock, or when the lock is free again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subscription_ends_although_the_server_has_refused_that_once() {
-    let _alone = ALONE.lock().await;
-    let target = Subject::of(named::one("redis-reentrant").unwrap())[0].start().await.unwrap();
-    let outcome = Sweep::repeat(target, "expiry,b/UNSUBSCRIBE/1/error:loading".parse().unwrap()).await.unwrap();
-    assert!(outcome.is_reached && outcome.violations.is_empty(), "{outcome}");
+async fn a_late_acquire_replaces_no_holder_and_leaves_nothing() {
+    let cases = ["queue,a/EVALSHA/1/late:5", "free,a/EVALSHA/1/late:4"];
+    join_all(["redis-token", "redis-reentrant", "redis-fair"].map(|strategy| passes(strategy, "direct", &cases))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_subscription_stays_after_a_failed_request_or_a_slot_move() {
+    tokio::join!(
+        passes("redis-reentrant", "direct", &["expiry,b/UNSUBSCRIBE/1/error:loading"]),
+        passes("redis-token", "cluster", &["cancel,b/MULTI/1/error:loading", "queue,b/EXEC/1/late:7"]),
+        passes("redis-token", "cluster-unsharded", &["queue,a/EVALSHA/2/event:slot-move"]),
+    );
+}
+
+/// Plays cases that the fixed part need not select.
+async fn passes(strategy: &str, way: &str, cases: &[&str]) {
+    let subject = Subject::of(named::one(strategy).unwrap()).into_iter().find(|subject| subject.way() == way).unwrap();
+    let target = subject.start().await.unwrap();
+    join_all(cases.iter().map(async |case| {
+        // On a busy machine, a run may take a course that lacks the message.
+        for _ in 0..5 {
+            let outcome = Sweep::repeat(target.clone(), case.parse().unwrap()).await.unwrap();
+            assert!(outcome.violations.is_empty(), "{subject}: {outcome}");
+            if outcome.is_reached {
+                return;
+            }
+        }
+        panic!("{subject} does not reach {case}");
+    }))
+    .await;
 }

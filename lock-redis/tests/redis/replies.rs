@@ -1,9 +1,7 @@
 //! Replies that are lost or late, and requests that arrive late.
 
-use std::sync::Arc;
-
-use lock_core::{ErrorKind, Lease, Locks, LossReason, Moment, Options, Release};
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_core::{ErrorKind, LossReason, Moment, Release};
+use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim, soon};
 
 use crate::fixture::{Fixture, key_of, millis, renewed, requests};
 
@@ -108,53 +106,5 @@ async fn a_renewal_without_a_reply_does_not_move_the_deadline() {
         held.release();
         // The loss is final, even if the reply arrives later.
         assert!(!guard.is_held());
-    }
-}
-
-#[tokio::test]
-async fn a_late_acquire_request_does_not_replace_the_holder() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(millis(1_000)).await {
-        let ttl = millis(3_000);
-        let late = fixture.proxy.when(requests(&*backend).acquire).hold_request();
-        let options = Options::new().with_lease(Lease::fixed(ttl)).with_unavailable_after(millis(100));
-        let locks = Locks::with_options(Arc::clone(&backend), options);
-        // The caller has given up, or a later request of the same claim has acquired the lock.
-        let outcome = soon(locks.lock("a").unwrap().acquire()).await;
-        soon(late.seen()).await;
-        if let Ok(guard) = outcome {
-            assert_eq!(guard.release().await.unwrap(), Release::Released);
-        }
-        let key = key_of(&*backend, "a");
-        eventually("the claim has been undone", async || !fixture.exists(&key)).await;
-
-        // The late request arrives while another client holds the lock, and changes nothing.
-        let other = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
-        let before = backend.inspect(&other.claim.key).await.unwrap().holder;
-        late.release();
-        eventually("the client has reconnected", async || fixture.proxy.connections() > 1).await;
-        tokio::time::sleep(millis(100)).await;
-        assert_eq!(backend.inspect(&other.claim.key).await.unwrap().holder, before);
-        assert_eq!(backend.release(&other).await.unwrap(), Release::Released);
-        drop(locks);
-        eventually("the lock is gone", async || !fixture.exists(&key)).await;
-    }
-}
-
-#[tokio::test]
-async fn a_late_acquire_request_for_a_free_lock_is_undone_or_expires() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(millis(1_000)).await {
-        let ttl = millis(3_000);
-        let late = fixture.proxy.when(requests(&*backend).acquire).every_time().hold_request();
-        let options = Options::new().with_lease(Lease::fixed(ttl)).with_unavailable_after(millis(100));
-        let locks = Locks::with_options(Arc::clone(&backend), options);
-        let error = soon(locks.lock("b").unwrap().acquire()).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Unavailable);
-        late.release();
-        let landed_by = Moment::now();
-        let next = soon(renewed(&backend, ttl).lock("b").unwrap().acquire()).await.unwrap();
-        assert!(Moment::now().saturating_duration_since(landed_by) < ttl * 4);
-        assert!(next.is_held());
     }
 }
