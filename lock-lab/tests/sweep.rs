@@ -1,5 +1,7 @@
 //! A fixed part of the sweep finds nothing in the sound strategies, and the sweep finds the flaws of others.
 
+use std::sync::Arc;
+
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use lock_lab::mutation;
@@ -73,12 +75,14 @@ async fn no_subscription_stays_after_a_failed_request_or_a_slot_move() {
 
 /// Plays cases that the fixed part need not select.
 async fn passes(strategy: &str, way: &str, cases: &[&str]) {
-    let subject = Subject::of(named::one(strategy).unwrap()).into_iter().find(|subject| subject.way() == way).unwrap();
-    let target = subject.start().await.unwrap();
+    let ways = Subject::of(named::one(strategy).expect("the strategy exists"));
+    let subject = ways.into_iter().find(|subject| subject.way() == way).expect("the way exists");
+    let target = subject.start().await.expect("the servers start");
     join_all(cases.iter().map(async |case| {
         // On a busy machine, a run may take a course that lacks the message.
         for _ in 0..5 {
-            let outcome = Sweep::repeat(target.clone(), case.parse().unwrap()).await.unwrap();
+            let case = case.parse().expect("the case is valid");
+            let outcome = Sweep::repeat(Arc::clone(&target), case).await.expect("the clients connect");
             assert!(outcome.violations.is_empty(), "{subject}: {outcome}");
             if outcome.is_reached {
                 return;
