@@ -1,18 +1,9 @@
-use std::time::Duration;
-
 use lock_core::{Effect, Error, ErrorKind, LockGuard, Result};
 use sqlx::postgres::PgTransactionManager;
 use sqlx::{Connection as _, Executor as _, PgConnection, Postgres, Transaction, TransactionManager as _};
 
 use crate::error::{Failure, explain};
-use crate::fence_function::FenceFunction;
-use crate::row::id;
-use crate::value::Value;
-
-const NAME: &str = "postgres-lease";
-
-/// How long after the deadline a fenced transaction of a client that has stopped may delay the next holder.
-const GRACE: Duration = Duration::from_secs(1);
+use crate::fence_statement::{FenceStatement, NAME};
 
 /// Makes a transaction fail. It needs none of our functions, because the guard may belong to another store.
 const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction was refused'; END $$";
@@ -26,6 +17,8 @@ const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction 
 /// for a fencing token.
 ///
 /// The transaction must run in the database that has the locks. Its user needs SELECT and UPDATE on `hasp_lease`.
+///
+/// These methods take the types of `sqlx` 0.8. With any other client, use [`FenceStatement`].
 ///
 /// # The end of the transaction
 ///
@@ -138,25 +131,7 @@ impl FenceTransaction for LockGuard {
 /// The SQL of the fence. It is sent as text, which also works through a pooler.
 fn fence(guard: &LockGuard) -> Result<String> {
     guard.check()?;
-    let grant = guard.grant();
-    let function = grant.state.as_ref().and_then(|state| state.downcast_ref::<FenceFunction>());
-    let Some((function, token)) = function.zip(grant.fencing_token) else {
-        let says = "this lock is not kept by `lock_postgres::Lease`; only its locks are in the database";
-        return Err(error(guard, ErrorKind::InvalidInput, says));
-    };
-    let idle = millis(guard.remaining() + GRACE);
-    // A renewed lease lasts as long as its holder runs, and so may its transaction.
-    let whole = if grant.claim.lease.is_renewed() { 0 } else { idle };
-    let (key, claim) = (grant.claim.key.as_str(), id(&grant.claim));
-    let token = i64::try_from(token.value()).unwrap_or(i64::MAX);
-    let values =
-        [Value::Text(key), Value::Text(&claim), Value::Integer(token), Value::Integer(idle), Value::Integer(whole)];
-    Ok(function.call(&values))
-}
-
-/// In the range of the server's settings: up to 24 days.
-fn millis(duration: Duration) -> i64 {
-    i32::try_from(duration.as_millis()).unwrap_or(i32::MAX).into()
+    Ok(FenceStatement::new(guard)?.sql_with_values())
 }
 
 fn depth(connection: &PgConnection) -> usize {

@@ -39,7 +39,8 @@
 //!
 //! # The client library
 //!
-//! Pools, connections and transactions are those of `sqlx` 0.8, so a program that passes them needs this version.
+//! Pools, connections and transactions are those of `sqlx` 0.8, which this crate re-exports. A program with another
+//! client or version gives [`Lease::connect`] a URL, and fences its transactions with [`FenceStatement`].
 //!
 //! # Features
 //!
@@ -51,6 +52,7 @@ mod connections;
 mod error;
 mod fence;
 mod fence_function;
+mod fence_statement;
 mod lease;
 mod migration;
 mod names;
@@ -66,5 +68,8 @@ mod wake_ups;
 
 pub use advisory::Advisory;
 pub use fence::{FenceTransaction, was_idle_too_long};
+pub use fence_statement::FenceStatement;
 pub use lease::Lease;
 pub use options::LeaseOptions;
+/// The client library, in the version whose pools and transactions this crate takes.
+pub use sqlx;

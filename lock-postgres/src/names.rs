@@ -42,7 +42,12 @@ impl Names {
     /// The statement that precedes the call of a function if the schema is named. A function may look for its tables in
     /// the `search_path` of its caller: all of them do after a migration of version 0.1.0 with the default options.
     pub(crate) fn enter_schema(&self) -> Option<String> {
-        self.schema().map(|schema| format!("SET LOCAL search_path = {}, pg_temp; ", quoted(schema)))
+        self.search_path().map(|path| format!("SET LOCAL search_path = {path}; "))
+    }
+
+    /// The `search_path` that leads to the named schema.
+    pub(crate) fn search_path(&self) -> Option<String> {
+        self.schema().map(|schema| format!("{}, pg_temp", quoted(schema)))
     }
 
     /// Returns `sql` with these names instead of `hasp_...`. A name in quotes gets no schema: an index and a channel have

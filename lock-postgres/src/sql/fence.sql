@@ -4,6 +4,7 @@
 --
 -- FOR KEY SHARE conflicts with every statement that grants the lock to another claim, until this transaction ends. It
 -- does not conflict with renewals. If the claim has lost the lock, the exception makes the transaction fail.
+-- Clients recognise its message and its code, so neither may change.
 --
 -- The limits end the transaction of a client that has stopped, which would delay the next holder. They never replace a
 -- shorter limit. A setting of 0 means no limit. `transaction_timeout` exists since PostgreSQL 17.

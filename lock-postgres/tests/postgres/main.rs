@@ -7,6 +7,7 @@ mod acquire;
 mod connections;
 mod errors;
 mod fence;
+mod fence_statement;
 mod fixture;
 mod isolation;
 mod late;

@@ -1,0 +1,116 @@
+use std::iter;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::{Effect, Error, ErrorKind, LockGuard, Result};
+
+use crate::error::FENCE_LOST;
+use crate::fence_function::FenceFunction;
+use crate::row::id;
+use crate::value::literal;
+
+pub(crate) const NAME: &str = "postgres-lease";
+
+/// How long after the deadline a fenced transaction of a client that has stopped may delay the next holder.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// No grant has this token.
+const NO_TOKEN: i64 = -1;
+
+/// The fence of a guard as SQL, for any client: `tokio-postgres`, Diesel, SeaORM, or another version of `sqlx`.
+///
+/// Run it inside your transaction. If the lock is lost, the statement fails, and the transaction commits nothing. If
+/// not, no other client gets the lock before the transaction ends. The rights and the time limits are those of
+/// [`FenceTransaction`](crate::FenceTransaction).
+///
+/// The statement cannot see where it runs, so your program must keep two rules:
+///
+/// - **Run it in the transaction that writes.** On a pool, or before BEGIN, it succeeds and protects nothing.
+/// - **Run it outside every savepoint and nested transaction.** A rollback to the savepoint would remove the fence.
+///
+/// # Examples
+///
+/// ```no_run
+/// # use lock_core::LockGuard;
+/// # async fn example(client: &mut tokio_postgres::Client, guard: LockGuard) -> Result<(), Box<dyn std::error::Error>> {
+/// use lock_postgres::FenceStatement;
+///
+/// let transaction = client.transaction().await?;
+/// let fence = FenceStatement::new(&guard)?;
+/// transaction.execute_raw(&fence.sql(), fence.parameters()).await?; // fails if the lock is lost
+/// transaction.execute("UPDATE orders SET state = 'paid' WHERE id = 42", &[]).await?;
+/// transaction.commit().await?;
+/// guard.release().await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+#[must_use = "a fence protects nothing until it runs in the transaction"]
+pub struct FenceStatement {
+    function: Arc<FenceFunction>,
+    /// The key, the claim, the token, and the two time limits.
+    parameters: [String; 5],
+}
+
+impl FenceStatement {
+    /// The SQLSTATE with which the server refuses the fence of a lost lock.
+    pub const LOST: &str = FENCE_LOST;
+
+    /// Returns the fence of `guard`, without a request. Make one for each transaction, because it contains the rest of
+    /// the lease. If the guard knows that its lock is lost, the result is a statement that the server always refuses.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` if the guard does not belong to a [`Lease`](crate::Lease). Roll the transaction back then.
+    pub fn new(guard: &LockGuard) -> Result<Self> {
+        let grant = guard.grant();
+        let function = grant.state.clone().and_then(|state| state.downcast::<FenceFunction>().ok());
+        let Some((function, token)) = function.zip(grant.fencing_token) else {
+            let says = "this lock is not kept by `lock_postgres::Lease`; only its locks are in the database";
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "fence", says).with_key(guard.key()));
+        };
+        let token = if guard.is_held() { i64::try_from(token.value()).unwrap_or(NO_TOKEN) } else { NO_TOKEN };
+        // In the range of the server's settings: up to 24 days.
+        let idle = i32::try_from((guard.remaining() + GRACE).as_millis()).unwrap_or(i32::MAX);
+        // A renewed lease lasts as long as its holder runs, and so may its transaction.
+        let whole = if grant.claim.lease.is_renewed() { 0 } else { idle };
+        let key = grant.claim.key.as_str().to_owned();
+        Ok(Self {
+            function,
+            parameters: [key, id(&grant.claim), token.to_string(), idle.to_string(), whole.to_string()],
+        })
+    }
+
+    /// One statement with the placeholders `$1`, `$2` and so on. It is the same for all guards of a
+    /// [`Lease`](crate::Lease), so a client can prepare it once. Its result has no meaning.
+    #[must_use]
+    pub fn sql(&self) -> String {
+        self.function.call("$1::text, $2::text, $3::text::bigint, $4::text::bigint, $5::text::bigint")
+    }
+
+    /// The values of the placeholders in [`sql`](Self::sql), in their order. All have the type `text`. Their number may
+    /// change in a later version.
+    #[must_use]
+    pub fn parameters(&self) -> &[String] {
+        &self.parameters
+    }
+
+    /// The same statement with its values quoted in the text, for a pooler that does not keep prepared statements.
+    #[must_use]
+    pub fn sql_with_values(&self) -> String {
+        let [key, claim, token, idle, whole] = &self.parameters;
+        self.function.call(&format!("{}, {}, {token}, {idle}, {whole}", literal(key), literal(claim)))
+    }
+
+    /// Returns whether the server has refused this statement because the lock is lost.
+    ///
+    /// It looks for the fence's message in `error` and its sources, because Diesel does not report the SQLSTATE
+    /// ([`LOST`](Self::LOST)). After any other error, roll the transaction back, too. Above READ COMMITTED, a loss can
+    /// appear as a conflict (SQLSTATE 40001); the repeated transaction is then refused.
+    #[must_use]
+    pub fn is_refusal(&self, error: &dyn std::error::Error) -> bool {
+        let [key, ..] = &self.parameters;
+        let message = format!("the lock \"{key}\" is lost");
+        iter::successors(Some(error), |&error| error.source()).any(|error| error.to_string().contains(&message))
+    }
+}
