@@ -39,8 +39,16 @@ main() {
             setup interop
             interop "$@"
             ;;
+        compat)
+            setup compat
+            compat/run.sh "$@"
+            ;;
+        packages)
+            setup compat
+            compat/packages.sh "$@"
+            ;;
         check)
-            setup
+            setup check
             check
             ;;
         api)
@@ -74,6 +82,8 @@ To work on Hasp:
   test       run all tests
   check      check formatting, lints, docs, dependencies, examples and the public API
   interop    test that our locks and those of Java, Go, Python and Rust libraries exclude each other
+  compat     test that the examples of each release still run, and that its clients share locks with today's
+  packages   install Hasp as users do, from its packages and from git, and take a lock
   mutants    check that the faults detect strategies that are wrong on purpose
   soak       inject random faults into one strategy, for as long as you like
   sweep      disturb each message of each strategy in each way, and check that a lock never has two holders
@@ -123,7 +133,7 @@ HELP
             cat <<'HELP'
 Check everything except the tests: formatting, lints, docs, licences, and that the examples run. Also check that crates
 depend on each other only as docs/design.md allows, that users of lock-redis build no more crates than before, and that
-the public API is the one in docs/api.
+the public API is the one in docs/api, with everything that was released.
 
 Usage: ./x check
 HELP
@@ -137,6 +147,30 @@ The first run downloads these clients with their own package managers into targe
 Usage: ./x interop [ARGUMENTS]
 
 The arguments select tests by name, as in `./x interop redisson`. With --list the command prints the names.
+HELP
+            ;;
+        compat)
+            cat <<'HELP'
+Test that upgrades break nobody: the examples of each release run with today's crates, and its `hasp` and libraries
+share locks with today's, on every strategy.
+
+The command builds the commits in compat/releases.txt, so it needs a clone with the history.
+
+Usage: ./x compat [ARGUMENTS]
+
+The arguments select tests by name, as in `./x compat redis-fair`, and leave out the examples. With --list the command
+prints the names.
+HELP
+            ;;
+        packages)
+            cat <<'HELP'
+Install Hasp as users do, in a temporary folder, with the newest dependencies that it allows.
+
+The command packs the crates of the last commit, installs `hasp` from these packages and from a git URL, and builds a
+program that depends on the packages. Each of the three takes a lock in a private Redis. This takes some minutes, and
+needs Rust 1.90 or newer.
+
+Usage: ./x packages
 HELP
             ;;
         simulate)
@@ -213,6 +247,9 @@ setup() {
         has go || need golang-go "Go (go), $OLDEST_GO or newer"
         python3 -c 'import venv, ensurepip' 2>/dev/null || need "python3 python3-venv" "Python with venv (python3)"
     fi
+
+    if [ "${1:-}" = check ] && ! has shellcheck; then need shellcheck "ShellCheck, which checks the scripts"; fi
+    if [ "${1:-}" = compat ] && ! has git; then need git "git, which reads the history"; fi
 
     # Only `test` opens the report of a comparison in a browser.
     if [ "${1:-}" = test ] && { is_set HASP_CHROMIUM || ! has_browser; }; then
@@ -468,6 +505,7 @@ readonly MAVEN_DEPENDENCY=3.8.1
 check() {
     step "formatting" cargo fmt --all --check
     step "lints" cargo clippy --quiet --workspace --all-targets --all-features -- -D warnings
+    step "lints of scripts" lint_scripts
     step "each library by itself" each_library_by_itself
     step "docs" build_docs
     step "dependency directions" dependency_directions
@@ -479,16 +517,24 @@ check() {
     # Not `advisories`: they need the network, and change without a commit. Use `cargo deny check advisories`.
     step "licences, bans, sources" cargo deny --all-features --log-level warn check licenses bans sources
     step "packages" package
-    # With all features of the workspace, so that the tests can reuse this build.
-    step "build the examples" cargo build --quiet --workspace --all-features --examples
+    step "build programs and examples" build_programs
     local example
     for example in examples/examples/*.rs; do
         example=$(basename "$example" .rs)
         step "example $example" cargo run --quiet --all-features --example "$example"
     done
     step "links in the documentation" cargo test --quiet --workspace --all-features --test links
-    # This is the last step, because it fails if the compiler is newer than the crate that reads its JSON.
-    step "public API" compare_api
+    # These are the last steps, because they fail if the compiler is newer than the crate that reads its JSON.
+    step "list the public API" list_api
+    step "released API is kept" keeps_released_api
+    step "docs/api is up to date" compare_api
+}
+
+lint_scripts() { shellcheck compat/*.sh docs/rustdoc .ci/run && shellcheck --severity=warning x; }
+
+# With all features of the workspace, so that the tests can reuse this build.
+build_programs() {
+    cargo build --quiet --workspace --all-features --examples --bin hasp --bin lock-bench --bin compat-interface
 }
 
 readonly CARGO_DENY=0.20.2
@@ -510,6 +556,7 @@ lock-lab       lock-core lock-memory lock-naive lock-redis lock-redlock lock-etc
 lock-cli       lock-core lock-redis lock-redlock lock-etcd lock-postgres lock-zookeeper
 lock-bench     *
 lock-examples  *
+lock-compat    *
 lock-interop   *
 lock-docs      *
 '
@@ -523,8 +570,8 @@ each_library_by_itself() {
     done
 }
 
-# Packs each published crate, which checks its manifest and its readme. Whether the packages build is left to a release,
-# because it takes minutes (CONTRIBUTING.md, "Publish a release").
+# Packs each published crate, which checks its manifest and its readme. Whether the packages build is left to
+# `./x packages`, because it takes minutes.
 package() {
     # shellcheck disable=SC2046 # one option for each crate
     cargo package --quiet --no-verify --allow-dirty $(published | sed 's/^/-p /')
@@ -582,11 +629,6 @@ crates_of_users() {
 
 # ---------------------------------------------------------------- public API
 
-# The format of rustdoc's JSON that the crate `public-api` reads (Cargo.toml has its version), and a Rust release that
-# writes this format. Change them together, then run `./x api`.
-readonly RUSTDOC_FORMAT=57
-readonly RUSTDOC_RUST=1.95
-
 # Builds the docs, which checks them. `--output-format=html` is the default, but for published crates docs/rustdoc
 # replaces this flag to write JSON. The flag also makes cargo distinguish these docs from those of `cargo doc`.
 build_docs() {
@@ -601,22 +643,23 @@ build_docs() {
 update_help() {
     local help
     for help in benches/help/*.txt; do
-        cargo run --quiet -p lock-bench -- help "$(basename "$help" .txt)" >"$help"
+        "$TARGET/debug/lock-bench" help "$(basename "$help" .txt)" >"$help"
     done
-    cargo run --quiet -p lock-bench -- __schema >docs/compare.schema.json
+    "$TARGET/debug/lock-bench" __schema >docs/compare.schema.json
 }
 
 update_api() {
     step "docs" build_docs
-    step "public API" list_api
+    step "build programs and examples" build_programs
+    update_help
+    step "list the public API" list_api
     rm -rf docs/api
     cp -r "$TARGET/api" docs/api
-    update_help
+    step "released API is kept" keeps_released_api
     echo "docs/api and benches/help are up to date. To see what changed: git diff docs/api benches/help"
 }
 
 compare_api() {
-    list_api || return 1
     diff --recursive --new-file --unified=0 docs/api "$TARGET/api" && return
     echo
     echo "The public API differs from docs/api (- is listed, + is new)."
@@ -624,47 +667,13 @@ compare_api() {
     return 1
 }
 
-# Writes a listing of the API of each published crate with all features. Features only add to the API.
+# Writes a listing for each published library, for `hasp`, for this script, and for the metrics.
 list_api() {
-    local crate json format
     rm -rf "$TARGET/api"
-    mkdir -p "$TARGET/api"
-    for crate in $(published_libraries); do
-        json=$TARGET/doc/${crate//-/_}.json
-        format=$(grep -o '"format_version":[0-9]*' "$json") || return 1
-        can_read "${format#*:}" || return 1
-        cargo run --quiet --all-features --example public-api -- "$json" >"$TARGET/api/$crate" || return 1
-        awk "$READABLE" "$TARGET/api/$crate" >"$TARGET/api/$crate.txt" || return 1
-        rm "$TARGET/api/$crate"
-    done
+    "$TARGET/debug/compat-interface" list "$TARGET" "$TARGET/api"
 }
 
-can_read() {
-    [ "$1" = "$RUSTDOC_FORMAT" ] && return
-    echo "$(rustdoc --version) writes JSON of format $1."
-    echo "The crate public-api, which lists the public API, reads format $RUSTDOC_FORMAT."
-    if [ "$1" -lt "$RUSTDOC_FORMAT" ]; then
-        echo "The compiler is too old. Run: rustup update stable"
-    else
-        echo "The compiler is too new. Set RUSTDOC_FORMAT in ./x, and public-api in Cargo.toml to a release that reads $1,"
-        echo "then run ./x api. Until there is one, use an older compiler: rustup run $RUSTDOC_RUST ./x check"
-    fi
-    return 1
-}
-
-# Shortens a listing to what a review needs. It keeps the traits that a type implements, but not their methods. Of the
-# auto traits it keeps only the lines that say that a type is not `Send` or not `Sync`.
-readonly READABLE='
-/^impl.* !core::marker::(Send|Sync) for / { print; next }
-/^impl.* !?core::(marker::(Freeze|Send|Sync|Unpin|UnsafeUnpin|StructuralPartialEq)|panic::unwind_safe::(Ref)?UnwindSafe) for / { next }
-/^impl/ {
-    type = $0
-    sub(/ where .*/, "", type)
-    if (!sub(/^.* for /, "", type)) type = ""
-}
-type != "" && index($0, "fn " type "::") { next }
-{ print }
-'
+keeps_released_api() { "$TARGET/debug/compat-interface" compare compat/released "$TARGET/api"; }
 
 # ---------------------------------------------------------------- helpers
 

@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# `./x packages`: installs the last commit as users do, outside the checkout, and takes a lock with each result.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+fail() {
+    echo "x: $*" >&2
+    exit 1
+}
+
+[ $# -eq 0 ] || fail "\`./x packages\` takes no arguments"
+[ -e .git ] || fail "this command installs the last commit, so it needs a copy from \`git clone\`"
+git diff --quiet HEAD || echo "Changes that are not committed are left out."
+
+folder=$(mktemp --directory)
+trap 'rm -rf "$folder"' EXIT
+export CARGO_TARGET_DIR=$folder/target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+git clone --quiet . "$folder/repository"
+
+echo "Packing the crates"
+cd "$folder/repository"
+mapfile -t crates < <(grep -L '^publish = false' -- */Cargo.toml | xargs -n 1 dirname)
+cargo package --quiet --no-verify "${crates[@]/#/--package=}"
+
+# Below this folder, the packages take the place of the registry's crates.
+mkdir -p "$folder/packages/.cargo" "$folder/packages/program/src"
+cd "$folder/packages"
+echo '[patch.crates-io]' >.cargo/config.toml
+cp ../repository/compat/src/installed.rs program/src/main.rs
+cat >program/Cargo.toml <<'MANIFEST'
+[package]
+name = "program"
+edition = "2024"
+
+[dependencies]
+tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+MANIFEST
+for crate in "${crates[@]}"; do
+    mkdir "$crate"
+    tar --extract --strip-components=1 --directory "$crate" --file "$CARGO_TARGET_DIR/package/$crate"-[0-9]*.crate
+    [ -e "$crate/src/lib.rs" ] || continue
+    echo "$crate.path = \"$crate\"" >>.cargo/config.toml
+    echo "$crate.path = \"../$crate\"" >>program/Cargo.toml
+done
+
+# Without --locked, cargo takes the newest versions that the manifests allow.
+echo "Installing hasp from the packages (takes minutes)"
+cargo install --quiet --debug --root "$folder/from-packages" --path lock-cli
+echo "Installing hasp from git"
+(cd "$folder" && cargo install --quiet --debug --root from-git --git "file://$folder/repository" lock-cli)
+echo "Building a program that depends on all libraries"
+cargo run --quiet --manifest-path program/Cargo.toml -- "$folder"/from-{packages,git}/bin/hasp

@@ -1,0 +1,126 @@
+#!/usr/bin/env bash
+# `./x compat`: builds the programs of each release from the history, and runs them beside today's.
+#
+# They are built in a scratch workspace that also has all of today's crates as members. So cargo chooses the same
+# features as for `./x check` and `./x test`, and compiles no dependency again.
+set -euo pipefail
+shopt -s inherit_errexit
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+# The version before the first release. Only its examples must keep working.
+readonly PREVIEW="preview ea41c7e43f26c0202b86a029be5476e848e00711"
+
+CARGO_TARGET_DIR=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+export CARGO_TARGET_DIR
+readonly SCRATCH=$CARGO_TARGET_DIR/compat
+readonly WORKSPACE=$SCRATCH/workspace
+
+main() {
+    local releases version examples=() targets=(--bin hasp --bin compat-client --bin compat-trials)
+    mapfile -t releases <compat/releases.txt
+    for version in "$PREVIEW" "${releases[@]}"; do unpack "${version% *}" "${version#* }"; done
+
+    echo "Building the programs and examples of earlier versions"
+    # Today's crates come first, because a build in the scratch workspace would put its paths into them. With an example
+    # among the targets, cargo adds the features that the tests need.
+    cargo build --quiet --workspace --all-features --examples "${targets[@]}"
+    create_workspace
+    for version in "$PREVIEW" "${releases[@]}"; do add_examples "${version% *}"; done
+    for version in "${releases[@]}"; do add_programs "${version% *}"; done
+    cargo build --quiet --manifest-path "$WORKSPACE/Cargo.toml" --workspace --all-features "${targets[@]}"
+
+    if [ $# -eq 0 ]; then
+        export -f run_example
+        printf '%s\n' "${examples[@]}" | xargs -L 1 -P "$(nproc)" bash -c 'run_example "$@"' run_example || exit 1
+    fi
+    for version in "${releases[@]}"; do
+        HASP_RELEASE=${version% *} "$CARGO_TARGET_DIR/debug/compat-trials" "$@"
+    done
+}
+
+# Writes the files of the commit $2 into the folder of the version $1, unless they are there.
+unpack() {
+    local tree=$SCRATCH/$1
+    if ! git cat-file -e "$2^{commit}" 2>/dev/null; then
+        echo "x: this command needs the commit $2 ($1), which is not here." >&2
+        echo "In a shallow clone, run: git fetch --unshallow" >&2
+        echo "Instead of an archive, use a copy from \`git clone\`. ./x check and ./x test need no history." >&2
+        exit 1
+    fi
+    [ ! -e "$tree/$2" ] || return 0
+    rm -rf "$tree"
+    mkdir -p "$tree"
+    git archive "$2" | tar --extract --touch --directory "$tree"
+    # A lock file cannot have two crates with the same name and version.
+    sed -i -E "/^(version|lock-[a-z]+) = /s/(version = \"[^\"]*)\"/\1-commit-${2:0:7}\"/" "$tree/Cargo.toml"
+    # Only a library can be a dependency.
+    if [ -d "$tree/lock-cli" ]; then
+        { echo '#![allow(warnings)]' && sed 's/^fn main/pub &/' "$tree/lock-cli/src/main.rs"; } >"$tree/lock-cli/src/lib.rs"
+        printf '\n[lib]\nname = "hasp"\n' >>"$tree/lock-cli/Cargo.toml"
+        echo 'use hasp::main;' >"$tree/hasp.rs"
+    fi
+    touch "$tree/$2"
+}
+
+create_workspace() {
+    local manifest
+    rm -rf "$WORKSPACE"
+    mkdir -p "$WORKSPACE"
+    for manifest in */Cargo.toml; do ln -s "$PWD/${manifest%/*}" "$WORKSPACE/"; done
+    sed 's|^members = \[|&"earlier/*", |' Cargo.toml >"$WORKSPACE/Cargo.toml"
+    cp Cargo.lock "$WORKSPACE/"
+}
+
+# Adds a package with the examples of the version $1, which depends on today's crates. Extends `targets` and `examples`.
+add_examples() {
+    local from=$SCRATCH/$1/examples suffix=${1//./_} package=$WORKSPACE/earlier/examples-$1 file name program
+    mkdir -p "$package/examples"
+    sed -e "s/^name = \"lock-examples/&-$suffix/" -e '/^\[lints\]/,$d' "$from/Cargo.toml" >"$package/Cargo.toml"
+    printf '[lints.rust]\nwarnings = "allow"\n' >>"$package/Cargo.toml"
+    for file in "$from"/examples/*.rs; do
+        name=$(basename "$file" .rs)
+        program=${name}_$suffix
+        cp --preserve=timestamps "$file" "$package/examples/$program.rs"
+        # An example that has not changed since then is already built.
+        if cmp --silent "$file" "examples/examples/$name.rs"; then program=$name; fi
+        targets+=(--example "$program")
+        examples+=("$1 $name $program")
+    done
+}
+
+# Adds a package with `hasp` and `compat-client`, which depends on the crates of the release $1. Extends `targets`.
+add_programs() {
+    local suffix=${1//./_} package=$WORKSPACE/earlier/programs-$1 crate
+    mkdir -p "$package"
+    cat >"$package/Cargo.toml" <<MANIFEST
+bin = [
+    { name = "hasp-$suffix", path = "../../../$1/hasp.rs" },
+    { name = "compat-client-$suffix", path = "../../compat/src/client.rs" },
+]
+
+[package]
+name = "programs-$suffix"
+edition.workspace = true
+
+[dependencies]
+sqlx.workspace = true
+tokio.workspace = true
+MANIFEST
+    for crate in lock-cli lock-core lock-naive lock-postgres lock-redis; do
+        echo "$crate = { path = \"../../../$1/$crate\" }"
+    done >>"$package/Cargo.toml"
+    targets+=(--bin "hasp-$suffix" --bin "compat-client-$suffix")
+}
+
+# Runs the example $2 of the version $1, which is the program $3.
+run_example() {
+    local output
+    if output=$(timeout --foreground 120 "$CARGO_TARGET_DIR/debug/examples/$3" 2>&1); then
+        echo "example $2 of $1 ... ok"
+    else
+        printf 'example %s of %s ... FAILED\n%s\n' "$2" "$1" "$output"
+        return 1
+    fi
+}
+
+main "$@"

@@ -1,0 +1,61 @@
+use std::sync::OnceLock;
+
+use lock_testkit::{
+    EtcdCluster, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer, ZooKeeperEnsemble,
+};
+
+/// The servers of all trials. Each method starts its store when it is first called, and returns the URL for `hasp`.
+#[derive(Debug, Default)]
+pub(crate) struct Servers {
+    redis: OnceLock<RedisServer>,
+    cluster: OnceLock<RedisCluster>,
+    sentinel: OnceLock<RedisSentinel>,
+    redlock: OnceLock<RedisNodes>,
+    etcd: OnceLock<EtcdCluster>,
+    zookeeper: OnceLock<ZooKeeperEnsemble>,
+    pooler: OnceLock<PgBouncer>,
+    postgres: OnceLock<PostgresServer>,
+}
+
+impl Servers {
+    pub(crate) fn redis(&self) -> String {
+        self.redis.get_or_init(|| RedisServer::start().unwrap()).url()
+    }
+
+    pub(crate) fn cluster(&self) -> String {
+        self.cluster.get_or_init(|| RedisCluster::start().unwrap()).urls()[0].replace("redis:", "redis-cluster:")
+    }
+
+    pub(crate) fn sentinel(&self) -> String {
+        let sentinel = self.sentinel.get_or_init(|| RedisSentinel::start().unwrap()).sentinels()[0].addr();
+        format!("redis-sentinel://{sentinel}/{}", RedisSentinel::NAME)
+    }
+
+    pub(crate) fn redlock(&self) -> String {
+        format!("redlock:{}", self.redlock.get_or_init(|| RedisNodes::start(3).unwrap()).urls().join(","))
+    }
+
+    pub(crate) fn etcd(&self) -> String {
+        self.etcd.get_or_init(|| EtcdCluster::start().unwrap()).urls()[0].replace("http:", "etcd:")
+    }
+
+    pub(crate) fn zookeeper(&self) -> String {
+        format!("zookeeper://{}", self.zookeeper.get_or_init(|| ZooKeeperEnsemble::builder(1).start().unwrap()).hosts())
+    }
+
+    pub(crate) fn postgres(&self) -> String {
+        self.database().url()
+    }
+
+    pub(crate) fn pooler(&self) -> String {
+        self.pooler.get_or_init(|| PgBouncer::start(self.database()).unwrap()).url() + "?pooler=true"
+    }
+
+    fn database(&self) -> &PostgresServer {
+        self.postgres.get_or_init(|| {
+            let server = PostgresServer::start().unwrap();
+            server.query("CREATE SCHEMA tenant").unwrap();
+            server
+        })
+    }
+}

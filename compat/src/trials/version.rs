@@ -1,0 +1,33 @@
+use std::fmt;
+use std::process::Command;
+
+use lock_testkit::Process;
+
+/// The source from which a program was built.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Version {
+    Released(&'static str),
+    Today,
+}
+
+impl Version {
+    /// The program of this name in cargo's folder, without the user's variables.
+    pub(crate) fn program(self, name: &str) -> Command {
+        let file = match self {
+            Self::Released(release) => format!("{name}-{}", release.replace('.', "_")),
+            Self::Today => name.to_owned(),
+        };
+        let mut command = Process::command(std::env::current_exe().unwrap().with_file_name(file));
+        command.env_clear().env("PATH", std::env::var_os("PATH").unwrap());
+        command
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Released(release) => release,
+            Self::Today => "today",
+        })
+    }
+}
