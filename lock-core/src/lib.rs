@@ -62,7 +62,7 @@
 //!
 //! No lock can stop a paused process: a holder that is paused between its check and its write may write after its
 //! deadline. If such a write would do damage, send the [`FencingToken`] with each write and let the resource reject old
-//! tokens ([`Fence`] shows how). Each backend's [`Guarantees`](backend::Guarantees) state what its *store* can lose.
+//! tokens ([`Fence`] shows how). Each backend's [guarantees](backend::Guarantees) state what its *store* can lose.
 //!
 //! # Write a backend
 //!
@@ -70,6 +70,7 @@
 
 pub mod backend;
 mod clock;
+mod deprecated;
 mod driver;
 mod error;
 mod fence;
@@ -88,6 +89,8 @@ mod release;
 mod tests;
 
 pub use clock::Moment;
+#[doc(hidden)]
+pub use deprecated::*;
 pub use error::{Effect, Error, ErrorKind, Result};
 pub use fence::{Fence, FencingToken};
 pub use guard::{LockGuard, Watch};
