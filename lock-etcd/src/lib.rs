@@ -45,6 +45,7 @@ mod channel;
 mod claim_keys;
 mod cluster;
 mod connection;
+mod deprecated;
 mod endpoint;
 mod endpoint_client;
 mod endpoints;
@@ -63,6 +64,8 @@ mod vote;
 mod wait;
 mod watch;
 
+#[doc(hidden)]
+pub use deprecated::*;
 pub use etcd::Etcd;
 #[doc(hidden)]
 pub use keys::Layout;

@@ -60,6 +60,7 @@
 
 mod compiled_once;
 mod connection;
+mod deprecated;
 mod error;
 mod strategy;
 mod wire;
@@ -71,6 +72,8 @@ pub use connection::options::ConnectionOptions;
 /// The crate of the pool that [`Connection::from_pool`] and [`Connection::with_pool`] take.
 #[cfg(feature = "deadpool")]
 pub use deadpool_redis;
+#[doc(hidden)]
+pub use deprecated::*;
 /// The client crate whose types the constructors of [`Connection`] take.
 pub use redis;
 pub use strategy::channel::Channel;

@@ -34,6 +34,7 @@
 //! thousands of locks or waiters needs more than one.
 
 mod connect;
+mod deprecated;
 mod error;
 #[cfg(test)]
 #[path = "../tests/zookeeper/hostile.rs"]
@@ -58,6 +59,8 @@ mod uncontended;
 mod wait;
 mod zookeeper;
 
+#[doc(hidden)]
+pub use deprecated::*;
 pub use naming::Naming;
 pub use options::ZooKeeperOptions;
 pub use zookeeper::ZooKeeper;
