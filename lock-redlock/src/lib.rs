@@ -28,6 +28,7 @@
 //! `tls`: `rediss://` URLs, with rustls and the system's certificates.
 
 mod ask;
+mod deprecated;
 mod entry;
 mod error;
 mod lease;

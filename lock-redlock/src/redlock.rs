@@ -172,7 +172,7 @@ impl Redlock {
             }
             nodes.push(Node::at(url.as_ref(), options.connection.clone())?);
         }
-        Self::new(nodes, options).await
+        Self::connect_nodes(nodes, options).await
     }
 
     /// Uses connections that the program already has, one per node.
@@ -189,7 +189,7 @@ impl Redlock {
         options: RedlockOptions,
     ) -> Result<Self> {
         let nodes = nodes.into_iter().map(Node::from_connection).collect();
-        Self::new(nodes, options).await
+        Self::connect_nodes(nodes, options).await
     }
 
     /// Adds fencing tokens, at the cost of a second round per acquisition.
@@ -217,7 +217,13 @@ impl Redlock {
         self
     }
 
-    async fn new(nodes: Vec<Node>, options: RedlockOptions) -> Result<Self> {
+    async fn connect_nodes(nodes: Vec<Node>, options: RedlockOptions) -> Result<Self> {
+        let redlock = Self::from_nodes(nodes, options)?;
+        redlock.check_nodes().await?;
+        Ok(redlock)
+    }
+
+    pub(crate) fn from_nodes(nodes: Vec<Node>, options: RedlockOptions) -> Result<Self> {
         options.check()?;
         if nodes.is_empty() {
             return Err(invalid("the list of nodes is empty; give at least one node, preferably three or five"));
@@ -225,9 +231,7 @@ impl Redlock {
         let group = Group::new(&options.prefix);
         let nodes = nodes.into_iter().enumerate().map(|(number, node)| node.in_group(&group, number)).collect();
         let (rounds, stragglers) = (AtomicU64::new(0), Stragglers::default());
-        let redlock = Self { nodes, options, fenced: false, rounds, stragglers };
-        redlock.check_nodes().await?;
-        Ok(redlock)
+        Ok(Self { nodes, options, fenced: false, rounds, stragglers })
     }
 
     /// Fails if no majority can be reached, or if any node fails for another reason than that it is down.
