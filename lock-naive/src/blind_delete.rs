@@ -42,7 +42,7 @@ const NAME: &str = "naive-blind-delete";
 /// constant as the value. Here the value is the claim's id. The release does not check the id, but an undo does.
 #[derive(Clone, Debug)]
 pub struct BlindDelete {
-    redis: Connection,
+    pub(crate) redis: Connection,
 }
 
 impl BlindDelete {

@@ -21,7 +21,7 @@ pub(crate) struct Connection {
     /// The server's name in errors.
     server: Arc<str>,
     strategy: &'static str,
-    options: NaiveOptions,
+    pub(crate) options: NaiveOptions,
 }
 
 impl Connection {
@@ -45,9 +45,6 @@ impl Connection {
 
     /// Reads one key, to check whether the server answers.
     async fn new(link: Link, server: Arc<str>, options: NaiveOptions, strategy: &'static str) -> Result<Self> {
-        if let Some(says) = options.problem() {
-            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", says));
-        }
         let connection = Self { link: Arc::new(link), server, strategy, options };
         let key = format!("{}connect", connection.namespace());
         let read = connection.send::<Option<Vec<u8>>>("connect", cmd("GET").arg(key)).await;
@@ -165,6 +162,10 @@ impl Connection {
     }
 
     async fn send<T: FromRedisValue>(&self, operation: &'static str, command: &Cmd) -> Result<T> {
+        // Checked for each request, because `with_config` replaces the options and cannot return an error.
+        if let Some(says) = self.options.problem() {
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, self.strategy, operation, says));
+        }
         let (limit, since, mut sent) = (self.options.request_limit, Moment::now(), false);
         let answer = match timeout(limit, self.link.ask(command, &mut sent)).await {
             Ok(answer) => answer.map_err(|error| from_redis(error, &self.server, self.strategy, operation)),

@@ -56,7 +56,7 @@ const NAME: &str = "naive-getset";
 /// write within the same millisecond, and an undo finds its own entry by it. And the original has no renewal.
 #[derive(Clone)]
 pub struct GetSet {
-    redis: Connection,
+    pub(crate) redis: Connection,
     clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
 }
 

@@ -37,6 +37,7 @@
 
 mod blind_delete;
 mod connection;
+mod deprecated;
 mod error;
 mod getset;
 mod link;
@@ -46,6 +47,8 @@ mod setnx_expire;
 mod ttl;
 
 pub use blind_delete::BlindDelete;
+#[doc(hidden)]
+pub use deprecated::*;
 pub use getset::GetSet;
 pub use options::NaiveOptions;
 pub use setnx_expire::SetnxExpire;

@@ -48,7 +48,7 @@ const NAME: &str = "naive-setnx-expire";
 /// as the article intended.
 #[derive(Clone, Debug)]
 pub struct SetnxExpire {
-    redis: Connection,
+    pub(crate) redis: Connection,
 }
 
 impl SetnxExpire {
