@@ -98,6 +98,8 @@ pub use self::counter::GuardedCounter;
 use self::event::nanos;
 pub use self::event::{Event, Op, Phase, read_jsonl, write_jsonl};
 use self::log::Log;
+#[doc(hidden)]
+pub use crate::deprecated::Observable;
 
 /// A list of events with timestamps of one clock. Many tasks and threads can write to it. Clones share the list.
 ///

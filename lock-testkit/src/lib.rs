@@ -82,6 +82,7 @@
 //! # }
 //! ```
 
+mod deprecated;
 pub mod fault;
 pub mod history;
 mod immediate;
