@@ -1,9 +1,6 @@
 //! The names of the preview (before 0.1.0), which forward to the current ones.
 
 use crate::fault::{Message, Proxy};
-// A re-export cannot warn. An alias could, but `use Observable::Stuck` does not work with one.
-#[doc(hidden)]
-pub use crate::history::Anomaly as Observable;
 use crate::history::{Event, History};
 
 #[doc(hidden)]

@@ -93,13 +93,14 @@ use lock_core::Moment;
 use nix::time::ClockId;
 
 pub use self::actor::{Actor, Attempt, Hold, Probe};
+// The name of the preview. An alias could warn, but `use Observable::Stuck` does not work with one.
+#[doc(hidden)]
+pub use self::anomaly::Anomaly as Observable;
 pub use self::anomaly::{Anomaly, Violation};
 pub use self::counter::GuardedCounter;
 use self::event::nanos;
 pub use self::event::{Event, Op, Phase, read_jsonl, write_jsonl};
 use self::log::Log;
-#[doc(hidden)]
-pub use crate::deprecated::Observable;
 
 /// A list of events with timestamps of one clock. Many tasks and threads can write to it. Clones share the list.
 ///
