@@ -61,6 +61,30 @@ fn a_run_is_compared_with_an_earlier_one() {
 }
 
 /// The pages that list the faults of `./x compare` must list exactly these.
+/// Version 0.1.0 has written the file, with the same arguments. Never write it again.
+#[test]
+fn a_file_of_format_1_gives_a_report_and_is_a_baseline() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("released.json");
+    fs::write(&file, include_str!("format-1.json")).unwrap();
+    let (code, _, stderr) = lock_bench(&["report", file.to_str().unwrap()]);
+    assert_eq!(code, 0, "{stderr}");
+    let [markdown, page] = ["md", "html"].map(|kind| fs::read_to_string(file.with_extension(kind)).unwrap());
+    for fact in ["482 µs", "S07", "Redis 7.0.15"] {
+        assert!(markdown.contains(fact) && page.contains(fact), "{fact}: {markdown}");
+    }
+
+    let run = ["compare", "--quick", "--strategy", "memory,redis-token", "--workload", "uncontended", "--json"];
+    let (code, stdout, stderr) = with_results(&[&run[..], &["--baseline", file.to_str().unwrap()]].concat());
+    assert_eq!(code, 0, "{stderr}");
+    let changes = &serde_json::from_str::<Value>(&stdout).unwrap()["changes"];
+    assert_eq!(changes["faults_compared"], 8);
+    assert!(
+        changes["faults"].as_array().unwrap().is_empty() && changes["ratios_compared"].as_u64() > Some(0),
+        "{changes}"
+    );
+}
+
 #[test]
 fn the_pages_name_the_faults_that_a_comparison_plays() {
     let help = fs::read_to_string(Path::new(ROOT).join("benches/help/compare.txt")).unwrap();
