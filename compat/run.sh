@@ -103,10 +103,11 @@ name = "programs-$suffix"
 edition.workspace = true
 
 [dependencies]
+lock-redis = { path = "../../../$1/lock-redis", features = ["deadpool"] }
 sqlx.workspace = true
 tokio.workspace = true
 MANIFEST
-    for crate in lock-cli lock-core lock-naive lock-postgres lock-redis; do
+    for crate in lock-cli lock-core lock-naive lock-postgres; do
         echo "$crate = { path = \"../../../$1/$crate\" }"
     done >>"$package/Cargo.toml"
     targets+=(--bin "hasp-$suffix" --bin "compat-client-$suffix")

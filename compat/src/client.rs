@@ -10,7 +10,8 @@ use std::io;
 use lock_core::Locks;
 use lock_naive::{BlindDelete, GetSet, SetnxExpire};
 use lock_postgres::{Advisory, FenceTransaction, Lease, LeaseOptions};
-use lock_redis::{Token, TokenOptions, Unlock};
+use lock_redis::deadpool_redis::{Config, Runtime};
+use lock_redis::{Connection, Token, TokenOptions, Unlock};
 use sqlx::{Connection as _, PgConnection};
 
 #[tokio::main]
@@ -43,7 +44,11 @@ async fn connect(strategy: &str, url: &str) -> Result<Locks, Box<dyn Error>> {
         "naive-setnx-expire" => Locks::new(SetnxExpire::connect(url).await?),
         "naive-getset" => Locks::new(GetSet::connect(url).await?),
         "naive-blind-delete" => Locks::new(BlindDelete::connect(url).await?),
-        "redis-token-watch" => Locks::new(Token::connect_with(url, token.with_unlock(Unlock::Watch)).await?),
+        "redis-token-watch" => {
+            let pool = Config::from_url(url).create_pool(Some(Runtime::Tokio1))?;
+            let connection = Connection::connect(url).await?.with_pool(pool);
+            Locks::new(Token::from_connection(connection, token.with_unlock(Unlock::Watch)).await?)
+        }
         "redis-token-unfenced" => Locks::new(Token::connect_with(url, token.without_fencing()).await?),
         "postgres-advisory" => Locks::new(Advisory::connect(url).await?),
         "postgres-lease" => Locks::new(Lease::connect(url).await?),

@@ -13,7 +13,7 @@ use crate::servers::Servers;
 use crate::version::Version;
 
 type Url = fn(&Servers) -> String;
-type Trial = fn(&SharedLock);
+type Trial = fn(&SharedLock, &Servers);
 
 /// Each strategy, and each parameter that changes what is stored.
 pub(crate) const STRATEGIES: &[(&str, Url)] = &[
@@ -36,11 +36,11 @@ pub(crate) const STRATEGIES: &[(&str, Url)] = &[
 ];
 
 pub(crate) const TRIALS: &[(&str, Trial)] = &[
-    ("excludes", SharedLock::excludes),
+    ("excludes", |lock, _| lock.excludes()),
     ("wakes", SharedLock::wakes),
-    ("status_and_unlock", SharedLock::status_and_unlock),
-    ("min_hold", SharedLock::min_hold),
-    ("contention", SharedLock::contention),
+    ("status_and_unlock", |lock, _| lock.status_and_unlock()),
+    ("min_hold", |lock, _| lock.min_hold()),
+    ("contention", |lock, _| lock.contention()),
 ];
 
 const NOT_OBTAINED: i32 = 75;
@@ -69,13 +69,24 @@ impl SharedLock {
     }
 
     /// A waiter does not poll in the first three quarters of `FLOOR`, so a grant in that time proves a wake-up. A later
-    /// one proves nothing, and the trial tries again. Behind a pooler, waiters always poll.
-    fn wakes(&self) {
+    /// one proves nothing, and the trial tries again.
+    fn wakes(&self, servers: &Servers) {
+        // Behind a pooler, waiters always poll. But a holder there wakes those that are connected to the server itself.
+        let url = match self.url.split_once("?pooler=true") {
+            Some((_, parameters)) => format!("{}?pooler=false{parameters}", servers.postgres()),
+            None => self.url.clone(),
+        };
+        let direct = Self { url, ..self.clone() };
         block_until("a waiter gets the lock before its first poll", || {
             let (mut holder, earlier) = self.hold(self.first);
             let started = Instant::now();
-            let mut waiter = self.start(self.second, "hold", &[]);
-            block_until("the other version sees the waiter", || self.status(self.first, "")["waiters"] == 1);
+            let mut waiter = direct.start(self.second, "hold", &[]);
+            block_until("the other version sees the waiter", || {
+                match direct.status(self.first, "")["waiters"].as_u64() {
+                    Some(waiters) => waiters == 1,
+                    None => servers.redlock_has_waiter(&self.key),
+                }
+            });
             holder.close_input();
             let later = token(&waiter.line());
             let was_woken = started.elapsed() < FLOOR * 3 / 4;

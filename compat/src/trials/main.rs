@@ -45,7 +45,9 @@ fn trials(release: Version) -> Vec<Trial> {
         for (name, trial) in hasp::TRIALS {
             for (strategy, url) in hasp::STRATEGIES {
                 let key = format!("{name}/{strategy}/{first}");
-                let run = move |servers: &Servers| trial(&hasp::SharedLock { url: url(servers), key, first, second });
+                let run = move |servers: &Servers| {
+                    trial(&hasp::SharedLock { url: url(servers), key, first, second }, servers)
+                };
                 add(format!("{strategy}::{name}"), Box::new(run));
             }
         }

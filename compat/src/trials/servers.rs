@@ -4,7 +4,7 @@ use lock_testkit::{
     EtcdCluster, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer, ZooKeeperEnsemble,
 };
 
-/// The servers of all trials. Each method starts its store when it is first called, and returns the URL for `hasp`.
+/// The servers of all trials. A store starts when the first trial asks for its URL.
 #[derive(Debug, Default)]
 pub(crate) struct Servers {
     redis: OnceLock<RedisServer>,
@@ -49,6 +49,13 @@ impl Servers {
 
     pub(crate) fn pooler(&self) -> String {
         self.pooler.get_or_init(|| PgBouncer::start(self.database()).unwrap()).url() + "?pooler=true"
+    }
+
+    /// Whether most nodes of Redlock have a subscriber for this lock. `hasp status` does not count these waiters.
+    pub(crate) fn redlock_has_waiter(&self, key: &str) -> bool {
+        let channels = ["PUBSUB", "CHANNELS", &format!("*{key}*")];
+        let has_subscriber = |node: &&RedisServer| !node.command::<Vec<String>>(&channels).unwrap().is_empty();
+        self.redlock.get().is_some_and(|nodes| nodes.iter().filter(has_subscriber).count() > nodes.len() / 2)
     }
 
     fn database(&self) -> &PostgresServer {
