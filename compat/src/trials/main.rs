@@ -46,7 +46,7 @@ fn trials(release: Version) -> Vec<Trial> {
             for (strategy, url) in hasp::STRATEGIES {
                 let key = format!("{name}/{strategy}/{first}");
                 let run = move |servers: &Servers| {
-                    trial(&hasp::SharedLock { url: url(servers), key, first, second }, servers)
+                    trial(&hasp::SharedLock { url: url(servers), key, first, second }, servers);
                 };
                 add(format!("{strategy}::{name}"), Box::new(run));
             }
