@@ -68,8 +68,8 @@ impl SharedLock {
         }
     }
 
-    /// A waiter does not poll in the first three quarters of `FLOOR`, so a grant in that time proves a wake-up. A later
-    /// one proves nothing, and the trial tries again.
+    /// A waiter tries once more just after it has subscribed, and then not for three quarters of `FLOOR`. So a grant
+    /// between these attempts shows a wake-up. A later one shows nothing, and the trial tries again.
     fn wakes(&self, servers: &Servers) {
         // Behind a pooler, waiters always poll. But a holder there wakes those that are connected to the server itself.
         let url = match self.url.split_once("?pooler=true") {
@@ -77,7 +77,7 @@ impl SharedLock {
             None => self.url.clone(),
         };
         let direct = Self { url, ..self.clone() };
-        block_until("a waiter gets the lock before its first poll", || {
+        let is_woken = || {
             let (mut holder, earlier) = self.hold(self.first);
             let started = Instant::now();
             let mut waiter = direct.start(self.second, "hold", &[]);
@@ -87,6 +87,7 @@ impl SharedLock {
                     None => servers.redlock_has_waiter(&self.key),
                 }
             });
+            thread::sleep(FLOOR / 4);
             holder.close_input();
             let later = token(&waiter.line());
             let was_woken = started.elapsed() < FLOOR * 3 / 4;
@@ -94,7 +95,9 @@ impl SharedLock {
             holder.exits_with(0);
             waiter.exits_with(0);
             was_woken
-        });
+        };
+        // Twice in a row, because a slow second attempt looks like a wake-up.
+        block_until("a waiter gets the lock before its first poll", || is_woken() && is_woken());
     }
 
     fn status_and_unlock(&self) {
