@@ -55,7 +55,7 @@ unpack() {
     sed -i -E "/^(version|lock-[a-z]+) = /s/(version = \"[^\"]*)\"/\1-commit-${2:0:7}\"/" "$tree/Cargo.toml"
     # Only a library can be a dependency.
     if [ -d "$tree/lock-cli" ]; then
-        { echo '#![allow(warnings)]' && sed 's/^fn main/pub &/' "$tree/lock-cli/src/main.rs"; } >"$tree/lock-cli/src/lib.rs"
+        sed -e '1i #![allow(warnings)]' -e 's/^fn main/pub &/' "$tree/lock-cli/src/main.rs" >"$tree/lock-cli/src/lib.rs"
         printf '\n[lib]\nname = "hasp"\n' >>"$tree/lock-cli/Cargo.toml"
         echo 'use hasp::main;' >"$tree/hasp.rs"
     fi

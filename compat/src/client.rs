@@ -1,4 +1,4 @@
-//! Does with the libraries what `hasp` cannot do. `./x compat` builds this program with today's crates and with those of
+//! Does with the libraries what `hasp` cannot do. `./x compat` builds this file with today's crates and with those of
 //! each release, so it may use only the API of 0.1.0.
 //!
 //! `compat-client migrate URL` creates the tables. `compat-client STRATEGY URL KEY` prints `held` or `busy`, and keeps

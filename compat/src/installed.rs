@@ -1,4 +1,4 @@
-//! The program that `./x packages` builds from the packages. It takes a lock in turns with each `hasp` in its arguments.
+//! `./x packages` builds this program from the packages. It takes a lock in turns with each `hasp` in its arguments.
 
 use std::error::Error;
 use std::process::Command;

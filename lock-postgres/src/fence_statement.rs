@@ -32,7 +32,7 @@ const NO_TOKEN: i64 = -1;
 ///
 /// ```no_run
 /// # use lock_core::LockGuard;
-/// # async fn example(client: &mut tokio_postgres::Client, guard: LockGuard) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn pay(client: &mut tokio_postgres::Client, guard: LockGuard) -> Result<(), Box<dyn std::error::Error>> {
 /// use lock_postgres::FenceStatement;
 ///
 /// let transaction = client.transaction().await?;

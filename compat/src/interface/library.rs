@@ -48,7 +48,7 @@ fn read(json: &Path) -> Result<Crate> {
     if *format != FORMAT_VERSION {
         let says = format!(
             "This rustdoc writes JSON of format {format}, and the crate public-api reads format {FORMAT_VERSION}. Run: \
-             rustup run {RUST} ./x check\nTo move to a newer compiler, update public-api and rustdoc-types in Cargo.toml."
+             rustup run {RUST} ./x check\nFor a newer compiler, update public-api and rustdoc-types in Cargo.toml."
         );
         return Err(says.into());
     }

@@ -27,7 +27,7 @@ pub(crate) fn excludes(servers: &Servers, strategy: &str, first: Version, second
     assert_eq!(client(second, &lock).line(), "held");
 }
 
-/// The versions migrate in turns, while a lock is held. After each migration both lock and fence, also through a pooler.
+/// The versions migrate in turns, while a lock is held. After each turn both lock and fence, also through a pooler.
 pub(crate) fn tables_serve_both(first: Version, second: Version) {
     let server = PostgresServer::start().unwrap();
     let pooler = PgBouncer::start(&server).unwrap();
