@@ -465,7 +465,9 @@ interop() {
             step "fetch $client" fetch "$client"
         done
     fi
-    HASP_INTEROP=$(realpath "$TARGET/interop") cargo run --quiet -p lock-interop -- "$@"
+    # With an example among the targets, cargo chooses the features of the tests, and reuses their build.
+    cargo build --quiet --workspace --all-features --example hold_a_lock --bin lock-interop
+    HASP_INTEROP=$(realpath "$TARGET/interop") "$TARGET/debug/lock-interop" "$@"
 }
 
 # Whether a client has been downloaded, and its driver has been built since the last change of its files.
