@@ -139,7 +139,15 @@ impl Stores {
             if strategies.iter().any(|strategy| strategy.kind().store() == store) {
                 let version = version(store, &self.deployment(store)?.urls()).await;
                 let version = format!("{software} {}", version.as_deref().unwrap_or("of unknown version"));
-                stores.push(StoreInfo { name: name.to_owned(), version, private: !self.0.existing.contains(store) });
+                let users = strategies.iter().filter(|strategy| strategy.kind().store() == store);
+                stores.push(StoreInfo {
+                    name: name.to_owned(),
+                    version,
+                    private: !self.0.existing.contains(store),
+                    nodes: Some(self.deployment(store)?.urls().len()),
+                    durability: None,
+                    strategies: users.map(|strategy| strategy.name().to_owned()).collect(),
+                });
             }
         }
         Ok(stores)

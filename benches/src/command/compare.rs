@@ -15,7 +15,7 @@ use crate::servers::ServerOptions;
 use crate::workload::Workload;
 
 /// The faults in which the strategies differ most.
-pub(crate) const REPRESENTATIVE_FAULTS: [&str; 8] = ["S01", "S04", "S07", "S07+f", "S11", "S18", "S19", "S36"];
+pub(crate) const REPRESENTATIVE_FAULTS: [&str; 9] = ["S01", "S04", "S07", "S07+f", "S11", "S18", "S19", "S33", "S36"];
 
 /// Compare all strategies: what each one costs, and what breaks it.
 ///
@@ -26,13 +26,13 @@ pub(crate) const REPRESENTATIVE_FAULTS: [&str; 8] = ["S01", "S04", "S07", "S07+f
 /// these raw commands, and not the absolute figures, which depend on the machine and its load. The report shows how far
 /// the rounds differ.
 ///
-/// The faults are S01, S04, S07, S07+f, S11, S18, S19 and S36. For example, in S07 the holder is paused past its
+/// The faults are S01, S04, S07, S07+f, S11, S18, S19, S33 and S36. For example, in S07 the holder is paused past its
 /// deadline, and then writes. `./x list` describes the steps of each fault. With --full, all faults are played.
 ///
 /// Ctrl-C ends the run, and the report has what was measured until then.
 #[derive(Debug, Args)]
 pub(crate) struct Compare {
-    /// Measure only two workloads, and play four faults: half a minute, for a demonstration.
+    /// Measure only two workloads, and play five faults: half a minute, for a demonstration.
     #[arg(long)]
     quick: bool,
     /// Measure every workload at every size, and play all faults: up to 25 minutes.
@@ -73,7 +73,7 @@ impl Compare {
         };
         let workloads = if self.workload.is_empty() { Workload::of_profile(profile) } else { self.workload.clone() };
         let scenarios = match profile {
-            Profile::Quick => find(&["S07", "S07+f", "S18", "S19"])?,
+            Profile::Quick => find(&["S07", "S07+f", "S18", "S19", "S33"])?,
             Profile::Default => find(&REPRESENTATIVE_FAULTS)?,
             Profile::Full => catalogue::all().collect(),
         };

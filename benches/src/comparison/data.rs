@@ -92,6 +92,25 @@ pub(crate) struct StoreInfo {
     pub(crate) version: String,
     /// Whether the run started it, and stopped it at the end. Otherwise it was the reader's own.
     pub(crate) private: bool,
+    /// How many servers the workloads connected to. Faults may start more, such as a replica.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) nodes: Option<usize>,
+    /// When it wrote to its disk while it was measured. None if it does not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) durability: Option<Durability>,
+    /// The strategies that keep their locks in it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) strategies: Vec<String>,
+}
+
+/// When a store writes to its disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Durability {
+    /// Whether a grant is on the disk before the store answers.
+    pub(crate) synced: bool,
+    /// The settings that decide this, such as `fsync=on, synchronous_commit=on`.
+    pub(crate) settings: String,
 }
 
 /// A strategy.
