@@ -8,6 +8,7 @@ use lock_lab::contender::process;
 use lock_lab::existing::Unclear;
 use lock_lab::failure::{Failure, Unknown};
 use lock_lab::soak::expectation::NotSoakable;
+use lock_stores::client::NotBuilt;
 use schemars::schema_for;
 
 use crate::command::bench::Bench;
@@ -91,12 +92,13 @@ pub(crate) fn run() -> ExitCode {
 }
 
 /// Whether the user can fix the error: an unknown name, another misuse, a strategy that cannot be soaked, a missing
-/// server program, or no free port.
+/// server program or feature, or no free port.
 fn is_usage(error: &Failure) -> bool {
     let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
     error.is::<Unknown>()
         || error.is::<Unclear>()
         || error.is::<Misuse>()
+        || error.is::<NotBuilt>()
         || error.is::<NotSoakable>()
         || matches!(kind, Some(io::ErrorKind::NotFound | io::ErrorKind::AddrInUse))
 }
@@ -108,9 +110,9 @@ const UNAVAILABLE: u8 = 69;
 impl Command {
     fn run(self) -> Result<u8, Failure> {
         match self {
-            Self::Compare(command) => command.servers.clone().run(|existing| command.run(existing)),
-            Self::Faults(command) => command.servers.clone().run(|existing| command.run(existing)),
-            Self::Bench(command) => command.servers.clone().run(|existing| or_interrupted(command.run(existing))),
+            Self::Compare(command) => command.run(),
+            Self::Faults(command) => command.run(),
+            Self::Bench(command) => command.run(),
             Self::Report(command) => command.run(),
             Self::Timeline(command) => runtime()?.block_on(command.run()),
             Self::Mutants(command) => runtime()?.block_on(command.run()),

@@ -7,11 +7,12 @@ pub(crate) mod file;
 mod guarantee;
 mod results;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::SystemTime;
 
 use lock_lab::existing::ExistingServers;
-use lock_lab::failure::Failure;
+use lock_lab::failure::{Failure, NotPlayable};
 use lock_lab::matrix::{self, Cell};
 use lock_lab::progress::Progress;
 use lock_lab::scenario::Scenario;
@@ -36,6 +37,10 @@ pub(crate) struct Plan {
     pub(crate) peers: Vec<Peer>,
     pub(crate) workloads: Vec<Workload>,
     pub(crate) scenarios: Vec<&'static Scenario>,
+    /// Whether there is a Redis, to whose raw commands all costs are relative.
+    pub(crate) has_redis: bool,
+    /// The stores that are missing, a sentence each.
+    pub(crate) left_out: Vec<String>,
 }
 
 impl Comparison {
@@ -58,7 +63,7 @@ impl Comparison {
             measurements: Vec::new(),
             scenarios: plan.scenarios.iter().map(|scenario| ScenarioInfo::new(scenario)).collect(),
             faults: Vec::new(),
-            left_out: Vec::new(),
+            left_out: plan.left_out.clone(),
             changes: None,
         }
     }
@@ -90,7 +95,7 @@ pub(crate) async fn run(plan: &Plan, program: &Path, progress: &mut Progress) ->
     comparison.workloads = plan.workloads.iter().filter(is_measured).map(|workload| workload.info()).collect();
     comparison.measurements = measured.measurements;
     comparison.as_documented = measured.failures.is_empty();
-    comparison.left_out = measured.failures;
+    comparison.left_out.extend(measured.failures);
     comparison.faults = cells.into_iter().map(FaultResult::from).collect();
     comparison.left_out.extend(left_out(&comparison.faults));
     comparison.interrupted = interrupted;
@@ -100,14 +105,23 @@ pub(crate) async fn run(plan: &Plan, program: &Path, progress: &mut Progress) ->
     Ok(comparison)
 }
 
-/// The faults that were not played on the user's own servers.
-fn left_out(faults: &[FaultResult]) -> Option<String> {
-    let is_left_out =
-        |fault: &&FaultResult| fault.observed == Effect::NotPlayed && fault.inconclusive_because.is_some();
-    let mut ids: Vec<_> = faults.iter().filter(is_left_out).map(|fault| &*fault.scenario).collect();
-    ids.dedup();
-    (!ids.is_empty())
-        .then(|| format!("{} on your own servers, because this needs control of the server", ids.join(", ")))
+/// The faults that apply but were not played, with a sentence for each reason.
+fn left_out(faults: &[FaultResult]) -> Vec<String> {
+    let mut by_reason = BTreeMap::<_, Vec<_>>::new();
+    for fault in faults.iter().filter(|fault| fault.observed == Effect::NotPlayed) {
+        if let Some(reason) = &fault.inconclusive_because {
+            by_reason.entry(reason.as_str()).or_default().push(&*fault.scenario);
+        }
+    }
+    let sentence = |(reason, mut ids): (&str, Vec<&str>)| {
+        ids.dedup();
+        if reason == NotPlayable::NO_CONTROL.0 {
+            format!("{} on your own servers, because this needs control of the server", ids.join(", "))
+        } else {
+            format!("{}, because {reason}", ids.join(", "))
+        }
+    };
+    by_reason.into_iter().map(sentence).collect()
 }
 
 async fn measure_and_play(
@@ -118,7 +132,7 @@ async fn measure_and_play(
     cells: &mut Vec<Cell>,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
-    let stores = Stores::new(plan.existing.clone());
+    let stores = Stores::new(plan.existing.clone(), plan.has_redis);
     environment.stores = stores.describe(&plan.strategies).await?;
     let size = |workload: &Workload| (*workload, Size::of(*workload, plan.profile));
     let workloads: Vec<_> = plan.workloads.iter().map(size).collect();

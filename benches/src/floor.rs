@@ -1,24 +1,13 @@
 //! The floors: the same work as a lock does, by raw commands of the store and without a lock library. The connections
-//! to Redis have the same settings as those of `lock-redis`.
+//! to Redis have the same settings as those of `lock-redis`. `lock-stores` has the commands.
 
-mod etcd;
-pub(crate) mod handover;
-mod postgres;
-mod quorum;
-mod redis;
-mod zookeeper;
-
-use std::fmt;
+use std::sync::Arc;
 
 use lock_lab::failure::Failure;
 use lock_lab::strategy::endpoint::Endpoint;
 use lock_lab::strategy::kind::{Kind, Store};
-
-use self::etcd::EtcdTxns;
-use self::postgres::PostgresRows;
-use self::quorum::Quorum;
-use self::redis::OneRedis;
-use self::zookeeper::ZooKeeperNodes;
+use lock_stores::redis::floor::with_token_scripts;
+use lock_stores::yardstick::Floor;
 
 /// The commands of a floor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -89,7 +78,7 @@ impl FloorKind {
     }
 
     /// The name of its [`request`](Floor::request) in reports. The scripts of `Token` are the floor of a whole
-    /// [hand-over](handover) instead.
+    /// hand-over instead.
     #[must_use]
     pub(crate) const fn request_name(self) -> &'static str {
         match self {
@@ -113,133 +102,30 @@ impl FloorKind {
             Self::PostgresRows => "raw-postgres-update",
         }
     }
-}
 
-/// A connected floor. Clones share the connection.
-#[derive(Clone)]
-pub(crate) enum Floor {
-    Redis(OneRedis),
-    Quorum(Quorum),
-    Etcd(EtcdTxns),
-    ZooKeeper(ZooKeeperNodes),
-    Postgres(PostgresRows),
-}
-
-impl Floor {
     /// Connects, and loads the scripts.
-    ///
-    /// # Errors
-    ///
-    /// If the server cannot be reached or refuses the connection.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: the connection is closed.
-    pub(crate) async fn connect(kind: FloorKind, at: &Endpoint) -> Result<Self, Failure> {
-        Ok(match kind {
-            FloorKind::SetNx => Self::Redis(OneRedis::connect(at, false).await?),
-            FloorKind::TokenScripts => Self::Redis(OneRedis::connect(at, true).await?),
-            FloorKind::Quorum => Self::Quorum(Quorum::connect(at).await?),
-            FloorKind::EtcdTxns => Self::Etcd(EtcdTxns::connect(at).await?),
-            FloorKind::ZooKeeperNodes => Self::ZooKeeper(ZooKeeperNodes::connect(at).await?),
-            FloorKind::PostgresRows => Self::Postgres(PostgresRows::connect(at).await?),
-        })
-    }
-
-    /// Prepares the commands for one key.
-    #[must_use]
-    pub(crate) fn key(&self, name: &str) -> FloorKey {
-        FloorKey { floor: self.clone(), name: name.to_owned(), value: format!("{:032x}", fastrand::u128(..)) }
-    }
-
-    /// Sends one small request: a PING, or a read. For etcd it is a transaction, which etcd writes to disk before it
-    /// answers. For PostgreSQL it is a message from one connection to another.
-    ///
-    /// # Errors
-    ///
-    /// If it fails.
-    pub(crate) async fn request(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) async fn connect(self, at: &Endpoint) -> Result<Arc<dyn Floor>, Failure> {
         match self {
-            Self::Redis(redis) => redis.ping().await,
-            Self::Quorum(nodes) => nodes.ping().await,
-            Self::Etcd(etcd) => etcd.put(name).await,
-            Self::ZooKeeper(zookeeper) => zookeeper.exists().await,
-            Self::Postgres(rows) => rows.notify().await,
-        }
-    }
-
-    /// Creates keys that [`renew`](Self::renew) renews. On etcd and `ZooKeeper`, a lease or a session renews any number
-    /// of keys, so none is needed.
-    ///
-    /// # Errors
-    ///
-    /// If a command fails.
-    pub(crate) async fn hold(&self, names: &[String]) -> Result<(), Failure> {
-        match self {
-            Self::Redis(redis) => redis.hold(names).await,
-            Self::Quorum(nodes) => nodes.hold(names).await,
-            Self::Etcd(_) | Self::ZooKeeper(_) => Ok(()),
-            Self::Postgres(rows) => rows.hold(names).await,
-        }
-    }
-
-    /// Renews all of these keys once: on Redis by a script for each key, which checks the owner, in one pipeline; on
-    /// etcd by a keep-alive of their lease; on `ZooKeeper` by a request, which keeps their session alive; on PostgreSQL by
-    /// one statement.
-    ///
-    /// # Errors
-    ///
-    /// If a key has ended, or a command fails.
-    pub(crate) async fn renew(&self, names: &[String]) -> Result<(), Failure> {
-        match self {
-            Self::Redis(redis) => redis.renew(names).await,
-            Self::Quorum(nodes) => nodes.renew(names).await,
-            Self::Etcd(etcd) => etcd.keep_alive().await,
-            Self::ZooKeeper(zookeeper) => zookeeper.exists().await,
-            Self::Postgres(rows) => rows.renew(names).await,
+            Self::TokenScripts => with_token_scripts(at).await,
+            _ => lock_stores::client(self.store())?.floor(at).await,
         }
     }
 }
 
-impl fmt::Debug for Floor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = match self {
-            Self::Redis(_) => "Redis",
-            Self::Quorum(_) => "Quorum",
-            Self::Etcd(_) => "Etcd",
-            Self::ZooKeeper(_) => "ZooKeeper",
-            Self::Postgres(_) => "Postgres",
-        };
-        f.debug_struct(name).finish_non_exhaustive()
-    }
-}
-
-/// One key of a floor. The commands are built for each pair, as in a program without a library.
-#[derive(Debug)]
+/// One key of a floor.
 pub(crate) struct FloorKey {
-    floor: Floor,
+    floor: Arc<dyn Floor>,
     name: String,
     value: String,
 }
 
 impl FloorKey {
-    /// Acquires and releases once, and checks both replies.
-    ///
-    /// # Errors
-    ///
-    /// If a command fails, or if the lock was busy or lost.
-    ///
-    /// # Cancel safety
-    ///
-    /// Not cancel safe: the key may be left locked.
+    pub(crate) fn new(floor: &Arc<dyn Floor>, name: &str) -> Self {
+        Self { floor: Arc::clone(floor), name: name.to_owned(), value: format!("{:032x}", fastrand::u128(..)) }
+    }
+
+    /// Acquires and releases once.
     pub(crate) async fn pair(&self) -> Result<(), Failure> {
-        let Self { floor, name, value } = self;
-        match floor {
-            Floor::Redis(redis) => redis.pair(name, value).await,
-            Floor::Quorum(nodes) => nodes.pair(name, value).await,
-            Floor::Etcd(etcd) => etcd.pair(name).await,
-            Floor::ZooKeeper(zookeeper) => zookeeper.pair(name).await,
-            Floor::Postgres(rows) => rows.pair(name, value).await,
-        }
+        self.floor.pair(&self.name, &self.value).await
     }
 }

@@ -1,5 +1,6 @@
 //! The program behind `./x compare`, `faults`, `timeline`, `mutants`, `soak`, `sweep`, `bench` and `list`. It shows
-//! how fast each lock strategy is, and which faults break it. The faults themselves are in `lock-lab`.
+//! how fast each lock strategy is, and which faults break it. The faults themselves are in `lock-lab`, and the
+//! clients of the stores in `lock-stores`.
 //!
 //! Each workload has a file in `workload/`. A *floor* is the cost of a lock without a library: the same work, done with
 //! raw commands of the store. `floor.rs` defines the floors.
@@ -15,6 +16,7 @@ mod peer;
 mod performance_page;
 mod report;
 mod results;
+mod selection;
 mod servers;
 mod stores;
 mod table;

@@ -1,17 +1,9 @@
 //! Other lock libraries, which run beside our strategies. Each is used as its documentation shows it, with its default
 //! settings.
 
-use std::time::Duration;
-
-use etcd_client::LockOptions as EtcdOptions;
 use lock_lab::existing::ExistingServers;
-use lock_lab::failure::Failure;
 use lock_lab::strategy::Strategy;
-use lock_lab::strategy::address::{EtcdAddress, zookeeper_hosts};
-use lock_lab::strategy::endpoint::Endpoint;
 use lock_lab::strategy::kind::Store;
-use rslock::LockManager;
-use zookeeper_client::{Acls, CreateMode, LockOptions, LockPrefix, OwnedLockClient};
 
 /// A library, and the store that it uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,100 +62,7 @@ impl Peer {
 
         let library = self.name().trim_end_matches("-quorum");
         let package = PACKAGES.split_once(&format!("name = \"{library}\"\nversion = \""));
-        package.and_then(|(_, rest)| rest.split('"').next()).expect("this crate depends on the library")
-    }
-
-    /// Connects a client.
-    ///
-    /// # Errors
-    ///
-    /// If the server cannot be reached.
-    pub(crate) async fn connect(self, at: &Endpoint) -> Result<PeerClient, Failure> {
-        Ok(match self {
-            Self::Rslock | Self::RslockQuorum => {
-                let manager = LockManager::new(at.urls.clone());
-                // Unlike `acquire`, `lock` does not retry for ever if no server answers.
-                manager.lock("connected", TTL).await?.release().await;
-                PeerClient::Rslock(manager)
-            }
-            Self::EtcdClient => {
-                let mut client = EtcdAddress::new(&at.urls).connect().await?;
-                let lease = client.lease_grant(SESSION_S, None).await?.id();
-                PeerClient::Etcd(Box::new(client), lease)
-            }
-            Self::ZooKeeperClient => {
-                PeerClient::ZooKeeper(zookeeper_client::Client::connect(&zookeeper_hosts(&at.urls)).await?)
-            }
-        })
-    }
-}
-
-/// The default of our own leases.
-const TTL: Duration = Duration::from_secs(30);
-
-/// The lease of an etcd client. It is longer than any measurement, so nothing has to renew it.
-const SESSION_S: i64 = 3_600;
-
-/// A connected client. Clones share the connection.
-#[derive(Clone)]
-pub(crate) enum PeerClient {
-    Rslock(LockManager),
-    Etcd(Box<etcd_client::Client>, i64),
-    ZooKeeper(zookeeper_client::Client),
-}
-
-/// A lock of a client.
-#[derive(Clone)]
-pub(crate) struct PeerLock {
-    client: PeerClient,
-    name: String,
-}
-
-/// A lock that is held.
-pub(crate) enum PeerGuard {
-    Rslock(rslock::LockGuard),
-    Etcd(Box<etcd_client::Client>, Vec<u8>),
-    ZooKeeper(OwnedLockClient),
-}
-
-impl PeerClient {
-    pub(crate) fn lock(&self, name: &str) -> PeerLock {
-        PeerLock { client: self.clone(), name: name.to_owned() }
-    }
-}
-
-impl PeerLock {
-    /// Waits for the lock.
-    pub(crate) async fn acquire(&self) -> Result<PeerGuard, Failure> {
-        let Self { client, name } = self;
-        Ok(match client {
-            PeerClient::Rslock(manager) => PeerGuard::Rslock(manager.acquire(name.as_str(), TTL).await?),
-            PeerClient::Etcd(client, lease) => {
-                let options = EtcdOptions::new().with_lease(*lease);
-                let granted = client.lock_client().lock(name.as_str(), Some(options)).await?;
-                PeerGuard::Etcd(client.clone(), granted.key().to_vec())
-            }
-            PeerClient::ZooKeeper(client) => {
-                let (folder, acls) = (format!("/{name}"), Acls::anyone_all());
-                let options = LockOptions::new(acls).with_ancestor_options(CreateMode::Persistent.with_acls(acls))?;
-                let held = client.lock(LockPrefix::new_curator(&folder, "lock-")?, b"", options).await?;
-                PeerGuard::ZooKeeper(held.into_owned())
-            }
-        })
-    }
-}
-
-impl PeerGuard {
-    pub(crate) async fn release(self) -> Result<(), Failure> {
-        match self {
-            Self::Rslock(guard) => guard.release().await,
-            Self::Etcd(client, key) => {
-                client.lock_client().unlock(key).await?;
-            }
-            // This deletes the node in a task of its own.
-            Self::ZooKeeper(guard) => drop(guard),
-        }
-        Ok(())
+        package.and_then(|(_, rest)| rest.split('"').next()).expect("lock-stores depends on the library")
     }
 }
 

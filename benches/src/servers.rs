@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
+use lock_lab::strategy::kind::Store;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
@@ -23,7 +24,8 @@ pub(crate) struct ServerOptions {
     /// The command uses these servers only as any client does. Its keys have `hasp-compare-` and a random number in
     /// their names, and are removed at the end, also after an error or Ctrl-C. If the command is killed, such keys
     /// remain. On Redis, test locks named `hasp-probe-` exist for a moment, and scripts stay in the script cache.
-    /// Faults that need control of the server are left out.
+    /// Faults that need control of the server are left out. A run that may not fit into the free memory of a Redis is
+    /// refused.
     #[arg(long, value_name = "STORE=URL")]
     servers: Vec<String>,
 }
@@ -39,14 +41,19 @@ impl fmt::Debug for ServerOptions {
 const TERMINATED: u8 = 143;
 
 impl ServerOptions {
-    /// Checks the servers, runs a command with them, and then removes the keys of the run.
+    /// Checks the servers, runs a command with them, and then removes the keys of the run. `locks` says how many locks
+    /// the command may use on a store.
     ///
     /// The command has its own runtime, which ends first. So no task of the command can write another key.
     ///
     /// # Errors
     ///
     /// If a server cannot be used, or if the command or the removal fails.
-    pub(crate) fn run<F>(&self, command: impl FnOnce(ExistingServers) -> F) -> Result<u8, Failure>
+    pub(crate) fn run<F>(
+        &self,
+        locks: impl Fn(Store) -> u64 + Send,
+        command: impl FnOnce(ExistingServers) -> F,
+    ) -> Result<u8, Failure>
     where
         F: Future<Output = Result<u8, Failure>>,
     {
@@ -57,11 +64,15 @@ impl ServerOptions {
             return runtime.block_on(command(ExistingServers::default()));
         }
         let mut existing = ExistingServers::new(&self.servers)?;
+        let evictions = runtime.block_on(existing.check_memory(locks))?;
         let checked_and_run = async {
             tokio::select! {
                 biased;
                 interrupted = ctrl_c() => return Ok(interrupted.map(|()| INTERRUPTED)?),
                 checked = existing.check() => checked?,
+            }
+            if existing.has_unknown_memory(&evictions) {
+                eprintln!("warning: a Redis does not tell its free memory (INFO); if it fills up, it may evict keys");
             }
             // The command handles Ctrl-C itself, so that it can report what it has done.
             command(existing.clone()).await
@@ -75,7 +86,10 @@ impl ServerOptions {
             }
         });
         runtime.shutdown_timeout(LIMIT);
-        let removed = self::runtime()?.block_on(existing.remove_keys());
+        let removed = self::runtime()?.block_on(async {
+            existing.remove_keys().await?;
+            evictions.check_unchanged().await
+        });
         // Both errors matter, and only one can be returned.
         if let (Err(_), Err(error)) = (&outcome, &removed) {
             eprintln!("error: {error}");

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use lock_lab::existing::ExistingServers;
 use lock_lab::lab::deployment::Deployment;
+use lock_lab::lab::durable;
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::endpoint::Endpoint;
 use lock_lab::strategy::kind::{NODES, Store};
-use lock_lab::version::version;
 use lock_memory::Memory;
+use lock_stores::client;
 use lock_testkit::fault::{Direction, Proxy};
 use lock_testkit::{EtcdCluster, PostgresServer, RedisNodes, RedisServer, ZooKeeperEnsemble};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
-use crate::comparison::data::StoreInfo;
+use crate::comparison::data::{Durability, StoreInfo};
 
 /// The stores of a run. Private servers start on first use. Clones share them, and they stop when the last clone is
 /// dropped.
@@ -24,6 +26,7 @@ pub(crate) struct Stores(Arc<Inner>);
 
 struct Inner {
     existing: ExistingServers,
+    has_redis: bool,
     redis: OnceLock<RedisServer>,
     nodes: OnceLock<RedisNodes>,
     etcd: OnceLock<EtcdCluster>,
@@ -40,10 +43,15 @@ pub(crate) struct Proxied {
 }
 
 impl Stores {
-    /// Uses these servers, and private ones for all other stores.
-    pub(crate) fn new(existing: ExistingServers) -> Self {
+    /// Uses these servers, and private ones for all other stores. Without `has_redis`, nothing is measured on Redis.
+    pub(crate) fn new(existing: ExistingServers, has_redis: bool) -> Self {
         let (redis, nodes, etcd, zookeeper, postgres) = Default::default();
-        Self(Arc::new(Inner { existing, redis, nodes, etcd, zookeeper, postgres }))
+        Self(Arc::new(Inner { existing, has_redis, redis, nodes, etcd, zookeeper, postgres }))
+    }
+
+    /// Whether the run can use this store.
+    pub(crate) fn has(&self, store: Store) -> bool {
+        store != Store::Redis || self.0.has_redis
     }
 
     /// One private Redis server.
@@ -61,18 +69,15 @@ impl Stores {
         started(&self.0.etcd, EtcdCluster::start)
     }
 
-    /// A private `ZooKeeper` with one server. A short tick ends sessions on time, and sessions may last up to a minute.
+    /// A private `ZooKeeper` with one server.
     fn zookeeper(&self) -> io::Result<&ZooKeeperEnsemble> {
-        let start = || {
-            ZooKeeperEnsemble::builder(1).tick(Duration::from_millis(200)).config("maxSessionTimeout", "60000").start()
-        };
-        started(&self.0.zookeeper, start)
+        started(&self.0.zookeeper, durable::zookeeper)
     }
 
     /// A private `PostgreSQL` server that counts its statements.
     fn postgres(&self) -> io::Result<&PostgresServer> {
         let start = || {
-            let server = PostgresServer::builder()
+            let server = durable::postgres()
                 .config("shared_preload_libraries", "pg_stat_statements")
                 .config("max_connections", "500")
                 .start()?;
@@ -122,7 +127,7 @@ impl Stores {
         self.0.existing.key(&format!("bench/{name}"))
     }
 
-    /// The stores of these strategies, with their versions. Private ones are started.
+    /// The stores of these strategies, with their versions and settings. Private ones are started.
     ///
     /// # Errors
     ///
@@ -137,15 +142,19 @@ impl Stores {
             (Store::Postgres, "PostgreSQL", "PostgreSQL"),
         ] {
             if strategies.iter().any(|strategy| strategy.kind().store() == store) {
-                let version = version(store, &self.deployment(store)?.urls()).await;
-                let version = format!("{software} {}", version.as_deref().unwrap_or("of unknown version"));
+                let (urls, private) = (self.deployment(store)?.urls(), !self.0.existing.contains(store));
+                let told = lock_stores::describe(store, &urls).await;
+                let version = match &told {
+                    Some(told) => format!("{} {}", told.software, told.version),
+                    None => format!("{software} of unknown version"),
+                };
                 let users = strategies.iter().filter(|strategy| strategy.kind().store() == store);
                 stores.push(StoreInfo {
                     name: name.to_owned(),
                     version,
-                    private: !self.0.existing.contains(store),
-                    nodes: Some(self.deployment(store)?.urls().len()),
-                    durability: None,
+                    private,
+                    nodes: Some(urls.len()),
+                    durability: told.and_then(|told| told.durability).map(|told| durability(told, private)),
                     strategies: users.map(|strategy| strategy.name().to_owned()).collect(),
                 });
             }
@@ -177,6 +186,17 @@ impl Stores {
         }
     }
 }
+
+/// What a server's settings achieve. A private server has its files in the temporary folder, and a sync costs nothing if
+/// that is in memory.
+fn durability(client::Durability { synced, settings }: client::Durability, is_private: bool) -> Durability {
+    let is_in_memory = || statfs(&std::env::temp_dir()).is_ok_and(|folder| folder.filesystem_type() == TMPFS_MAGIC);
+    if synced && is_private && is_in_memory() {
+        return Durability { synced: false, settings: format!("{settings}, but TMPDIR is in memory") };
+    }
+    Durability { synced, settings }
+}
+
 fn reads(server: &RedisServer) -> Option<u64> {
     let info: String = server.command(&["INFO", "stats"]).ok()?;
     info.lines().find_map(|line| line.strip_prefix("total_reads_processed:")?.trim().parse().ok())

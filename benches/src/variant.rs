@@ -7,8 +7,7 @@ use futures_util::FutureExt;
 use lock_core::backend::Backend;
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::kind::Kind;
-use lock_lab::strategy::ours::pool;
-use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions};
+use lock_stores::redis::variant::{token_over_a_pool, unfenced_token};
 use lock_testkit::Immediate;
 
 use crate::workload::Workload;
@@ -22,30 +21,6 @@ pub(crate) fn with_variants(workload: Workload, strategies: &[Strategy]) -> Vec<
     };
     let is_of_one = |variant: &Strategy| strategies.iter().any(|strategy| strategy.kind() == variant.kind());
     strategies.iter().copied().chain(variants.into_iter().filter(is_of_one)).collect()
-}
-
-fn unfenced_token() -> Strategy {
-    let summary = "as redis-token, without fencing tokens";
-    Strategy::new("redis-token-unfenced", "hasp-Token-unfenced", summary, Kind::Token, |at| {
-        async {
-            let options = ConnectionOptions::new().with_request_limit(at.request_limit);
-            let connection = Connection::connect_with(&at.urls[0], options).await?;
-            let options = TokenOptions::new().without_fencing();
-            Ok(Arc::new(Token::from_connection(connection, options).await?) as Arc<dyn Backend>)
-        }
-        .boxed()
-    })
-}
-
-fn token_over_a_pool() -> Strategy {
-    Strategy::new("redis-token-pool", "hasp-Token-pool", "as redis-token, over a pool of 16", Kind::Token, |at| {
-        async {
-            let options = ConnectionOptions::new().with_request_limit(at.request_limit);
-            let connection = Connection::from_pool(pool(&at.urls[0])?, options).await?;
-            Ok(Arc::new(Token::from_connection(connection, TokenOptions::new()).await?) as Arc<dyn Backend>)
-        }
-        .boxed()
-    })
 }
 
 /// `lock-core` alone: the store answers at once.

@@ -89,6 +89,13 @@ impl Workload {
         matches!(self, Self::Uncontended | Self::Throughput | Self::Handover)
     }
 
+    /// How many locks it may use on a store.
+    pub(crate) fn locks_on(self, store: Store, size: Size, strategies: &[Strategy]) -> u64 {
+        let most = size.at.iter().copied().max().unwrap_or(1);
+        let subjects = self.subjects(None, strategies, &[]);
+        subjects.iter().filter(|subject| subject.store() == store).map(|_| u64::from(most)).sum()
+    }
+
     /// Plays one round, or [several](Self::rounds_at_once).
     async fn play(self, run: &Run<'_>, at: u32) -> Result<Vec<Round>, Failure> {
         const HERD: Crowd = Crowd { tasks: 100, clients: 10, hold: Duration::from_millis(1) };

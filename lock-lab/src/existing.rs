@@ -5,6 +5,7 @@
 //! the fault is left out. At the end, [`remove_keys`](ExistingServers::remove_keys) deletes the keys of the run.
 
 mod check;
+mod memory;
 mod option;
 mod removal;
 
@@ -16,6 +17,7 @@ use crate::lab::deployment::Deployment;
 use crate::strategy::address::with_setting;
 use crate::strategy::kind::Store;
 
+pub use self::memory::Evictions;
 pub use self::option::Unclear;
 
 /// The servers that existed before the run, by store. The default has none.

@@ -1,10 +1,14 @@
 //! Errors that prevent a run. They say nothing about the lock.
 
 use std::error::Error;
-use std::fmt;
+use std::{fmt, io};
 
-/// Why a measurement or a scenario could not be run.
-pub type Failure = Box<dyn Error + Send + Sync>;
+pub use lock_stores::Failure;
+
+/// Whether a private server did not start because it is not installed.
+pub(crate) fn is_missing_program(error: &Failure) -> bool {
+    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound)
+}
 
 /// There is no strategy or scenario with this name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,14 +32,16 @@ impl fmt::Display for Unknown {
 
 impl Error for Unknown {}
 
-/// Why a fault cannot be played on servers that existed before the run. This says nothing about the lock.
+/// Why a fault cannot be played with the servers that there are. This says nothing about the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct NotPlayable(pub(crate) &'static str);
+pub struct NotPlayable(pub &'static str);
 
 impl NotPlayable {
     /// The fault stops, restarts, configures or reads a server, or sets its clock.
-    pub(crate) const NO_CONTROL: Self =
+    pub const NO_CONTROL: Self =
         Self("this fault needs control of the server, and yours is only used as any client uses it");
+    /// The fault guards a counter in Redis, whichever store has the lock.
+    pub(crate) const NO_REDIS: Self = Self("this fault needs redis-server, which is missing");
 }
 
 impl fmt::Display for NotPlayable {

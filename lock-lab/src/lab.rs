@@ -1,6 +1,7 @@
 //! Private servers that scenarios share, and clocks that scenarios can set.
 
 pub mod deployment;
+pub mod durable;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lock_clock::{Clock, Clocks, Slot};
-use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, PostgresServer, PostgresServerBuilder, RedisServer, TempFolder, ZooKeeperEnsemble};
 
 use self::deployment::Deployment;
 use crate::existing::ExistingServers;
@@ -21,7 +22,8 @@ pub(crate) struct Lab {
     program: PathBuf,
     clocks: Arc<Clocks>,
     existing: ExistingServers,
-    redis: Clocked<RedisServer>,
+    /// Or why there is no redis-server. Most faults of the other stores need none.
+    redis: Result<Clocked<RedisServer>, String>,
     nodes: OnceLock<Vec<Clocked<RedisServer>>>,
     etcd: OnceLock<EtcdCluster>,
     zookeeper: OnceLock<ZooKeeperEnsemble>,
@@ -37,20 +39,19 @@ pub(crate) struct Clocked<T> {
 }
 
 impl Lab {
-    /// Starts one Redis server. The other servers start on first use. `program` is the executable of the contenders.
+    /// Starts one Redis server, if it is installed. The other servers start on first use. `program` is the executable
+    /// of the contenders.
     ///
     /// # Errors
     ///
-    /// If there is no redis-server, or if it does not read the lab's clocks.
+    /// If redis-server does not start, or does not read the lab's clocks.
     pub(crate) fn start(program: &Path) -> Result<Self, Failure> {
         let folder = TempFolder::new("hasp-lab-")?;
         let clocks = Arc::new(Clocks::start_in(folder.path())?);
-        let redis = clocked_redis(&clocks, &[])?;
-        // Without this check, clocks that have no effect would go unnoticed.
-        redis.clock.prove(Clock::Wall, || {
-            let (seconds, micros): (u64, u64) = redis.server.command(&["TIME"]).map_err(io::Error::other)?;
-            Ok(Duration::from_secs(seconds) + Duration::from_micros(micros))
-        })?;
+        let redis = match proven_redis(&clocks) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(error.to_string()),
+            started => Ok(started?),
+        };
         let (nodes, etcd, zookeeper, postgres) = Default::default();
         let existing = ExistingServers::default();
         Ok(Self { program: program.to_owned(), clocks, existing, redis, nodes, etcd, zookeeper, postgres, folder })
@@ -101,12 +102,12 @@ impl Lab {
 
     pub(crate) fn redis(&self) -> Result<&Clocked<RedisServer>, Failure> {
         self.check_control(Store::Redis)?;
-        Ok(&self.redis)
+        Ok(self.redis.as_ref().map_err(|missing| io::Error::new(io::ErrorKind::NotFound, missing.clone()))?)
     }
 
     /// The Redis server for the resources that locks guard. It is always private.
-    pub(crate) const fn resources(&self) -> &RedisServer {
-        &self.redis.server
+    pub(crate) fn resources(&self) -> Result<&RedisServer, NotPlayable> {
+        self.redis.as_ref().map(|redis| &redis.server).map_err(|_| NotPlayable::NO_REDIS)
     }
 
     /// The five Redis servers of Redlock.
@@ -122,29 +123,32 @@ impl Lab {
         Ok(started(&self.etcd, EtcdCluster::start)?)
     }
 
-    /// A ZooKeeper with one server. A short tick ends sessions on time, and sessions may last up to a minute.
+    /// A ZooKeeper with one server.
     pub(crate) fn zookeeper(&self) -> Result<&ZooKeeperEnsemble, Failure> {
         self.check_control(Store::ZooKeeper)?;
-        let start = || {
-            ZooKeeperEnsemble::builder(1).tick(Duration::from_millis(200)).config("maxSessionTimeout", "60000").start()
-        };
-        Ok(started(&self.zookeeper, start)?)
+        Ok(started(&self.zookeeper, durable::zookeeper)?)
     }
 
     /// A `PostgreSQL` server. Its clock can be set.
     pub(crate) fn postgres(&self) -> Result<&Clocked<PostgresServer>, Failure> {
         self.check_control(Store::Postgres)?;
-        Ok(started(&self.postgres, || clocked_postgres(&self.clocks))?)
+        Ok(started(&self.postgres, || clocked_postgres(&self.clocks, durable::postgres()))?)
     }
 
     /// A `PostgreSQL` server for one scenario. Its clock can be set.
     pub(crate) fn own_postgres(&self) -> Result<Clocked<PostgresServer>, Failure> {
-        Ok(clocked_postgres(&self.clocks)?)
+        Ok(clocked_postgres(&self.clocks, PostgresServer::builder())?)
     }
 
     /// A Redis server for one scenario, with these configuration lines. Its clock can be set.
     pub(crate) fn own_redis(&self, config: &[(&str, &str)]) -> Result<Clocked<RedisServer>, Failure> {
         Ok(clocked_redis(&self.clocks, config)?)
+    }
+
+    /// The URLs of the shared servers, for what only their administrator may do.
+    pub(crate) fn private_urls(&self, store: Store) -> Result<Vec<String>, Failure> {
+        self.check_control(store)?;
+        Ok(self.deployment(store)?.urls())
     }
 
     /// The shared servers for strategies on this store.
@@ -154,13 +158,23 @@ impl Lab {
         }
         Ok(match store {
             Store::Process => Deployment::process(),
-            Store::Redis => Deployment::redis(&[&self.redis.server]),
+            Store::Redis => Deployment::redis(&[&self.redis()?.server]),
             Store::Nodes => Deployment::nodes(&self.nodes()?.iter().map(|node| &node.server).collect::<Vec<_>>()),
             Store::Etcd => Deployment::etcd(self.etcd()?),
             Store::ZooKeeper => Deployment::zookeeper(self.zookeeper()?),
             Store::Postgres => Deployment::postgres(&self.postgres()?.server),
         })
     }
+}
+
+fn proven_redis(clocks: &Clocks) -> io::Result<Clocked<RedisServer>> {
+    let redis = clocked_redis(clocks, &[])?;
+    // Without this check, clocks that have no effect would go unnoticed.
+    redis.clock.prove(Clock::Wall, || {
+        let (seconds, micros): (u64, u64) = redis.server.command(&["TIME"]).map_err(io::Error::other)?;
+        Ok(Duration::from_secs(seconds) + Duration::from_micros(micros))
+    })?;
+    Ok(redis)
 }
 
 fn clocked_redis(clocks: &Clocks, config: &[(&str, &str)]) -> io::Result<Clocked<RedisServer>> {
@@ -171,9 +185,8 @@ fn clocked_redis(clocks: &Clocks, config: &[(&str, &str)]) -> io::Result<Clocked
 }
 
 /// Starts a server, and checks that it reads the lab's clocks.
-fn clocked_postgres(clocks: &Clocks) -> io::Result<Clocked<PostgresServer>> {
+fn clocked_postgres(clocks: &Clocks, builder: PostgresServerBuilder) -> io::Result<Clocked<PostgresServer>> {
     let clock = clocks.slot()?;
-    let builder = PostgresServer::builder();
     let server = clock.env().into_iter().fold(builder, |builder, (name, value)| builder.env(name, value)).start()?;
     clock.prove(Clock::Wall, || {
         let rows = server.query("SELECT extract(epoch FROM clock_timestamp())")?;

@@ -37,4 +37,3 @@ pub mod strategy;
 pub mod sweep;
 pub mod timeline;
 mod transcript;
-pub mod version;

@@ -31,7 +31,7 @@ use lock_testkit::history::{Anomaly, History, Violation};
 
 use self::case::Case;
 use self::figure::Figure;
-use crate::failure::{Failure, NotPlayable};
+use crate::failure::{Failure, NotPlayable, is_missing_program};
 use crate::lab::Lab;
 use crate::recorder::Play;
 use crate::recording::Recording;
@@ -238,6 +238,10 @@ impl Scenario {
             Ok(Ok(())) => self.judge(&case.history, &case.figures()),
             Ok(Err(error)) => match error.downcast_ref() {
                 Some(NotPlayable(reason)) => (Observed::LeftOut(reason), Vec::new()),
+                // Whoever has own servers need not have their program, with which the scenario would start others.
+                None if lab.existing().contains(case.store()) && is_missing_program(&error) => {
+                    (Observed::LeftOut(NotPlayable::NO_CONTROL.0), Vec::new())
+                }
                 None => (Observed::Inconclusive(error.to_string()), Vec::new()),
             },
             Err(_) => (Observed::Inconclusive(format!("not finished within {LIMIT:?}")), Vec::new()),

@@ -8,14 +8,16 @@ use lock_core::backend::Exclusion;
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
 use lock_lab::progress::Progress;
-use lock_lab::strategy::{Strategy, named};
+use lock_lab::strategy::Strategy;
 use serde::Serialize;
 
+use super::or_interrupted;
 use crate::comparison::data::{Environment, Measurement, Profile};
 use crate::limits::Checked;
 use crate::peer::Peer;
 use crate::performance_page;
 use crate::results::Output;
+use crate::selection::StoreOptions;
 use crate::servers::ServerOptions;
 use crate::stores::Stores;
 use crate::table::Medium;
@@ -42,6 +44,8 @@ pub(crate) struct Bench {
     /// The strategies to measure, separated by commas [default: all].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     strategy: Vec<String>,
+    #[command(flatten)]
+    stores: StoreOptions,
     /// The workloads to run, separated by commas [default: all].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     workload: Vec<Workload>,
@@ -60,14 +64,28 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "FILE")]
     docs: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) servers: ServerOptions,
+    servers: ServerOptions,
     #[command(flatten)]
     output: Output,
 }
 
 impl Bench {
-    pub(crate) async fn run(self, existing: ExistingServers) -> Result<u8, Failure> {
-        let strategies = named::all(&self.strategy)?;
+    pub(crate) fn run(self) -> Result<u8, Failure> {
+        let strategies = self.stores.strategies(&self.strategy)?;
+        let locks = |store| {
+            let of = |workload: &Workload| {
+                workload.locks_on(store, self.size(*workload), &with_variants(*workload, &strategies))
+            };
+            self.workloads().iter().map(of).sum()
+        };
+        self.servers.run(locks, |existing| or_interrupted(self.measure(strategies.clone(), existing)))
+    }
+
+    fn workloads(&self) -> &[Workload] {
+        if self.workload.is_empty() { &Workload::ALL } else { &self.workload }
+    }
+
+    async fn measure(&self, strategies: Vec<Strategy>, existing: ExistingServers) -> Result<u8, Failure> {
         let page = match &self.docs {
             Some(path) => {
                 Some((path, fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?))
@@ -79,10 +97,10 @@ impl Bench {
         let (file, path) = results.create("bench", "jsonl")?;
         let mut lines = Lines { file, prints_json: self.output.json };
         let (peers, progress) = (Peer::of(&strategies, &existing), Progress::on_stderr());
-        let mut runner = Runner { strategies, peers, stores: Stores::new(existing), progress, failures: Vec::new() };
-        let workloads = if self.workload.is_empty() { &Workload::ALL[..] } else { &self.workload };
+        let mut runner =
+            Runner { strategies, peers, stores: Stores::new(existing, true), progress, failures: Vec::new() };
         let mut all = Vec::new();
-        for workload in workloads {
+        for workload in self.workloads() {
             let mut measured = runner.measure(*workload, self.size(*workload), |_| true).await;
             lines.write(&with_variants(*workload, &runner.strategies), &measured)?;
             if !self.output.json && !measured.is_empty() {

@@ -5,14 +5,18 @@ use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
 use lock_lab::progress::Progress;
 use lock_lab::scenario::{Scenario, catalogue};
-use lock_lab::strategy::named;
+use lock_lab::strategy::kind::Store;
+use lock_lab::strategy::{Strategy, named, ours};
 
+use super::Misuse;
 use crate::comparison::data::Profile;
 use crate::comparison::{self, Plan, baseline, file};
 use crate::peer::Peer;
 use crate::results::Output;
+use crate::selection::{Missing, StoreOptions, built};
 use crate::servers::ServerOptions;
 use crate::workload::Workload;
+use crate::workload::size::Size;
 
 /// The faults in which the strategies differ most.
 pub(crate) const REPRESENTATIVE_FAULTS: [&str; 9] = ["S01", "S04", "S07", "S07+f", "S11", "S18", "S19", "S33", "S36"];
@@ -29,6 +33,9 @@ pub(crate) const REPRESENTATIVE_FAULTS: [&str; 9] = ["S01", "S04", "S07", "S07+f
 /// The faults are S01, S04, S07, S07+f, S11, S18, S19, S33 and S36. For example, in S07 the holder is paused past its
 /// deadline, and then writes. `./x list` describes the steps of each fault. With --full, all faults are played.
 ///
+/// If the server of a store is missing and cannot be installed, the other stores are compared, and the report says how
+/// to add it. That is an error only if --strategy names one of its strategies.
+///
 /// Ctrl-C ends the run, and the report has what was measured until then.
 #[derive(Debug, Args)]
 pub(crate) struct Compare {
@@ -41,46 +48,80 @@ pub(crate) struct Compare {
     /// The strategies to compare, separated by commas [default: all].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     strategy: Vec<String>,
+    #[command(flatten)]
+    stores: StoreOptions,
     /// The workloads to run, separated by commas [default: all, or two with --quick].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     workload: Vec<Workload>,
     /// The JSON file of an earlier run. The report then marks what has changed by more than its noise.
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
+    #[arg(long, hide = true)]
+    missing: Vec<Missing>,
     #[command(flatten)]
-    pub(crate) servers: ServerOptions,
+    servers: ServerOptions,
     #[command(flatten)]
     output: Output,
 }
 
 impl Compare {
-    pub(crate) async fn run(self, existing: ExistingServers) -> Result<u8, Failure> {
-        let plan = self.plan(existing)?;
+    pub(crate) fn run(self) -> Result<u8, Failure> {
+        let wanted = self.stores.wanted(&self.strategy)?;
+        let locks = |store| {
+            let of = |workload: Workload| workload.locks_on(store, Size::of(workload, self.profile()), &wanted);
+            self.workloads().into_iter().map(of).sum()
+        };
+        self.servers.run(locks, |existing| self.compare(&wanted, existing))
+    }
+
+    async fn compare(&self, wanted: &[Strategy], existing: ExistingServers) -> Result<u8, Failure> {
+        let plan = self.plan(wanted, existing)?;
         let before = self.baseline.as_deref().map(file::read).transpose()?;
         let results = self.output.open()?;
         let mut progress = Progress::on_stderr();
         let mut comparison = comparison::run(&plan, &std::env::current_exe()?, &mut progress).await?;
         drop(progress);
         comparison.changes = before.map(|before| baseline::changes(&before, &comparison));
-        super::finish(&comparison, "compare", &self.output, &results)
+        let code = super::finish(&comparison, "compare", &self.output, &results)?;
+        if !self.output.json && self.strategy.is_empty() && wanted.len() < ours::all().len() {
+            println!("To compare all stores, run: ./x compare");
+        }
+        match self.strategy.iter().find(|name| plan.strategies.iter().all(|strategy| strategy.name() != *name)) {
+            Some(name) if code == 0 => Err(Misuse(format!("{name} was left out, because its store is missing")).into()),
+            _ => Ok(code),
+        }
     }
 
-    fn plan(&self, existing: ExistingServers) -> Result<Plan, Failure> {
-        let profile = match (self.quick, self.full) {
+    const fn profile(&self) -> Profile {
+        match (self.quick, self.full) {
             (true, _) => Profile::Quick,
             (_, true) => Profile::Full,
             _ => Profile::Default,
-        };
-        let workloads = if self.workload.is_empty() { Workload::of_profile(profile) } else { self.workload.clone() };
+        }
+    }
+
+    fn workloads(&self) -> Vec<Workload> {
+        if self.workload.is_empty() { Workload::of_profile(self.profile()) } else { self.workload.clone() }
+    }
+
+    fn plan(&self, wanted: &[Strategy], existing: ExistingServers) -> Result<Plan, Failure> {
+        let (profile, workloads) = (self.profile(), self.workloads());
         let scenarios = match profile {
             Profile::Quick => find(&["S07", "S07+f", "S18", "S19", "S33"])?,
             Profile::Default => find(&REPRESENTATIVE_FAULTS)?,
             Profile::Full => catalogue::all().collect(),
         };
-        let strategies = named::all(&self.strategy)?;
+        let is_there = |store| !self.missing.iter().any(|missing| missing.rules_out(store, &existing));
+        let mut strategies = built(wanted.iter().copied().filter(|one| is_there(one.kind().store())).collect())?;
+        if strategies.is_empty() {
+            strategies.push(named::one("memory")?);
+        }
+        let used = || wanted.iter().map(|strategy| strategy.kind().store()).chain([Store::Redis]);
+        let missed = self.missing.iter().filter(|missing| used().any(|store| missing.rules_out(store, &existing)));
+        let (left_out, has_redis) = (missed.map(|missing| missing.sentence.clone()).collect(), is_there(Store::Redis));
         let has_peers = profile != Profile::Quick && workloads.iter().any(|workload| workload.has_peers());
         let peers = if has_peers { Peer::of(&strategies, &existing) } else { Vec::new() };
-        Ok(Plan { existing, profile, strategies, peers, workloads, scenarios })
+        Ok(Plan { existing, profile, strategies, peers, workloads, scenarios, has_redis, left_out })
     }
 }
 

@@ -7,11 +7,11 @@ use lock_lab::failure::Failure;
 use lock_lab::faults_page;
 use lock_lab::progress::Progress;
 use lock_lab::scenario::{Observed, catalogue};
-use lock_lab::strategy::named;
 
 use crate::comparison::data::{Comparison, Effect, Profile};
 use crate::comparison::{self, Plan};
 use crate::results::Output;
+use crate::selection::StoreOptions;
 use crate::servers::ServerOptions;
 
 /// Play faults with the strategies, and check that each strategy breaks or holds as documented.
@@ -30,18 +30,24 @@ pub(crate) struct Faults {
     /// The strategies to play them with, separated by commas [default: all].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     strategy: Vec<String>,
+    #[command(flatten)]
+    stores: StoreOptions,
     /// Update the generated tables in this file, which is docs/faults.md. This needs all faults and all strategies.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["ids", "strategy"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["ids", "strategy", "stores"])]
     docs: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) servers: ServerOptions,
+    servers: ServerOptions,
     #[command(flatten)]
     output: Output,
 }
 
 impl Faults {
-    pub(crate) async fn run(self, existing: ExistingServers) -> Result<u8, Failure> {
-        let strategies = named::all(&self.strategy)?;
+    pub(crate) fn run(self) -> Result<u8, Failure> {
+        self.servers.run(|_| 0, |existing| self.play(existing))
+    }
+
+    async fn play(&self, existing: ExistingServers) -> Result<u8, Failure> {
+        let strategies = self.stores.strategies(&self.strategy)?;
         let scenarios = match &self.ids[..] {
             [] => catalogue::all().collect(),
             ids => ids.iter().map(|id| catalogue::find(id)).collect::<Result<Vec<_>, _>>()?,
@@ -53,8 +59,16 @@ impl Faults {
             None => None,
         };
         let results = self.output.open()?;
-        let plan =
-            Plan { existing, profile: Profile::Full, strategies, peers: Vec::new(), workloads: Vec::new(), scenarios };
+        let plan = Plan {
+            existing,
+            profile: Profile::Full,
+            strategies,
+            peers: Vec::new(),
+            workloads: Vec::new(),
+            scenarios,
+            has_redis: true,
+            left_out: Vec::new(),
+        };
         let mut progress = Progress::on_stderr();
         let comparison = comparison::run(&plan, &std::env::current_exe()?, &mut progress).await?;
         drop(progress);

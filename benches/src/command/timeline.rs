@@ -13,6 +13,7 @@ use lock_lab::timeline::{self, Style, timeline};
 
 use super::Misuse;
 use crate::report::html::picture::picture;
+use crate::selection::StoreOptions;
 use crate::table::wants_colours;
 
 /// Play one fault with one strategy, and print what happened as a time line.
@@ -29,6 +30,8 @@ pub(crate) struct Timeline {
     /// The strategy, such as redis-token, or a mutant.
     #[arg(long, value_name = "NAME", required_unless_present = "docs")]
     strategy: Option<String>,
+    #[command(flatten)]
+    stores: StoreOptions,
     /// Print every line, even on a terminal.
     #[arg(long)]
     full: bool,
@@ -37,7 +40,7 @@ pub(crate) struct Timeline {
     svg: Option<PathBuf>,
     /// Draw the time lines that the pages in this folder show, and write them to its folder `images`. The name of a
     /// picture says what to play: `images/S19-redis-token.svg`.
-    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["id", "strategy", "full", "svg"])]
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["id", "strategy", "stores", "full", "svg"])]
     docs: Option<PathBuf>,
 }
 
@@ -47,7 +50,7 @@ impl Timeline {
             return draw_all(folder).await;
         }
         let (id, strategy) = (self.id.unwrap_or_default(), self.strategy.unwrap_or_default());
-        let (scenario, strategy) = (catalogue::find(&id)?, named::one(&strategy)?);
+        let (scenario, strategy) = (catalogue::find(&id)?, self.stores.strategies(&[strategy])?[0]);
         let style = Style { colours: wants_colours(), fits_screen: stdout().is_terminal() && !self.full };
         let played = timeline(&std::env::current_exe()?, scenario, &strategy, style).await?;
         print!("{}", played.text);

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::run::{Effort, Round, Run, shuffled};
 use super::subject::{NO_PEERS, Subject, on_a_worker};
-use crate::floor::{Floor, FloorKind};
+use crate::floor::{FloorKey, FloorKind};
 use crate::measure::{Figures, Samples, Stopwatch, ratio};
 
 /// The tasks that compete, and how long each holds the lock.
@@ -44,8 +44,8 @@ pub(super) async fn round(run: &Run<'_>, crowd: Crowd) -> Result<Round, Failure>
 }
 
 async fn alone(run: &Run<'_>, kind: FloorKind, hold: Duration) -> Result<Figures, Failure> {
-    let floor = Floor::connect(kind, &run.stores.endpoint(kind.store(), &Memory::new())?).await?;
-    let (key, grants) = (floor.key(&run.stores.key("alone")), run.size.work);
+    let floor = kind.connect(&run.stores.endpoint(kind.store(), &Memory::new())?).await?;
+    let (key, grants) = (FloorKey::new(&floor, &run.stores.key("alone")), run.size.work);
     let work = on_a_worker(async move {
         for _ in 0..grants {
             key.pair().await?;

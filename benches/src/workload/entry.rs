@@ -1,16 +1,16 @@
 //! When a store ends the entry of a lock.
 
+use std::pin::pin;
 use std::sync::Arc;
 
-use etcd_client::{EventType as EtcdEventType, WatchOptions};
+use futures_util::StreamExt;
 use lock_core::LockKey;
 use lock_core::backend::{Backend, Expiry};
 use lock_lab::failure::Failure;
-use lock_lab::strategy::address::{EtcdAddress, zookeeper_hosts};
 use lock_lab::strategy::kind::Store;
 use lock_memory::Memory;
+use lock_stores::client;
 use tokio::sync::watch;
-use zookeeper_client::{AddWatchMode, EventType};
 
 use crate::measure::Stopwatch;
 use crate::stores::Stores;
@@ -25,34 +25,13 @@ impl EntryEnds {
     pub(super) async fn observe(stores: &Stores, of: &[Store]) -> Result<Self, Failure> {
         let sender = Arc::new(watch::Sender::new(Vec::new()));
         let ends = Self(sender.subscribe());
-        if of.contains(&Store::Etcd) {
-            let endpoint = stores.endpoint(Store::Etcd, &Memory::new())?;
-            let address = EtcdAddress::new(&endpoint.urls);
-            let mut client = address.connect().await?;
-            let mut events = client.watch(address.prefix, Some(WatchOptions::new().with_prefix())).await?;
-            let sender = Arc::clone(&sender);
+        for store in [Store::Etcd, Store::ZooKeeper].into_iter().filter(|store| of.contains(store)) {
+            let urls = stores.endpoint(store, &Memory::new())?.urls;
+            let (deletions, sender) = (client(store)?.consensus()?.deletions(&urls).await?, Arc::clone(&sender));
             tokio::spawn(async move {
-                let _client = client;
-                while let Ok(Some(answer)) = events.message().await {
-                    let now = Stopwatch::start();
-                    let deleted = answer.events().iter().filter(|event| event.event_type() == EtcdEventType::Delete);
-                    let names = deleted.filter_map(|event| Some(event.kv()?.key_str().ok()?.to_owned()));
-                    sender.send_modify(|ends| ends.extend(names.map(|name| (name, now))));
-                }
-            });
-        }
-        if of.contains(&Store::ZooKeeper) {
-            let endpoint = stores.endpoint(Store::ZooKeeper, &Memory::new())?;
-            let client = zookeeper_client::Client::connect(&zookeeper_hosts(&endpoint.urls)).await?;
-            let mut events = client.watch("/hasp", AddWatchMode::PersistentRecursive).await?;
-            tokio::spawn(async move {
-                let _client = client;
-                while !sender.is_closed() {
-                    let event = events.changed().await;
-                    let now = Stopwatch::start();
-                    if event.event_type == EventType::NodeDeleted {
-                        sender.send_modify(|ends| ends.push((event.path, now)));
-                    }
+                let mut deletions = pin!(deletions.take_until(sender.closed()));
+                while let Some(name) = deletions.next().await {
+                    sender.send_modify(|ends| ends.push((name, Stopwatch::start())));
                 }
             });
         }

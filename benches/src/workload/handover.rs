@@ -1,5 +1,6 @@
 //! The time from one client's release to the grant of another client that waits.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -8,7 +9,7 @@ use lock_memory::Memory;
 
 use super::run::{Round, Run};
 use super::subject::{Subject, on_a_worker};
-use crate::floor::{Floor, FloorKind};
+use crate::floor::FloorKind;
 use crate::measure::{Samples, Stopwatch};
 
 /// One round. All subjects run at the same time, because each is idle for most of it. The first sample of each is not
@@ -55,11 +56,11 @@ async fn hand_over(run: &Run<'_>, subject: &Subject) -> Result<Samples, Failure>
 
 /// Measures a single request after the same pause, because idle processes and connections take time to wake up.
 async fn request(run: &Run<'_>, kind: FloorKind, key: &str) -> Result<Samples, Failure> {
-    let floor = Floor::connect(kind, &run.stores.endpoint(kind.store(), &Memory::new())?).await?;
+    let floor = kind.connect(&run.stores.endpoint(kind.store(), &Memory::new())?).await?;
     let (mut samples, mut is_first, start) = (Samples::default(), true, Stopwatch::start());
     while is_first || samples.len() == 0 || start.elapsed() < run.time() {
         pause().await;
-        let (floor, key) = (floor.clone(), key.to_owned());
+        let (floor, key) = (Arc::clone(&floor), key.to_owned());
         let request = async move {
             let watch = Stopwatch::start();
             floor.request(&key).await?;

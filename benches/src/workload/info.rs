@@ -72,7 +72,7 @@ impl Workload {
                 method: "One task acquires and releases a lock that no other client wants. The floor is the same pair \
                          of raw commands: SET NX PX, and a script that compares and deletes; on five Redis servers \
                          until a majority has answered; two transactions on etcd; a node that is created and deleted \
-                         on ZooKeeper.",
+                         on ZooKeeper; the two statements of postgres-lease on PostgreSQL.",
                 parameter: None,
                 figures: PAIRS,
             },
@@ -139,13 +139,15 @@ impl Workload {
             Self::Renewal => Texts {
                 title: "Holding many leases",
                 method: "One client holds leases that are renewed again and again. Measured is the client's processor \
-                         time for each lease and renewal. The floor renews as many keys with raw commands: a script \
+                         time in whole periods, divided by the renewals that the store confirmed in them. \
+                         The floor renews as many keys with raw commands: a script \
                          for each key, all in one pipeline. One keep-alive renews all leases of an etcd client, and \
                          one request all those of a ZooKeeper session.",
                 parameter: Some("leases"),
                 figures: &[
                     ("cpu_us", "the client's processor time to renew a lease once", "us"),
                     ("requests", "how many requests the client sent to renew a lease once", ""),
+                    ("renewals", "how many renewals the store confirmed in each round", ""),
                     ("lost", "how many leases were lost, because the machine was too slow to renew all in time", ""),
                 ],
             },

@@ -1,16 +1,20 @@
 //! What it costs to hold many leases.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use lock_core::Lease;
+use lock_core::backend::{Renew, Renewal, async_trait};
+use lock_core::{Lease, Locks, Options};
 use lock_lab::failure::Failure;
 use lock_memory::Memory;
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use lock_stores::flawed::{Flaw, SharedBackend, with_flaw};
+use tokio::time::{Instant, sleep_until};
 
 use super::run::{Round, Run};
-use super::subject::{Connected, NO_PEERS, Subject};
+use super::subject::{NO_PEERS, Subject};
 use crate::measure::{Figures, processor_time, ratio};
 use crate::stores::{Proxied, Stores};
 
@@ -20,7 +24,7 @@ pub(super) const ROUNDS: usize = 2;
 /// [`ROUNDS`] rounds with this number of leases.
 ///
 /// Each subject has a thread of its own, which runs all of its tasks. So the processor time of the thread is that of
-/// the subject, and all of them run at the same time. A round is as long as the time between two renewals of a lease.
+/// the subject, and all of them run at the same time. A round lasts for whole periods of the renewals.
 pub(super) async fn rounds(run: &Run<'_>, leases: u32) -> Result<Vec<Round>, Failure> {
     /// With more leases than this in a round, the stores would be too busy.
     const AT_ONCE: u32 = 2_000;
@@ -48,7 +52,7 @@ struct Holding {
     stores: Stores,
     leases: u32,
     interval: Duration,
-    /// When the first round starts.
+    /// The earliest start of the first round.
     start: Instant,
 }
 
@@ -62,49 +66,93 @@ impl Holding {
             (0..self.leases).map(|number| self.subject.key(&self.stores, format_args!("lease-{number}"))).collect();
         // A lease is renewed after a third of its ttl.
         let ttl = self.interval * 3;
-        match self.subject.connect(&through.endpoint).await? {
-            Connected::Locks(locks) => {
+        let renewals = Renewals::default();
+        match self.subject {
+            Subject::Strategy(strategy) => {
+                let counted = with_flaw(strategy.backend(&through.endpoint).await?, renewals.clone());
+                let locks = Locks::with_options(counted, Options::new());
                 let acquire = async |name| locks.lock(name)?.with_lease(Lease::renewed(ttl)).acquire().await;
                 let guards: Vec<_> = stream::iter(&names).map(acquire).buffer_unordered(PARALLEL).try_collect().await?;
                 let lost = || guards.iter().filter(|guard| !guard.is_held()).count();
-                let figures = self.count(&through, async || Ok(()), lost).await?;
+                let figures = self.count(&through, &renewals, async || Ok(()), lost).await?;
                 drop(guards);
                 locks.shutdown().await?;
                 Ok(figures)
             }
-            Connected::Floor(floor) => {
+            Subject::Floor(kind) => {
+                let floor = kind.connect(&through.endpoint).await?;
                 floor.hold(&names).await?;
-                self.count(&through, async || floor.renew(&names).await, || 0).await
+                let renew = async || floor.renew(&names).await.map(|()| renewals.add(names.len()));
+                self.count(&through, &renewals, renew, || 0).await
             }
-            Connected::Peer(_) => unreachable!("{NO_PEERS}"),
+            Subject::Peer(_) => unreachable!("{NO_PEERS}"),
         }
     }
 
-    /// Measures each round. `renew` runs once in each; locks renew their leases by themselves. `lost` counts the leases
-    /// that were lost.
+    /// Measures each round. `renew` runs once in each period; locks renew their leases by themselves. `lost` counts the
+    /// leases that were lost.
     async fn count(
         &self,
         through: &Proxied,
+        renewals: &Renewals,
         renew: impl AsyncFn() -> Result<(), Failure>,
         lost: impl Fn() -> usize,
     ) -> Result<Vec<Figures>, Failure> {
+        /// After this many periods without a renewal, a lease has ended.
+        const MOST_PERIODS: usize = 3;
+
         let mut rounds = Vec::new();
-        let mut ticks = interval_at(self.start, self.interval);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        ticks.tick().await;
+        // Leases that were acquired together are renewed together. So the periods begin between two such moments.
+        let mut end = Instant::now() + self.interval / 2;
+        if end < self.start {
+            end += self.interval;
+        }
+        sleep_until(end).await;
         while rounds.len() < ROUNDS {
-            let before = (processor_time()?, through.requests());
-            renew().await?;
-            ticks.tick().await;
+            let before = (processor_time()?, through.requests(), renewals.count());
+            for _ in 0..MOST_PERIODS {
+                renew().await?;
+                end += self.interval;
+                sleep_until(end).await;
+                if 2 * (renewals.count() - before.2) >= self.leases as usize {
+                    break;
+                }
+            }
             let (time, requests) = (processor_time()? - before.0, through.requests() - before.1);
-            let leases = f64::from(self.leases);
-            let mut figures =
-                Figures::from([("cpu_us", ratio(time.as_secs_f64() * 1e6, leases)), ("lost", lost() as f64)]);
-            if !through.proxies.is_empty() {
-                figures.insert("requests", ratio(requests as f64, leases));
+            let seen = (renewals.count() - before.2) as f64;
+            let mut figures = Figures::from([("renewals", seen), ("lost", lost() as f64)]);
+            if seen > 0.0 {
+                figures.insert("cpu_us", ratio(time.as_secs_f64() * 1e6, seen));
+                if !through.proxies.is_empty() {
+                    figures.insert("requests", ratio(requests as f64, seen));
+                }
             }
             rounds.push(figures);
         }
         Ok(rounds)
+    }
+}
+
+/// Counts the renewals that a store has confirmed. Clones share the count.
+#[derive(Clone, Default)]
+struct Renewals(Arc<AtomicUsize>);
+
+impl Renewals {
+    fn add(&self, count: usize) {
+        self.0.fetch_add(count, Ordering::Relaxed);
+    }
+
+    fn count(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// It wraps a backend as a mutant does, but changes nothing.
+#[async_trait]
+impl Flaw for Renewals {
+    async fn renew(&self, inner: &SharedBackend, batch: &[Renew<'_>]) -> Vec<lock_core::Result<Renewal>> {
+        let answers = inner.renew(batch).await;
+        self.add(answers.iter().flatten().count());
+        answers
     }
 }

@@ -42,7 +42,9 @@ pub(crate) async fn measure(
         let parameters = size.at.iter().copied().map(Some).chain(size.at.is_empty().then_some(None));
         series.extend(parameters.map(|at| {
             let size = Size { rounds: size.rounds_with(at), ..*size };
-            Series::new(*workload, size, at, workload.subjects(at, strategies, peers))
+            let mut subjects = workload.subjects(at, strategies, peers);
+            subjects.retain(|subject| stores.has(subject.store()));
+            Series::new(*workload, size, at, subjects)
         }));
     }
     series.retain(|series| !series.subjects.is_empty());

@@ -10,11 +10,12 @@ use lock_lab::failure::Failure;
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::endpoint::Endpoint;
 use lock_lab::strategy::kind::Store;
+use lock_stores::redis::handover::{Waker, WokenLock};
+use lock_stores::yardstick::{self, Floor, PeerRelease};
 
-use crate::floor::handover::{Waker, WokenLock};
-use crate::floor::{Floor, FloorKey, FloorKind};
+use crate::floor::{FloorKey, FloorKind};
 use crate::measure::{Samples, Stopwatch};
-use crate::peer::{Peer, PeerClient, PeerGuard, PeerLock};
+use crate::peer::Peer;
 use crate::stores::Stores;
 
 /// The subject of a measurement.
@@ -69,8 +70,8 @@ impl Subject {
     pub(super) async fn connect(&self, at: &Endpoint) -> Result<Connected, Failure> {
         Ok(match self {
             Self::Strategy(strategy) => Connected::Locks(strategy.connect(at).await?),
-            Self::Peer(peer) => Connected::Peer(peer.connect(at).await?),
-            Self::Floor(kind) => Connected::Floor(Floor::connect(*kind, at).await?),
+            Self::Peer(peer) => Connected::Peer(lock_stores::client(peer.store())?.peer(at).await?),
+            Self::Floor(kind) => Connected::Floor(kind.connect(at).await?),
         })
     }
 
@@ -94,8 +95,8 @@ pub(super) const NO_PEERS: &str = "`Workload::has_peers` is false";
 /// A connected subject.
 pub(super) enum Connected {
     Locks(Locks),
-    Peer(PeerClient),
-    Floor(Floor),
+    Peer(Arc<dyn yardstick::Peer>),
+    Floor(Arc<dyn Floor>),
 }
 
 /// One key of a connected subject.
@@ -108,14 +109,14 @@ enum ConnectedKey {
 #[derive(Clone)]
 pub(super) enum AnyLock {
     Ours(Lock),
-    Peer(PeerLock),
+    Peer(Arc<dyn yardstick::Peer>, String),
     Raw(WokenLock),
 }
 
 /// A lock that is held.
 pub(super) enum AnyGuard {
     Ours(LockGuard),
-    Peer(PeerGuard),
+    Peer(PeerRelease),
     Raw(WokenLock),
 }
 
@@ -149,7 +150,7 @@ impl Connected {
 
     fn key(&self, name: &str) -> Result<ConnectedKey, Failure> {
         Ok(match self {
-            Self::Floor(floor) => ConnectedKey::Floor(floor.key(name)),
+            Self::Floor(floor) => ConnectedKey::Floor(FloorKey::new(floor, name)),
             Self::Locks(_) | Self::Peer(_) => ConnectedKey::Lock(self.lock(name)?),
         })
     }
@@ -158,7 +159,7 @@ impl Connected {
     fn lock(&self, name: &str) -> Result<AnyLock, Failure> {
         match self {
             Self::Locks(locks) => Ok(AnyLock::Ours(locks.lock(name)?)),
-            Self::Peer(client) => Ok(AnyLock::Peer(client.lock(name))),
+            Self::Peer(client) => Ok(AnyLock::Peer(Arc::clone(client), name.to_owned())),
             Self::Floor(_) => Err("raw commands cannot wait for a lock".into()),
         }
     }
@@ -179,7 +180,7 @@ impl AnyLock {
     pub(super) async fn acquire(&self) -> Result<AnyGuard, Failure> {
         Ok(match self {
             Self::Ours(lock) => AnyGuard::Ours(lock.acquire().await?),
-            Self::Peer(lock) => AnyGuard::Peer(lock.acquire().await?),
+            Self::Peer(client, name) => AnyGuard::Peer(client.acquire(name).await?),
             Self::Raw(lock) => {
                 lock.acquire().await?;
                 AnyGuard::Raw(lock.clone())
@@ -195,7 +196,7 @@ impl AnyGuard {
                 Release::Released => Ok(()),
                 Release::NotHeld => Err("a lock was lost during the measurement".into()),
             },
-            Self::Peer(guard) => guard.release().await,
+            Self::Peer(release) => release.await,
             Self::Raw(lock) => lock.release().await,
         }
     }

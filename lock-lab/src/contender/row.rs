@@ -1,13 +1,13 @@
 //! A counter in the database that also has the locks. A holder writes to it in a transaction.
 
-use lock_core::{ErrorKind, LockGuard};
-use lock_postgres::{FenceTransaction, was_idle_too_long};
+use lock_core::LockGuard;
+use lock_stores::client;
 use lock_testkit::fault::Proxy;
 use serde::{Deserialize, Serialize};
-use sqlx::{Connection as _, Executor as _, PgConnection};
 
 use crate::failure::Failure;
 use crate::strategy::address::host_in;
+use crate::strategy::kind::Store;
 
 /// A row of the table `guarded`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,33 +35,13 @@ impl Row {
     }
 
     pub(super) async fn read(&self) -> Result<u64, Failure> {
-        let mut connection = PgConnection::connect(&self.url).await?;
-        let read = sqlx::query_scalar("SELECT value FROM guarded WHERE name = $1").bind(&self.name);
-        let value: i64 = read.fetch_one(&mut connection).await?;
-        Ok(u64::try_from(value)?)
+        let read = format!("SELECT value FROM guarded WHERE name = '{}'", self.name);
+        Ok(client(Store::Postgres)?.database()?.read(&self.url, &read).await?.try_into()?)
     }
 
     /// Writes in a transaction of its own. Returns whether it was committed.
     pub(super) async fn write(&self, value: u64, guard: &LockGuard) -> Result<bool, Failure> {
-        let mut connection = PgConnection::connect(&self.url).await?;
-        let mut transaction = if self.fenced {
-            match guard.begin_fenced(&mut connection).await {
-                Err(error) if error.kind() == ErrorKind::Lost => return Ok(false),
-                begun => begun?,
-            }
-        } else if guard.is_held() {
-            connection.begin().await?
-        } else {
-            return Ok(false);
-        };
         let write = format!("UPDATE guarded SET value = {value}, writes = writes + 1 WHERE name = '{}'", self.name);
-        // A transaction with a failed statement cannot be committed.
-        if transaction.execute(write.as_str()).await.is_err() {
-            return Ok(false);
-        }
-        match transaction.commit().await {
-            Err(error) if was_idle_too_long(&error) => Ok(false),
-            committed => Ok(committed.map(|()| true)?),
-        }
+        client(Store::Postgres)?.database()?.write(&self.url, &write, guard, self.fenced).await
     }
 }

@@ -5,21 +5,17 @@ use std::time::Duration;
 
 use lock_core::{Locks, Options};
 use lock_memory::Memory;
-use lock_postgres::Lease;
-use lock_redis::Connection;
-use lock_zookeeper::ZooKeeper;
-use sqlx::{Connection as _, Executor as _, PgConnection};
+use lock_stores::client::Description;
+use lock_stores::{client, describe};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use zookeeper_client::{Acls, CreateMode, Error as ZooKeeperError};
 
-use super::{ExistingServers, ExistingStore, option};
+use super::{ExistingServers, ExistingStore};
 use crate::failure::Failure;
-use crate::strategy::address::{host_in, zookeeper_hosts};
+use crate::strategy::address::host_in;
 use crate::strategy::endpoint::Endpoint;
 use crate::strategy::kind::{Kind, Store};
 use crate::strategy::ours;
-use crate::version::{info_field, redis_info, version};
 
 impl ExistingServers {
     /// Checks each store: it must be reachable, accept the user, be new enough, and grant a lock.
@@ -28,11 +24,11 @@ impl ExistingServers {
             existing.addrs = addresses(existing.store, &existing.urls).await?;
         }
         for existing in &self.stores {
+            client(existing.store)?.prepare(&existing.urls, &self.run).await?;
             match existing.store {
                 Store::Process => {}
                 Store::Redis | Store::Nodes => {
                     for url in &existing.urls {
-                        check_redis(url).await?;
                         self.try_lock(Kind::Token, vec![url.clone()]).await?;
                     }
                 }
@@ -41,12 +37,10 @@ impl ExistingServers {
                     check_version(existing, (3, 4)).await?;
                 }
                 Store::ZooKeeper => {
-                    self.create_root(&zookeeper_hosts(&existing.urls)).await?;
                     check_version(existing, (3, 5)).await?;
                     self.try_lock(Kind::ZooKeeper, self.urls(Store::ZooKeeper)).await?;
                 }
                 Store::Postgres => {
-                    self.create_schema(&existing.urls[0]).await?;
                     check_version(existing, (14, 0)).await?;
                     self.try_lock(Kind::PostgresLease, self.urls(Store::Postgres)).await?;
                 }
@@ -66,58 +60,16 @@ impl ExistingServers {
         lock.acquire_within(Duration::from_secs(5)).await?.release().await?;
         Ok(locks.shutdown().await?)
     }
-
-    /// Creates the schema in which the run keeps everything. Connects with the strategy first, because its errors say
-    /// what to do.
-    async fn create_schema(&self, url: &str) -> Result<(), Failure> {
-        drop(Lease::connect(url).await?);
-        let create = format!("CREATE SCHEMA \"{}\"", self.run);
-        let created = PgConnection::connect(url).await?.execute(create.as_str()).await;
-        created.map(drop).map_err(|error| {
-            format!("postgres: cannot create a schema ({error}); grant the user the right to CREATE in the database")
-                .into()
-        })
-    }
-
-    /// Creates the node below which the run keeps everything. Connects with the strategy first, because its errors say
-    /// what to do.
-    async fn create_root(&self, hosts: &str) -> Result<(), Failure> {
-        drop(ZooKeeper::connect(hosts).await?);
-        let client = zookeeper_client::Client::connect(hosts).await?;
-        let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
-        let created = client.create(&format!("/{}", self.run), &[], &options).await;
-        created.map(drop).map_err(|error| {
-            let remedy = match error {
-                ZooKeeperError::NoNode => "create the path after the last host, or leave it out",
-                ZooKeeperError::NoAuth => "grant all users the right to create nodes there, or name another path",
-                _ => "check the servers",
-            };
-            format!("zookeeper: cannot create a node at {hosts} ({error}); {remedy}").into()
-        })
-    }
-}
-
-/// Checks what the strategies would find only later, or would explain in terms of their own API.
-async fn check_redis(url: &str) -> Result<(), Failure> {
-    let server = Connection::connect(url).await?.server();
-    let Some(info) = redis_info(url).await else { return Ok(()) };
-    if info_field(&info, "role") == Some("slave") {
-        return Err(format!("redis: {server} is a replica, which refuses writes; name its master").into());
-    }
-    if info_field(&info, "redis_mode") == Some("cluster") {
-        return Err(format!("redis: {server} is a node of a Redis Cluster; name a single Redis server").into());
-    }
-    Ok(())
 }
 
 async fn check_version(existing: &ExistingStore, oldest: (u32, u32)) -> Result<(), Failure> {
-    let Some(version) = version(existing.store, &existing.urls).await else { return Ok(()) };
+    let Some(Description { version, .. }) = describe(existing.store, &existing.urls).await else { return Ok(()) };
     let mut parts = version.split('.').map(|part| part.parse().unwrap_or(0));
     if (parts.next().unwrap_or(0), parts.next().unwrap_or(0)) >= oldest {
         return Ok(());
     }
     let hosts: Vec<_> = existing.urls.iter().map(|url| &url[host_in(url)]).collect();
-    let ((major, minor), name, hosts) = (oldest, option::name(existing.store), hosts.join(", "));
+    let ((major, minor), name, hosts) = (oldest, existing.store.name(), hosts.join(", "));
     Err(format!("{name}: {hosts} has version {version}, and {major}.{minor} or newer is needed; upgrade it").into())
 }
 
@@ -136,7 +88,7 @@ async fn addresses(store: Store, urls: &[String]) -> Result<Vec<SocketAddr>, Fai
             Ok(Err(error)) => error.to_string(),
             Err(_elapsed) => format!("no answer within {LIMIT:?}"),
         };
-        let name = option::name(store);
+        let name = store.name();
         return Err(format!("{name}: cannot connect to {host} ({problem}); check the address and the server").into());
     }
     Ok(addrs)

@@ -52,24 +52,12 @@ pub(super) fn parse(options: &[String]) -> Result<Vec<(Store, Vec<String>)>, Unc
 
 const STORES: [Store; 5] = [Store::Redis, Store::Nodes, Store::Etcd, Store::ZooKeeper, Store::Postgres];
 
-/// The name of a store in the option.
-pub(super) const fn name(store: Store) -> &'static str {
-    match store {
-        Store::Process => "memory",
-        Store::Redis => "redis",
-        Store::Nodes => "redlock",
-        Store::Etcd => "etcd",
-        Store::ZooKeeper => "zookeeper",
-        Store::Postgres => "postgres",
-    }
-}
-
 /// The store and the rest of `NAME=rest`; none if this is not the beginning of a value.
 fn named(part: &str) -> Result<Option<(Store, &str)>, Unclear> {
     let Some((before, url)) = part.split_once('=') else { return Ok(None) };
-    let store = STORES.into_iter().find(|store| name(*store) == before);
+    let store = STORES.into_iter().find(|store| store.name() == before);
     if store.is_none() && !before.is_empty() && before.bytes().all(|byte| byte.is_ascii_lowercase()) {
-        let known = STORES.map(name).join(", ");
+        let known = STORES.map(Store::name).join(", ");
         return Err(Unclear(format!(
             "--servers names an unknown store; choose one of {known}, and write commas in a password as `%2C`"
         )));

@@ -2,9 +2,9 @@
 
 use lock_core::Result;
 use lock_core::backend::{Backend, Claim, Grant, Stop, async_trait};
+use lock_stores::flawed::{Flaw, SharedBackend, flawed};
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, SharedBackend, flawed};
 use crate::strategy::kind::Kind;
 
 pub(super) const ALL: &[Mutant] = &[VOTES_LEFT, QUEUE_ENTRY_LEFT];

@@ -1,11 +1,11 @@
 //! Every mutant of the scenarios.
 
 use super::{
-    Mutant, cancel, clock, connection, deadline, fence, lease, majority, owner, queue, release, renewal, retry,
-    session, term, ttl, waiter,
+    Mutant, cancel, clock, connection, deadline, fence, majority, owner, queue, release, renewal, retry, session, ttl,
+    waiter,
 };
 
-/// Every mutant, in the order of the catalogue's families.
+/// Every mutant, in the order of the catalogue's families, and then those of `lock-stores`.
 pub fn all() -> impl Iterator<Item = Mutant> {
     let families = [
         ttl::ALL,
@@ -20,10 +20,12 @@ pub fn all() -> impl Iterator<Item = Mutant> {
         cancel::ALL,
         waiter::ALL,
         queue::ALL,
-        lease::ALL,
         session::ALL,
-        term::ALL,
         connection::ALL,
     ];
-    families.into_iter().flatten().copied()
+    families
+        .into_iter()
+        .flatten()
+        .copied()
+        .chain(lock_stores::mutants().filter(|mutant| !mutant.detected_by.is_empty()))
 }

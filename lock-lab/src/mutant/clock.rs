@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lock_core::{Moment, Result};
+use lock_stores::flawed::{SharedBackend, failed};
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{SharedBackend, failed};
 use crate::strategy::endpoint::Endpoint;
 use crate::strategy::kind::Kind;
 use crate::strategy::ours;

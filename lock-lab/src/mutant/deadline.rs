@@ -2,9 +2,9 @@
 
 use lock_core::backend::{Backend, Grant, Renew, Renewal, async_trait};
 use lock_core::{Moment, Result};
+use lock_stores::flawed::{Flaw, SharedBackend, flawed};
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, SharedBackend, flawed};
 use crate::strategy::kind::Kind;
 
 pub(super) const ALL: &[Mutant] = &[TOKEN_FROM_REPLY, REDLOCK_FROM_REPLY];

@@ -3,9 +3,9 @@
 use futures_util::FutureExt;
 use lock_core::backend::{Backend, Grant, async_trait};
 use lock_core::{FencingToken, Result};
+use lock_stores::flawed::{Flaw, SharedBackend, failed, flawed};
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, SharedBackend, failed, flawed};
 use crate::mutant::script::TOKEN;
 use crate::strategy::kind::Kind;
 

@@ -9,13 +9,13 @@ use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, async_trait};
 use lock_core::{Moment, Result};
 use lock_redlock::Redlock;
+use lock_stores::flawed::{Flaw, SharedBackend, lost, with_flaw};
+use lock_stores::redis::connect;
 use tokio::time::timeout;
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, SharedBackend, lost, with_flaw};
 use crate::strategy::endpoint::Endpoint;
 use crate::strategy::kind::Kind;
-use crate::strategy::ours;
 
 pub(super) const ALL: &[Mutant] = &[MAJORITY_OF_ANSWERS, NO_VALIDITY, HALF_UNDONE];
 
@@ -60,7 +60,7 @@ enum VoteFlaw {
 }
 
 async fn with_vote_flaw(endpoint: &Endpoint, flaw: VoteFlaw) -> Result<SharedBackend> {
-    let redlock = Arc::new(ours::redlock(endpoint).await?);
+    let redlock = Arc::new(connect::redlock(endpoint).await?);
     Ok(with_flaw(Arc::<Redlock>::clone(&redlock), FlawedVote { redlock, nodes: endpoint.urls.len(), flaw }))
 }
 

@@ -1,9 +1,9 @@
 //! Flaws in how an entry names its holder.
 
 use lock_core::backend::{Claim, ClaimId, async_trait};
+use lock_stores::flawed::{Flaw, flawed};
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, flawed};
 use crate::strategy::kind::Kind;
 
 pub(super) const ALL: &[Mutant] = &[OWNER_AS_VALUE];

@@ -5,9 +5,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures_util::FutureExt;
 use lock_core::Result;
 use lock_core::backend::{Backend, Claim, Grant, Stop, async_trait};
+use lock_stores::flawed::{Flaw, SharedBackend, failed, flawed};
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, SharedBackend, failed, flawed};
 use crate::mutant::script::{FAIR, Scripted};
 use crate::strategy::endpoint::Endpoint;
 use crate::strategy::kind::Kind;

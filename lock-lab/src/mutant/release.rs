@@ -4,11 +4,11 @@ use futures_util::FutureExt;
 use lock_core::backend::{Grant, async_trait};
 use lock_core::{Release, Result};
 use lock_redis::TokenOptions;
+use lock_stores::flawed::{Flaw, SharedBackend, failed, flawed};
 use redis::AsyncConnectionConfig;
 use redis::aio::MultiplexedConnection;
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, SharedBackend, failed, flawed};
 use crate::mutant::script::{REENTRANT, TOKEN};
 use crate::strategy::endpoint::Endpoint;
 use crate::strategy::kind::Kind;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use lock_core::backend::{Backend, Grant, Renew, Renewal, async_trait};
 use lock_core::{Moment, Result};
+use lock_stores::flawed::{Flaw, SharedBackend, flawed, with_flaw};
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, SharedBackend, flawed, with_flaw};
 use crate::mutant::script::{REENTRANT, TOKEN};
 use crate::strategy::endpoint::Endpoint;
 use crate::strategy::kind::Kind;

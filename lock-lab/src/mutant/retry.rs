@@ -2,9 +2,9 @@
 
 use futures_util::FutureExt;
 use lock_core::backend::{Claim, async_trait};
+use lock_stores::flawed::{Flaw, flawed};
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, flawed};
 use crate::mutant::script::{REENTRANT, TOKEN};
 use crate::strategy::kind::Kind;
 

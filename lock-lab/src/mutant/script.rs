@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use lock_core::Result;
 use lock_redis::{Fair, FairOptions, Reentrant, Scripts, Token};
+use lock_stores::flawed::{SharedBackend, failed};
+use lock_stores::redis::connect;
 
-use crate::mutant::flawed::{SharedBackend, failed};
 use crate::strategy::endpoint::Endpoint;
 use crate::strategy::kind::Kind;
-use crate::strategy::ours;
 
 /// A strategy and the texts of its scripts.
 #[derive(Clone, Copy, Debug)]
@@ -46,13 +46,13 @@ impl Scripted {
     pub(super) async fn backend(self, endpoint: &Endpoint) -> Result<SharedBackend> {
         let loaded = load(endpoint.url(), [self.texts.acquire, self.texts.renew, self.texts.release]).await;
         loaded.map_err(|error| failed("connect", error))?;
-        let redis = ours::redis(endpoint).await?;
+        let redis = connect::connection(endpoint).await?;
         Ok(match self.kind {
-            Kind::Reentrant => {
-                Arc::new(Reentrant::from_connection(redis, ours::reentrant(endpoint)).await?.with_scripts(self.texts))
-            }
+            Kind::Reentrant => Arc::new(
+                Reentrant::from_connection(redis, connect::reentrant(endpoint)).await?.with_scripts(self.texts),
+            ),
             Kind::Fair => Arc::new(Fair::from_connection(redis, FairOptions::new()).await?.with_scripts(self.texts)),
-            _ => Arc::new(Token::from_connection(redis, ours::token(endpoint)).await?.with_scripts(self.texts)),
+            _ => Arc::new(Token::from_connection(redis, connect::token(endpoint)).await?.with_scripts(self.texts)),
         })
     }
 }

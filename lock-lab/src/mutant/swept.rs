@@ -4,13 +4,11 @@ use futures_util::FutureExt;
 use lock_testkit::sweep::Sweep;
 
 use crate::mutant::Mutant;
-use crate::mutant::lease::changed;
 use crate::mutant::queue::trusting;
 use crate::strategy::kind::Kind;
 
 /// Each mutant, with a part of the sweep that is enough to detect it.
-#[must_use]
-pub fn all() -> [(Mutant, Sweep); 4] {
+pub fn all() -> impl Iterator<Item = (Mutant, Sweep)> {
     let part = |plot: &str, disturbances: &'static [&str]| {
         let mut sweep = Sweep::new();
         sweep.plot = Some(plot.to_owned());
@@ -19,12 +17,14 @@ pub fn all() -> [(Mutant, Sweep); 4] {
         sweep.max_failures = 1;
         sweep
     };
-    [
-        (COUNTS_RECEIVERS, part("queue", &["event"])),
-        (MESSAGE_FIRST, part("queue", &["refused"])),
-        (LATE_ACQUIRE, part("extend", &["late"])),
-        (LATE_RELEASE, part("free", &["error:locked", "late"])),
-    ]
+    let of_a_store = |name: &str| lock_stores::mutants().find(|mutant| mutant.name == name);
+    let all = [
+        (Some(COUNTS_RECEIVERS), part("queue", &["event"])),
+        (Some(MESSAGE_FIRST), part("queue", &["refused"])),
+        (of_a_store("mutant-lease-late-acquire"), part("extend", &["late"])),
+        (of_a_store("mutant-lease-late-release"), part("free", &["error:locked", "late"])),
+    ];
+    all.into_iter().filter_map(|(mutant, sweep)| Some((mutant?, sweep)))
 }
 
 const COUNTS_RECEIVERS: Mutant = Mutant {
@@ -54,25 +54,14 @@ const MESSAGE_FIRST: Mutant = Mutant {
     detected_by: &[],
 };
 
-const LATE_ACQUIRE: Mutant = Mutant {
-    name: "mutant-lease-late-acquire",
-    summary: "like postgres-lease, but a repeated acquire sets the end of the lease, even to an earlier time",
-    kind: Kind::PostgresLease,
-    connect: |endpoint| changed(endpoint, &[("THEN l.expires_at END", "THEN NULL::timestamptz END")]),
-    flaw: "a late copy of the request shortens a lease that was extended",
-    detected_by: &[],
-};
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-const LATE_RELEASE: Mutant = Mutant {
-    name: "mutant-lease-late-release",
-    summary: "like postgres-lease, but an acquisition that meets a locked table releases its own claim, and goes on",
-    kind: Kind::PostgresLease,
-    connect: |endpoint| {
-        changed(
-            endpoint,
-            &[("claim = $2\n    RETURNING expires_at", "claim = right($2, 32)\n    RETURNING expires_at")],
-        )
-    },
-    flaw: "the release arrives late, and ends the grant that followed it",
-    detected_by: &[],
-};
+    #[test]
+    fn every_mutant_of_a_store_has_a_scenario_or_a_part_of_the_sweep() {
+        for mutant in lock_stores::mutants().filter(|mutant| mutant.detected_by.is_empty()) {
+            assert!(all().any(|(swept, _)| swept.name == mutant.name), "{mutant:?}");
+        }
+    }
+}

@@ -6,11 +6,11 @@ use futures_util::FutureExt;
 use lock_core::Result;
 use lock_core::backend::{Backend, Claim, Grant, Stop, async_trait};
 use lock_redis::{Token, TokenOptions};
+use lock_stores::flawed::{Flaw, SharedBackend, failed, flawed};
 use redis::{AsyncConnectionConfig, Client, PushInfo, PushKind};
 use tokio::sync::Notify;
 
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, SharedBackend, failed, flawed};
 use crate::strategy::endpoint::Endpoint;
 use crate::strategy::kind::Kind;
 

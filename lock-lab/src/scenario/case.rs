@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lock_core::Lease;
 use lock_core::backend::{Expiry, Guarantees};
+use lock_stores::client::Consensus;
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::history::History;
@@ -239,6 +240,11 @@ impl Case<'_> {
         self.lab.folder().join(format!("{}.gate", self.key))
     }
 
+    /// What an administrator can do to etcd or ZooKeeper.
+    pub(crate) fn consensus(&self) -> Result<&'static dyn Consensus, Failure> {
+        lock_stores::client(self.store())?.consensus()
+    }
+
     /// A counter in a table of SQLite.
     pub(crate) fn table(&self, fenced: bool) -> Resource {
         let name = self.key.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
@@ -247,9 +253,9 @@ impl Case<'_> {
     }
 
     /// A counter in a hash of Redis.
-    pub(crate) fn hash(&self, fenced: bool) -> Resource {
+    pub(crate) fn hash(&self, fenced: bool) -> Result<Resource, NotPlayable> {
         let key = format!("guarded:{}{}", self.key, if fenced { "+f" } else { "" });
-        Resource::Redis { url: self.lab.resources().url(), key, fenced }
+        Ok(Resource::Redis { url: self.lab.resources()?.url(), key, fenced })
     }
 
     /// A counter in the database that has the locks. If `fenced` is set, its transactions check the lock.

@@ -61,10 +61,14 @@ const PAUSE_FENCED: Scenario = Scenario {
 };
 
 async fn pause(case: &Case<'_>, fenced: bool) -> Result<(), Failure> {
-    let counters = [case.table(fenced), case.hash(fenced)];
+    // The table alone shows the fault on a machine without Redis.
+    let counters: Vec<_> = [case.table(fenced)].into_iter().chain(case.hash(fenced)).collect();
     let (a, b) = (case.with_short_session("a").await?, case.contender("b").await?);
     let held = a.acquire(case.short()).await?;
-    let read = [a.read(&counters[0]).await?, a.read(&counters[1]).await?];
+    let mut read = Vec::new();
+    for counter in &counters {
+        read.push(a.read(counter).await?);
+    }
     a.stop()?;
     let other = b.acquire(case.long()).await?;
     for counter in &counters {
@@ -158,14 +162,14 @@ const LATE_WRITE_FENCED: Scenario = Scenario {
 };
 
 async fn late_write(case: &Case<'_>, fenced: bool) -> Result<(), Failure> {
-    let (table, hash) = (case.table(fenced), case.hash(fenced));
+    let (table, hash) = (case.table(fenced), case.hash(fenced)?);
     let a = case.with_short_session("a").await?;
     let b = case.separate_client(&a, "b").await?;
     let held = a.acquire(case.short()).await?;
     let read = [a.read(&table).await?, a.read(&hash).await?];
 
     let gate = case.gate();
-    let proxy = Proxy::start(case.lab.resources().addr())?;
+    let proxy = Proxy::start(case.lab.resources()?.addr())?;
     case.record_resource(a.name(), &proxy);
     let delayed = proxy.when(Request::any().with_part(&case.key)).hold_request();
     log_action_on(a.name(), "the network holds the write to SQLite");

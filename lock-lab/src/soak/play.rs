@@ -118,7 +118,8 @@ impl Runner {
             contenders.push(PausableContender::new(case.contender_at(&name(contender), &deployment, setup).await?));
         }
         let keys: Vec<_> = (0..KEYS).map(|key| format!("{}-{key}", case.key)).collect();
-        let resources: Vec<_> = keys.iter().map(|key| self.resources(key)).collect();
+        let url = self.lab.redis()?.server.url();
+        let resources: Vec<_> = keys.iter().map(|key| self.resources(&url, key)).collect();
 
         let injector = Arc::new(FaultInjector::new(&self.lab, &self.servers, contenders, ttl, schedule.faults.clone()));
         injector.log("all contenders are connected".into());
@@ -156,9 +157,9 @@ impl Runner {
         Ok(injector.entries())
     }
 
-    fn resources(&self, key: &str) -> Resources {
+    fn resources(&self, url: &str, key: &str) -> Resources {
         let hash = |fenced, suffix| {
-            let (url, key) = (self.lab.resources().url(), format!("guarded:{key}{suffix}"));
+            let (url, key) = (url.to_owned(), format!("guarded:{key}{suffix}"));
             Resource::Redis { url, key, fenced }
         };
         let has_tokens = !Kind::UNFENCED(self.strategy.kind());

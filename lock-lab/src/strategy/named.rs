@@ -2,24 +2,31 @@
 
 use super::Strategy;
 use super::ours;
-use crate::failure::Unknown;
+use crate::failure::{Failure, Unknown};
 use crate::mutant::{catalogue, swept};
 
 /// The strategies and mutants with these names, in this order; all strategies, but no mutant, if the list is empty.
+/// Their stores need not be built.
 ///
 /// # Errors
 ///
 /// If a name is unknown. The message lists the strategies.
 pub fn all(names: &[String]) -> Result<Vec<Strategy>, Unknown> {
-    if names.is_empty() { Ok(ours::all()) } else { names.iter().map(|name| one(name)).collect() }
+    if names.is_empty() { Ok(ours::all()) } else { names.iter().map(|name| find(name)).collect() }
 }
 
 /// The strategy or the mutant with this name.
 ///
 /// # Errors
 ///
-/// As for [`all`].
-pub fn one(name: &str) -> Result<Strategy, Unknown> {
+/// As for [`all`], or if its store is not built.
+pub fn one(name: &str) -> Result<Strategy, Failure> {
+    let strategy = find(name)?;
+    lock_stores::client(strategy.kind().store())?;
+    Ok(strategy)
+}
+
+fn find(name: &str) -> Result<Strategy, Unknown> {
     let mutants = catalogue::all().chain(swept::all().map(|(mutant, _)| mutant)).map(|mutant| mutant.strategy());
     let found = ours::all().into_iter().chain(mutants).find(|strategy| strategy.name() == name);
     found.ok_or_else(|| Unknown::new("strategy", name, ours::all().iter().map(Strategy::name)))

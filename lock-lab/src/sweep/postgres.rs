@@ -9,15 +9,14 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lock_core::backend::{Backend, async_trait};
 use lock_core::{LockGuard, Result};
-use lock_postgres::FenceTransaction;
+use lock_stores::client;
 use lock_testkit::sweep::{Protocol, Target, Transactions};
 use lock_testkit::{PgBouncer, PostgresServer};
-use sqlx::{Connection, Executor, PgConnection};
 
 use super::support::{Start, endpoint};
 use crate::failure::Failure;
 use crate::strategy::Strategy;
-use crate::strategy::kind::Kind;
+use crate::strategy::kind::{Kind, Store};
 
 pub(super) const WAYS: &[(&str, Start)] =
     &[("direct", |strategy| Postgres::start(strategy, false)), ("pooler", |strategy| Postgres::start(strategy, true))];
@@ -76,14 +75,9 @@ impl Target for Postgres {
 #[async_trait]
 impl Transactions for Postgres {
     async fn write(&self, at: Vec<SocketAddr>, guard: &LockGuard, pause: BoxFuture<'_, ()>) -> io::Result<()> {
-        let mut connection = PgConnection::connect(&self.server.url_at(at[0])).await.map_err(io::Error::other)?;
-        let mut transaction = connection.begin().await.map_err(io::Error::other)?;
+        let database = client(Store::Postgres).map_err(io::Error::other)?.database().map_err(io::Error::other)?;
         let insert = format!("INSERT INTO writes VALUES ('{}')", guard.key().as_str());
-        transaction.execute(&*insert).await.map_err(io::Error::other)?;
-        let fenced = guard.fenced(&mut transaction).await;
-        pause.await;
-        transaction.commit().await.map_err(io::Error::other)?;
-        fenced.map_err(io::Error::other)
+        database.write_then_fence(&self.server.url_at(at[0]), &insert, guard, pause).await.map_err(io::Error::other)
     }
 
     fn is_written(&self, key: &str) -> io::Result<bool> {

@@ -9,7 +9,6 @@ use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;
 use crate::strategy::kind::{Kind, Store};
-use lock_zookeeper::ZooKeeperOptions;
 
 pub(super) const SAME_OWNER: Scenario = Scenario {
     id: "S09",
@@ -117,12 +116,13 @@ async fn overwrite(case: &Case<'_>, value: &str) -> Result<(), Failure> {
             }
             overwritten
         }
-        Store::Etcd => overwrite_etcd(&case.lab.etcd()?.urls(), &case.key, value).await?,
+        Store::Etcd | Store::ZooKeeper => {
+            case.consensus()?.overwrite(&case.lab.private_urls(case.store())?, &case.key, value).await?
+        }
         Store::Postgres => {
             let name = format!("UPDATE hasp_lease SET claim = '{value}' WHERE name = '{}' RETURNING name", case.key);
             case.lab.postgres()?.server.query(&name)?.len()
         }
-        Store::ZooKeeper => overwrite_zookeeper(&case.lab.zookeeper()?.hosts(), &case.key, value).await?,
     };
     if overwritten == 0 { Err("the store has no entry of the lock".into()) } else { Ok(()) }
 }
@@ -136,28 +136,4 @@ fn overwrite_redis(server: &RedisServer, lock: &str, value: &str) -> Result<usiz
         server.command::<()>(&[write, key, value])?;
     }
     Ok(keys.len())
-}
-
-async fn overwrite_etcd(urls: &[String], lock: &str, value: &str) -> Result<usize, Failure> {
-    let mut etcd = etcd_client::Client::connect(urls, None).await?;
-    let all = etcd.get("", Some(etcd_client::GetOptions::new().with_all_keys())).await?;
-    let mut overwritten = 0;
-    for found in all.kvs().iter().filter(|found| String::from_utf8_lossy(found.key()).contains(lock)) {
-        etcd.put(found.key(), value, None).await?;
-        overwritten += 1;
-    }
-    Ok(overwritten)
-}
-
-async fn overwrite_zookeeper(hosts: &str, lock: &str, value: &str) -> Result<usize, Failure> {
-    let root = ZooKeeperOptions::new().prefix;
-    let zookeeper = zookeeper_client::Client::connect(hosts).await?;
-    let mut overwritten = 0;
-    for path in zookeeper.list_children(&root).await?.iter().filter(|path| path.contains(lock)) {
-        for node in zookeeper.list_children(&format!("{root}/{path}")).await? {
-            zookeeper.set_data(&format!("{root}/{path}/{node}"), value.as_bytes(), None).await?;
-            overwritten += 1;
-        }
-    }
-    Ok(overwritten)
 }

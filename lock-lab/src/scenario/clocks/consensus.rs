@@ -1,11 +1,9 @@
-use std::io;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use lock_clock::Clock;
 use lock_testkit::history::Anomaly;
 use lock_testkit::{EtcdCluster, ZooKeeperEnsemble};
-use zookeeper_client::{Acls, CreateMode};
 
 use crate::contender::setup::{STEP_LIMIT, Setup};
 use crate::failure::Failure;
@@ -42,7 +40,7 @@ pub(super) const ZOOKEEPER_CLOCKS: Scenario = Scenario {
 
 async fn zookeeper_clocks(case: &Case<'_>) -> Result<(), Failure> {
     let clock = case.lab.slot()?;
-    let ensemble = zookeeper_with_clock(&clock).await?;
+    let ensemble = zookeeper_with_clock(case, &clock).await?;
     let deployment = Deployment::zookeeper(&ensemble);
     let a = case.contender_at("a", &deployment, Setup::lenient()).await?;
     let b = case.contender_at("b", &deployment, Setup::lenient()).await?;
@@ -69,13 +67,12 @@ async fn zookeeper_clocks(case: &Case<'_>) -> Result<(), Failure> {
 }
 
 /// Starts one server with this clock. The timestamp of a node proves that the server uses it.
-async fn zookeeper_with_clock(clock: &Slot) -> Result<ZooKeeperEnsemble, Failure> {
+async fn zookeeper_with_clock(case: &Case<'_>, clock: &Slot) -> Result<ZooKeeperEnsemble, Failure> {
     let builder = ZooKeeperEnsemble::builder(1).tick(Duration::from_millis(200)).config("maxSessionTimeout", "60000");
     let builder = clock.env().into_iter().fold(builder, |builder, (name, value)| builder.env(name, value));
     let ensemble = builder.start()?;
-    let client = zookeeper_client::Client::connect(&ensemble.hosts()).await?;
-    let timestamp = client.create("/proof", b"", &CreateMode::Ephemeral.with_acls(Acls::anyone_all())).await?.0.mtime;
-    clock.prove(Clock::Wall, || Ok(Duration::from_millis(u64::try_from(timestamp).map_err(io::Error::other)?)))?;
+    let timestamp = case.consensus()?.wall_clock(&Deployment::zookeeper(&ensemble).urls()).await?;
+    clock.prove(Clock::Wall, || Ok(timestamp))?;
     Ok(ensemble)
 }
 

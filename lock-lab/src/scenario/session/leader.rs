@@ -10,7 +10,6 @@ use lock_testkit::{EtcdCluster, EtcdMember};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::store::etcd_keys;
 use crate::contender::protocol::Answer;
 use crate::contender::setup::Setup;
 use crate::failure::Failure;
@@ -161,13 +160,13 @@ async fn revokes(case: &Case<'_>) -> Result<(), Failure> {
     let next = match b.acquiring(case.long(), REVOKED)?.outcome().await? {
         Ok(next) => next,
         Err(_not_yet) => {
-            let lease = etcd_keys(case, &cluster).await?.first().ok_or("A has no key")?.lease();
+            let lease = *case.consensus()?.sessions(&cluster.urls(), &case.key).await?.first().ok_or("A has no key")?;
             log_action_on_store("the old leader gets a request to revoke A's lease");
             old.call("/v3/lease/revoke", &json!({ "ID": lease }))?;
             b.acquire(case.long()).await?
         }
     };
-    let counter = case.hash(false);
+    let counter = case.hash(false)?;
     if next.write(&counter).await? != Answer::Done {
         return Err("B had the lock, but could not write to the counter".into());
     }

@@ -3,9 +3,8 @@
 use std::io;
 use std::net::SocketAddr;
 
-use etcd_client::{GetOptions, KeyValue};
-use lock_testkit::EtcdCluster;
 use lock_testkit::fault::Request;
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -18,14 +17,11 @@ use crate::transcript::log_action_on_store;
 
 /// The number of the lock's entries in the store. The holder and each waiter have one.
 pub(super) async fn entries(case: &Case<'_>) -> Result<usize, Failure> {
-    if case.store() == Store::Etcd {
-        return Ok(etcd_keys(case, case.lab.etcd()?).await?.len());
-    }
-    let zookeeper = zookeeper(case).await?;
-    match path(case, &zookeeper).await? {
-        Some(path) => Ok(zookeeper.list_children(&path).await?.len()),
-        None => Ok(0),
-    }
+    Ok(sessions(case).await?.len())
+}
+
+async fn sessions(case: &Case<'_>) -> Result<Vec<i64>, Failure> {
+    case.consensus()?.sessions(&case.lab.private_urls(case.store())?, &case.key).await
 }
 
 /// Waits until the lock has this many entries.
@@ -61,11 +57,9 @@ pub(super) async fn end_session(
         if cut_off {
             contender.proxy().black_hole();
         }
-        let keys = etcd_keys(case, case.lab.etcd()?).await?;
-        let key = keys.get(place).ok_or("the lock has no entry at this place of its queue")?;
-        let etcd = etcd_client::Client::connect(case.lab.etcd()?.urls(), None).await?;
+        let lease = *sessions(case).await?.get(place).ok_or("the lock has no entry at this place of its queue")?;
         log_action_on_store(&format!("an administrator revokes the lease of {}", contender.name().to_uppercase()));
-        etcd.lease_client().revoke(key.lease()).await?;
+        case.lab.etcd()?.member(0).call("/v3/lease/revoke", &json!({ "ID": lease }))?;
         return Ok(());
     }
     // A session can be closed with its id and password. The client sends both when it reconnects.
@@ -83,37 +77,9 @@ pub(super) async fn end_session(
 
 /// Deletes the parent path of the lock's nodes. It must be empty.
 pub(super) async fn delete_path(case: &Case<'_>) -> Result<(), Failure> {
-    let zookeeper = zookeeper(case).await?;
-    let path = path(case, &zookeeper).await?.ok_or("the lock has no path")?;
+    let urls = case.lab.private_urls(case.store())?;
     log_action_on_store("an administrator deletes the lock's empty path");
-    Ok(zookeeper.delete(&path, None).await?)
-}
-
-/// The keys of the lock, in the order of their creation.
-pub(super) async fn etcd_keys(case: &Case<'_>, cluster: &EtcdCluster) -> Result<Vec<KeyValue>, Failure> {
-    let etcd = etcd_client::Client::connect(cluster.urls(), None).await?;
-    let all = etcd.kv_client().get("", Some(GetOptions::new().with_all_keys())).await?;
-    let name = case.key.as_bytes();
-    let mut keys: Vec<_> =
-        all.kvs().iter().filter(|kv| kv.key().windows(name.len()).any(|part| part == name)).cloned().collect();
-    keys.sort_by_key(KeyValue::create_revision);
-    Ok(keys)
-}
-
-async fn zookeeper(case: &Case<'_>) -> Result<zookeeper_client::Client, Failure> {
-    Ok(zookeeper_client::Client::connect(&case.lab.zookeeper()?.hosts()).await?)
-}
-
-/// The path of the lock, below any root.
-async fn path(case: &Case<'_>, zookeeper: &zookeeper_client::Client) -> Result<Option<String>, Failure> {
-    for root in zookeeper.list_children("/").await? {
-        for child in zookeeper.list_children(&format!("/{root}")).await? {
-            if child.contains(&case.key) {
-                return Ok(Some(format!("/{root}/{child}")));
-            }
-        }
-    }
-    Ok(None)
+    case.consensus()?.clean_up(&urls, &case.key).await
 }
 
 /// The request with which the contender's client resumed its session.

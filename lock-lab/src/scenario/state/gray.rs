@@ -3,10 +3,10 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use lock_stores::client;
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::history::Anomaly;
-use sqlx::{Connection as _, Executor as _, PgConnection};
 
 use super::servers::Servers;
 use crate::contender::protocol::Answer;
@@ -225,11 +225,9 @@ impl Drop for EndlessScripts<'_> {
 }
 
 /// A connection whose transaction has locked the table of the leases. The server ends it when this is dropped.
-async fn locked_table(case: &Case<'_>) -> Result<PgConnection, Failure> {
+async fn locked_table(case: &Case<'_>) -> Result<Box<dyn Send>, Failure> {
     log_action_on_store("another client locks the table");
-    let mut connection = PgConnection::connect(&case.lab.postgres()?.server.url()).await?;
-    connection.execute("BEGIN; LOCK TABLE hasp_lease").await?;
-    Ok(connection)
+    client(Store::Postgres)?.database()?.begin(&case.lab.postgres()?.server.url(), "LOCK TABLE hasp_lease").await
 }
 
 /// Calls `act` with each Redis server of the strategy.

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use etcd_client::{Client, KvClient};
 use futures_util::FutureExt;
 use lock_core::Lease;
 use lock_testkit::fault::{Armed, Request};
@@ -222,21 +221,11 @@ async fn compacted(case: &Case<'_>) -> Result<(), Failure> {
     let waiting = b.acquiring(case.long(), STEP_LIMIT)?;
     late.seen().await;
     held.release().await?;
-    compact(&case.lab.etcd()?.urls()).await?;
+    case.consensus()?.clean_up(&case.lab.etcd()?.urls(), &case.key).await?;
     case.history.found_free_for(&*case.key, b.name(), wake_up_limit(case));
     late.release();
     if let Some(held) = expect_wake_up(case, &b, waiting, wake_up_limit(case)).await? {
         held.release().await?;
     }
-    Ok(())
-}
-
-/// Has etcd delete every revision except the last.
-async fn compact(urls: &[String]) -> Result<(), Failure> {
-    let mut etcd: KvClient = Client::connect(urls, None).await?.kv_client();
-    etcd.put("later", "", None).await?;
-    let put = etcd.put("later", "", None).await?;
-    let revision = put.header().ok_or("etcd's reply has no revision")?.revision();
-    etcd.compact(revision, None).await?;
     Ok(())
 }

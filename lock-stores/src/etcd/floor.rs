@@ -1,13 +1,14 @@
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn, TxnOp};
-use lock_lab::failure::Failure;
-use lock_lab::strategy::address::EtcdAddress;
-use lock_lab::strategy::endpoint::Endpoint;
+use lock_core::backend::async_trait;
+
+use super::address::EtcdAddress;
+use crate::Failure;
+use crate::endpoint::Endpoint;
+use crate::yardstick::Floor;
 
 /// Two transactions on one connection: put a new key with a lease, and delete it.
-#[derive(Clone)]
-pub(crate) struct EtcdTxns {
-    /// Boxed, because it is much larger than the other floors.
-    client: Box<Client>,
+pub(super) struct EtcdTxns {
+    client: Client,
     lease: i64,
 }
 
@@ -22,22 +23,25 @@ impl EtcdTxns {
         // On the user's own servers, the end of the run finds the lease by this key, and revokes it.
         let marker = format!("{}raw-lease-{lease:x}", address.prefix);
         client.put(marker, "", Some(PutOptions::new().with_lease(lease))).await?;
-        Ok(Self { client: Box::new(client), lease })
+        Ok(Self { client, lease })
     }
+}
 
-    pub(super) async fn put(&self, name: &str) -> Result<(), Failure> {
+#[async_trait]
+impl Floor for EtcdTxns {
+    async fn request(&self, name: &str) -> Result<(), Failure> {
         let put = TxnOp::put(name, "", Some(PutOptions::new().with_lease(self.lease)));
         self.client.kv_client().txn(Txn::new().and_then([put])).await?;
         Ok(())
     }
 
-    pub(super) async fn keep_alive(&self) -> Result<(), Failure> {
+    async fn renew(&self, _: &[String]) -> Result<(), Failure> {
         // This waits for the first answer.
         self.client.lease_client().keep_alive(self.lease).await?;
         Ok(())
     }
 
-    pub(super) async fn pair(&self, name: &str) -> Result<(), Failure> {
+    async fn pair(&self, name: &str, _: &str) -> Result<(), Failure> {
         let mut kv = self.client.kv_client();
         let put = TxnOp::put(name, "", Some(PutOptions::new().with_lease(self.lease)));
         let new = Compare::create_revision(name, CompareOp::Equal, 0);

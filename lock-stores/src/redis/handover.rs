@@ -2,25 +2,25 @@
 
 use std::sync::Arc;
 
-use lock_lab::failure::Failure;
-use lock_lab::strategy::endpoint::Endpoint;
 use redis::PushKind;
 use redis::aio::{ConnectionManager, SendError};
 use tokio::sync::Notify;
 
-use super::redis::{acquire_with_token, config, connect_with, first_url, release_and_publish, released_channel};
+use super::floor::{acquire_with_token, config, connect_with, first_url, release_and_publish, released_channel};
+use crate::Failure;
+use crate::endpoint::Endpoint;
 
 /// A connection that receives messages.
-#[derive(Clone)]
-pub(crate) struct Waker {
+#[derive(Clone, Debug)]
+pub struct Waker {
     connection: ConnectionManager,
     /// Remembers a message that arrives while nobody waits.
     message: Arc<Notify>,
 }
 
 /// One lock with the keys, scripts and channel of `lock_redis::Token`.
-#[derive(Clone)]
-pub(crate) struct WokenLock {
+#[derive(Clone, Debug)]
+pub struct WokenLock {
     waker: Waker,
     name: String,
     value: String,
@@ -32,7 +32,7 @@ impl Waker {
     /// # Errors
     ///
     /// If the server cannot be reached or refuses the connection.
-    pub(crate) async fn connect(at: &Endpoint) -> Result<Self, Failure> {
+    pub async fn connect(at: &Endpoint) -> Result<Self, Failure> {
         let message = Arc::new(Notify::new());
         let woken = Arc::clone(&message);
         let config = config().set_push_sender(move |push: redis::PushInfo| {
@@ -44,8 +44,9 @@ impl Waker {
         Ok(Self { connection: connect_with(first_url(at)?, config).await?, message })
     }
 
+    /// The lock with this name.
     #[must_use]
-    pub(crate) fn lock(&self, name: &str) -> WokenLock {
+    pub fn lock(&self, name: &str) -> WokenLock {
         WokenLock { waker: self.clone(), name: name.to_owned(), value: format!("{:032x}", fastrand::u128(..)) }
     }
 }
@@ -56,7 +57,7 @@ impl WokenLock {
     /// # Errors
     ///
     /// If a command fails.
-    pub(crate) async fn acquire(&self) -> Result<(), Failure> {
+    pub async fn acquire(&self) -> Result<(), Failure> {
         let Waker { mut connection, message } = self.waker.clone();
         if acquire_with_token(&mut connection, &self.name, &self.value).await? {
             return Ok(());
@@ -73,7 +74,7 @@ impl WokenLock {
     /// # Errors
     ///
     /// If the command fails, or if the lock was lost.
-    pub(crate) async fn release(&self) -> Result<(), Failure> {
+    pub async fn release(&self) -> Result<(), Failure> {
         release_and_publish(&mut self.waker.connection.clone(), &self.name, &self.value).await
     }
 }

@@ -8,13 +8,13 @@ use futures_util::future::BoxFuture;
 use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
 
-use crate::strategy::endpoint::Endpoint;
-use crate::strategy::kind::Kind;
-use crate::strategy::ours;
+use crate::endpoint::Endpoint;
+use crate::kind::Kind;
+use crate::ours;
 
 /// The calls that a mutant replaces. By default, each call goes to the correct backend, `inner`.
 #[async_trait]
-pub(super) trait Flaw: Send + Sync + 'static {
+pub trait Flaw: Send + Sync + 'static {
     /// The claim that the mutant sends instead of this one.
     fn claim(&self, claim: &Claim) -> Claim {
         claim.clone()
@@ -25,6 +25,7 @@ pub(super) trait Flaw: Send + Sync + 'static {
         Ok(grant)
     }
 
+    /// Replaces [`Backend::try_acquire`].
     async fn try_acquire(&self, inner: &SharedBackend, claim: &Claim) -> Result<Option<Grant>> {
         match inner.try_acquire(&self.claim(claim)).await? {
             Some(grant) => self.granted(inner, grant).await.map(Some),
@@ -32,6 +33,7 @@ pub(super) trait Flaw: Send + Sync + 'static {
         }
     }
 
+    /// Replaces [`Backend::acquire`].
     async fn acquire(&self, inner: &SharedBackend, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         match inner.acquire(&self.claim(claim), stop).await? {
             Some(grant) => self.granted(inner, grant).await.map(Some),
@@ -39,39 +41,42 @@ pub(super) trait Flaw: Send + Sync + 'static {
         }
     }
 
+    /// Replaces [`Backend::renew`].
     async fn renew(&self, inner: &SharedBackend, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         inner.renew(batch).await
     }
 
+    /// Replaces [`Backend::release`].
     async fn release(&self, inner: &SharedBackend, grant: &Grant) -> Result<Release> {
         inner.release(grant).await
     }
 
+    /// Replaces [`Backend::abandon`].
     async fn abandon(&self, inner: &SharedBackend, claim: &Claim) -> Result<Undone> {
         inner.abandon(&self.claim(claim)).await
     }
 }
 
 /// A backend, with or without a flaw.
-pub(super) type SharedBackend = Arc<dyn Backend>;
+pub type SharedBackend = Arc<dyn Backend>;
 
 /// Connects the backend of this kind, and adds the flaw.
-pub(super) fn flawed(kind: Kind, endpoint: &Endpoint, flaw: impl Flaw) -> BoxFuture<'_, Result<SharedBackend>> {
+pub fn flawed(kind: Kind, endpoint: &Endpoint, flaw: impl Flaw) -> BoxFuture<'_, Result<SharedBackend>> {
     async move { Ok(with_flaw(ours::of(kind, endpoint).await?, flaw)) }.boxed()
 }
 
 /// Adds a flaw to a backend.
-pub(super) fn with_flaw(inner: SharedBackend, flaw: impl Flaw) -> SharedBackend {
+pub fn with_flaw(inner: SharedBackend, flaw: impl Flaw) -> SharedBackend {
     Arc::new(Flawed { inner, flaw: Box::new(flaw) })
 }
 
 /// An error of a client that the mutant itself uses.
-pub(super) fn failed(operation: &'static str, error: impl Display) -> Error {
+pub fn failed(operation: &'static str, error: impl Display) -> Error {
     Error::new(ErrorKind::Unavailable, Effect::Unknown, "mutant", operation, error.to_string())
 }
 
 /// The error of a renewal that does not find the lock.
-pub(super) fn lost() -> Error {
+pub fn lost() -> Error {
     Error::new(ErrorKind::Lost, Effect::None, "mutant", "renew", "the lock no longer belongs to this claim")
 }
 

@@ -10,8 +10,8 @@ use lock_memory::Memory;
 #[derive(Clone)]
 #[allow(clippy::exhaustive_structs, reason = "the caller decides every field")]
 pub struct Endpoint {
-    /// The addresses of the store's servers, or of proxies in front of them. [`address`](super::address) explains
-    /// those of etcd and `ZooKeeper`.
+    /// The addresses of the store's servers, or of proxies in front of them. One of etcd is
+    /// `http://user:password@host:port/prefix`, and one of ZooKeeper `host:port/path`.
     pub urls: Vec<String>,
     /// The table of `memory`. Clients with the same table share their locks.
     pub memory: Memory,
@@ -61,7 +61,8 @@ impl Endpoint {
     }
 
     /// The first address, or an empty string.
-    pub(crate) fn url(&self) -> &str {
+    #[must_use]
+    pub fn url(&self) -> &str {
         self.urls.first().map_or("", String::as_str)
     }
 }

@@ -1,24 +1,21 @@
-//! A renewal that is valid only while its leader still leads.
+//! A mutant whose renewal is valid only while its leader still leads.
 
 use std::collections::HashMap;
-use std::sync::Mutex;
 
 use etcd_client::{Client, GetOptions, KeyValue};
 use futures_util::FutureExt;
 use lock_core::backend::{ClaimId, Grant, Renew, Renewal, async_trait};
 use lock_core::{FencingToken, Moment, Result};
+use tokio::sync::Mutex;
 
+use super::server_lock::queue;
+use crate::endpoint::Endpoint;
+use crate::flawed::{Flaw, SharedBackend, failed, flawed, lost};
+use crate::kind::Kind;
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{Flaw, SharedBackend, failed, flawed, lost};
-use crate::mutant::session::queue;
-use crate::mutex::lock;
-use crate::strategy::endpoint::Endpoint;
-use crate::strategy::kind::Kind;
-
-pub(super) const ALL: &[Mutant] = &[TRUSTS_KEEP_ALIVE];
 
 /// The renewal sends a keep-alive and then reads the key. The read needs consensus, but the keep-alive does not.
-const TRUSTS_KEEP_ALIVE: Mutant = Mutant {
+pub(super) const TRUSTS_KEEP_ALIVE: Mutant = Mutant {
     name: "mutant-etcd-believes-a-keep-alive",
     summary: "like etcd, but a renewal does not check that its keep-alive came from the current leader",
     kind: Kind::Etcd,
@@ -40,7 +37,7 @@ struct TrustsKeepAlive {
 
 impl TrustsKeepAlive {
     async fn renew_one(&self, renew: &Renew<'_>) -> Result<Renewal> {
-        let held = lock(&self.held).get(&renew.grant.claim.id).cloned();
+        let held = self.held.lock().await.get(&renew.grant.claim.id).cloned();
         let held = held.ok_or_else(lost)?;
         let sent_at = Moment::now();
         let found = async {
@@ -61,7 +58,7 @@ impl Flaw for TrustsKeepAlive {
         let mut keys = keys.map_err(|error| failed("acquire", error))?.take_kvs().into_iter();
         let token = grant.fencing_token.map(FencingToken::value);
         let key = keys.find(|key| Some(key.create_revision().unsigned_abs()) == token).ok_or_else(lost)?;
-        lock(&self.held).insert(grant.claim.id, key);
+        self.held.lock().await.insert(grant.claim.id, key);
         Ok(grant)
     }
 

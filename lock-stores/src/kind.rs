@@ -2,13 +2,6 @@
 //! which they expect the same effect.
 
 use lock_core::backend::{Exclusion, Fencing, Guarantees, OwnerCheck, WakeUp};
-use lock_etcd::Etcd;
-use lock_memory::Memory;
-use lock_naive::{BlindDelete, GetSet, SetnxExpire};
-use lock_postgres::{Advisory, Lease};
-use lock_redis::{Fair, Reentrant, Token};
-use lock_redlock::Redlock;
-use lock_zookeeper::ZooKeeper;
 
 /// The algorithm of a strategy. A mutant has the kind of the correct strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -43,27 +36,6 @@ pub enum Kind {
     /// A row of a table in PostgreSQL.
     PostgresLease,
 }
-
-/// Where a strategy keeps its locks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(clippy::exhaustive_enums, reason = "the lab must know how to start each store")]
-pub enum Store {
-    /// In the process's memory.
-    Process,
-    /// On one Redis server.
-    Redis,
-    /// On [`NODES`] independent Redis servers.
-    Nodes,
-    /// In etcd.
-    Etcd,
-    /// In ZooKeeper.
-    ZooKeeper,
-    /// In PostgreSQL.
-    Postgres,
-}
-
-/// The number of servers for Redlock, as in the description of the algorithm.
-pub const NODES: usize = 5;
 
 /// A group of kinds: a function that returns whether a kind belongs to the group.
 pub type Group = fn(Kind) -> bool;
@@ -124,22 +96,48 @@ impl Kind {
     }
 
     /// The guarantees with the default options.
+    ///
+    /// # Panics
+    ///
+    /// If the feature of its store is off.
     #[must_use]
-    pub const fn guarantees(self) -> Guarantees {
+    pub fn guarantees(self) -> Guarantees {
+        crate::client(self.store()).expect("only strategies that are built can be chosen").guarantees(self)
+    }
+}
+
+/// Where a strategy keeps its locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[allow(clippy::exhaustive_enums, reason = "the lab must know how to start each store")]
+pub enum Store {
+    /// In the process's memory.
+    Process,
+    /// On one Redis server.
+    Redis,
+    /// On [`NODES`] independent Redis servers.
+    Nodes,
+    /// In etcd.
+    Etcd,
+    /// In ZooKeeper.
+    ZooKeeper,
+    /// In PostgreSQL.
+    Postgres,
+}
+
+impl Store {
+    /// Its name in `--servers`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
         match self {
-            Self::Memory => Memory::GUARANTEES,
-            Self::SetnxExpire => SetnxExpire::GUARANTEES,
-            Self::GetSet => GetSet::GUARANTEES,
-            Self::BlindDelete => BlindDelete::GUARANTEES,
-            Self::Token | Self::TokenWatch => Token::GUARANTEES,
-            Self::Reentrant => Reentrant::GUARANTEES,
-            Self::Fair => Fair::GUARANTEES,
-            Self::Redlock => Redlock::GUARANTEES,
-            Self::RedlockFenced => Redlock::FENCED_GUARANTEES,
-            Self::Etcd => Etcd::GUARANTEES,
-            Self::ZooKeeper => ZooKeeper::GUARANTEES,
-            Self::PostgresAdvisory => Advisory::GUARANTEES,
-            Self::PostgresLease => Lease::GUARANTEES,
+            Self::Process => "memory",
+            Self::Redis => "redis",
+            Self::Nodes => "redlock",
+            Self::Etcd => "etcd",
+            Self::ZooKeeper => "zookeeper",
+            Self::Postgres => "postgres",
         }
     }
 }
+
+/// The number of servers for Redlock, as in the description of the algorithm.
+pub const NODES: usize = 5;

@@ -1,12 +1,17 @@
-//! Raw commands on one Redis server. [`Quorum`](super::quorum::Quorum) sends the same ones to five.
+//! Raw commands on one Redis server. The floor of Redlock sends the same ones to five.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
-use lock_lab::failure::Failure;
-use lock_lab::strategy::endpoint::Endpoint;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use lock_core::backend::async_trait;
 use lock_redis::Token;
 use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 use redis::{Client, Cmd, IntoConnectionInfo, Pipeline, ProtocolVersion, Script, cmd, pipe};
+
+use crate::Failure;
+use crate::endpoint::Endpoint;
+use crate::yardstick::Floor;
 
 /// The default of `Lease`.
 const TTL_MS: &str = "30000";
@@ -29,9 +34,13 @@ static COMPARE_AND_RENEW: LazyLock<Script> = LazyLock::new(|| {
 static TOKEN: LazyLock<(Script, Script)> =
     LazyLock::new(|| (Script::new(Token::SCRIPTS.acquire), Script::new(Token::SCRIPTS.release)));
 
+/// Connects a floor whose pairs use the scripts of `lock_redis::Token`.
+pub fn with_token_scripts(at: &Endpoint) -> BoxFuture<'_, Result<Arc<dyn Floor>, Failure>> {
+    async { Ok(Arc::new(OneRedis::connect(at, true).await?) as Arc<dyn Floor>) }.boxed()
+}
+
 /// One server, on one multiplexed connection.
-#[derive(Clone)]
-pub(crate) struct OneRedis {
+pub(super) struct OneRedis {
     connection: ConnectionManager,
     /// Whether a pair uses the scripts of `lock_redis::Token`.
     has_token: bool,
@@ -41,12 +50,15 @@ impl OneRedis {
     pub(super) async fn connect(at: &Endpoint, has_token: bool) -> Result<Self, Failure> {
         Ok(Self { connection: connect(first_url(at)?).await?, has_token })
     }
+}
 
-    pub(super) async fn ping(&self) -> Result<(), Failure> {
+#[async_trait]
+impl Floor for OneRedis {
+    async fn request(&self, _: &str) -> Result<(), Failure> {
         Ok(cmd("PING").exec_async(&mut self.connection.clone()).await?)
     }
 
-    pub(super) async fn pair(&self, name: &str, value: &str) -> Result<(), Failure> {
+    async fn pair(&self, name: &str, value: &str) -> Result<(), Failure> {
         let mut connection = self.connection.clone();
         let is_granted = if self.has_token {
             acquire_with_token(&mut connection, name, value).await?
@@ -63,11 +75,11 @@ impl OneRedis {
         }
     }
 
-    pub(super) async fn hold(&self, names: &[String]) -> Result<(), Failure> {
+    async fn hold(&self, names: &[String]) -> Result<(), Failure> {
         hold(&self.connection, names).await
     }
 
-    pub(super) async fn renew(&self, names: &[String]) -> Result<(), Failure> {
+    async fn renew(&self, names: &[String]) -> Result<(), Failure> {
         renew(&self.connection, names).await
     }
 }

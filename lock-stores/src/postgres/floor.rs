@@ -1,11 +1,12 @@
-use std::sync::Arc;
-
-use lock_lab::failure::Failure;
-use lock_lab::strategy::endpoint::Endpoint;
+use lock_core::backend::async_trait;
 use lock_postgres::Lease;
 use sqlx::postgres::{PgConnection, PgListener};
 use sqlx::{Connection as _, Executor as _};
 use tokio::sync::Mutex;
+
+use crate::Failure;
+use crate::endpoint::Endpoint;
+use crate::yardstick::Floor;
 
 /// The default of `Lease`, in microseconds.
 const TTL: i64 = 30_000_000;
@@ -16,10 +17,9 @@ const OWNER: &str = "raw";
 const CHANNEL: &str = "raw";
 
 /// The statements of `lock_postgres::Lease`, prepared on one connection. Tasks take turns.
-#[derive(Clone)]
-pub(crate) struct PostgresRows {
-    connection: Arc<Mutex<PgConnection>>,
-    listener: Arc<Mutex<PgListener>>,
+pub(super) struct PostgresRows {
+    connection: Mutex<PgConnection>,
+    listener: Mutex<PgListener>,
 }
 
 impl PostgresRows {
@@ -28,12 +28,15 @@ impl PostgresRows {
         Lease::connect(url).await?.migrate().await?;
         let mut listener = PgListener::connect(url).await?;
         listener.listen(CHANNEL).await?;
-        let connection = Arc::new(Mutex::new(PgConnection::connect(url).await?));
-        Ok(Self { connection, listener: Arc::new(Mutex::new(listener)) })
+        let connection = Mutex::new(PgConnection::connect(url).await?);
+        Ok(Self { connection, listener: Mutex::new(listener) })
     }
+}
 
+#[async_trait]
+impl Floor for PostgresRows {
     /// Sends a message from one connection to another.
-    pub(super) async fn notify(&self) -> Result<(), Failure> {
+    async fn request(&self, _: &str) -> Result<(), Failure> {
         let mut listener = self.listener.lock().await;
         let notify = sqlx::query("SELECT pg_notify($1, '')").bind(CHANNEL);
         self.connection.lock().await.execute(notify).await?;
@@ -41,14 +44,14 @@ impl PostgresRows {
         Ok(())
     }
 
-    pub(super) async fn pair(&self, name: &str, claim: &str) -> Result<(), Failure> {
+    async fn pair(&self, name: &str, claim: &str) -> Result<(), Failure> {
         let mut connection = self.connection.lock().await;
         acquire(&mut connection, name, claim).await?;
         let released = connection.fetch_all(sqlx::query(Lease::RELEASE).bind(name).bind(claim)).await?;
         if released.len() == 1 { Ok(()) } else { Err("a raw lock was lost".into()) }
     }
 
-    pub(super) async fn hold(&self, names: &[String]) -> Result<(), Failure> {
+    async fn hold(&self, names: &[String]) -> Result<(), Failure> {
         let mut connection = self.connection.lock().await;
         for name in names {
             acquire(&mut connection, name, OWNER).await?;
@@ -56,7 +59,7 @@ impl PostgresRows {
         Ok(())
     }
 
-    pub(super) async fn renew(&self, names: &[String]) -> Result<(), Failure> {
+    async fn renew(&self, names: &[String]) -> Result<(), Failure> {
         let (owners, ttls, are_last) = (vec![OWNER; names.len()], vec![TTL; names.len()], vec![false; names.len()]);
         let renew = sqlx::query(Lease::RENEW).bind(names).bind(owners).bind(ttls).bind(are_last);
         let renewed = self.connection.lock().await.fetch_all(renew).await?;

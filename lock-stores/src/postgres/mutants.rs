@@ -8,13 +8,12 @@ use lock_core::Result;
 use lock_postgres::{Lease, LeaseOptions};
 use sqlx::{Connection as _, Executor as _, PgConnection};
 
+use crate::endpoint::Endpoint;
+use crate::flawed::{SharedBackend, failed};
+use crate::kind::Kind;
 use crate::mutant::Mutant;
-use crate::mutant::flawed::{SharedBackend, failed};
-use crate::strategy::endpoint::Endpoint;
-use crate::strategy::kind::Kind;
-use crate::strategy::ours;
 
-pub(super) const ALL: &[Mutant] = &[WEAK_LOCK, NO_LOCK, ANY_CLAIM, REVIVES, COUNTER];
+pub(super) const ALL: &[Mutant] = &[WEAK_LOCK, NO_LOCK, ANY_CLAIM, REVIVES, COUNTER, LATE_ACQUIRE, LATE_RELEASE];
 
 /// `FOR NO KEY UPDATE` does not conflict with the `FOR KEY SHARE` of a fence (PostgreSQL's documentation, "Row-Level
 /// Locks").
@@ -78,10 +77,33 @@ const COUNTER: Mutant = Mutant {
     detected_by: &["S43"],
 };
 
+const LATE_ACQUIRE: Mutant = Mutant {
+    name: "mutant-lease-late-acquire",
+    summary: "like postgres-lease, but a repeated acquire sets the end of the lease, even to an earlier time",
+    kind: Kind::PostgresLease,
+    connect: |endpoint| changed(endpoint, &[("THEN l.expires_at END", "THEN NULL::timestamptz END")]),
+    flaw: "a late copy of the request shortens a lease that was extended",
+    detected_by: &[],
+};
+
+const LATE_RELEASE: Mutant = Mutant {
+    name: "mutant-lease-late-release",
+    summary: "like postgres-lease, but an acquisition that meets a locked table releases its own claim, and goes on",
+    kind: Kind::PostgresLease,
+    connect: |endpoint| {
+        changed(
+            endpoint,
+            &[("claim = $2\n    RETURNING expires_at", "claim = right($2, 32)\n    RETURNING expires_at")],
+        )
+    },
+    flaw: "the release arrives late, and ends the grant that followed it",
+    detected_by: &[],
+};
+
 /// Connects the strategy with these changes of its statements.
-pub(super) fn changed<'a>(endpoint: &'a Endpoint, changes: &[(&str, &str)]) -> BoxFuture<'a, Result<SharedBackend>> {
+fn changed<'a>(endpoint: &'a Endpoint, changes: &[(&str, &str)]) -> BoxFuture<'a, Result<SharedBackend>> {
     let changes = owned(changes);
-    async move { Ok(with_changes(ours::lease(endpoint).await?, &changes)) }.boxed()
+    async move { Ok(with_changes(super::lease(endpoint).await?, &changes)) }.boxed()
 }
 
 fn owned(changes: &[(&str, &str)]) -> Vec<(String, String)> {

@@ -1,25 +1,32 @@
-use lock_lab::failure::Failure;
-use lock_lab::strategy::address::zookeeper_hosts;
-use lock_lab::strategy::endpoint::Endpoint;
+use lock_core::backend::async_trait;
 use zookeeper_client::{Acls, Client, CreateMode};
 
+use crate::Failure;
+use crate::yardstick::Floor;
+
 /// The creation and deletion of an ephemeral sequential node, in one session.
-#[derive(Clone)]
-pub(crate) struct ZooKeeperNodes {
+pub(super) struct ZooKeeperNodes {
     client: Client,
 }
 
 impl ZooKeeperNodes {
-    pub(super) async fn connect(at: &Endpoint) -> Result<Self, Failure> {
-        Ok(Self { client: Client::connect(&zookeeper_hosts(&at.urls)).await? })
+    pub(super) const fn new(client: Client) -> Self {
+        Self { client }
     }
+}
 
-    pub(super) async fn exists(&self) -> Result<(), Failure> {
+#[async_trait]
+impl Floor for ZooKeeperNodes {
+    async fn request(&self, _: &str) -> Result<(), Failure> {
         self.client.check_stat("/").await?.ok_or("ZooKeeper has no root")?;
         Ok(())
     }
 
-    pub(super) async fn pair(&self, name: &str) -> Result<(), Failure> {
+    async fn renew(&self, _: &[String]) -> Result<(), Failure> {
+        self.request("").await
+    }
+
+    async fn pair(&self, name: &str, _: &str) -> Result<(), Failure> {
         let path = format!("/{}-", name.replace('/', "-"));
         let options = CreateMode::EphemeralSequential.with_acls(Acls::anyone_all());
         let (_, sequence) = self.client.create(&path, &[], &options).await?;

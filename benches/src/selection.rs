@@ -1,0 +1,94 @@
+//! The option `--stores`, and the stores that this machine does not have.
+
+use std::str::FromStr;
+
+use clap::{Args, ValueEnum};
+use lock_lab::existing::ExistingServers;
+use lock_lab::failure::Failure;
+use lock_lab::strategy::kind::Store;
+use lock_lab::strategy::{Strategy, named};
+
+use crate::command::Misuse;
+
+/// The option `--stores`.
+#[derive(Debug, Args)]
+pub(crate) struct StoreOptions {
+    /// Install, build and use only these stores, separated by commas. `redis` includes Redlock [default: those of
+    /// --strategy].
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    stores: Vec<StoreName>,
+}
+
+impl StoreOptions {
+    /// The strategies with these names, or all on the chosen stores if there is no name.
+    pub(crate) fn wanted(&self, names: &[String]) -> Result<Vec<Strategy>, Failure> {
+        let is_chosen =
+            |strategy: &Strategy| self.stores.is_empty() || self.stores.contains(&strategy.kind().store().into());
+        let (chosen, others): (Vec<_>, _) = named::all(names)?.into_iter().partition(is_chosen);
+        match others.first() {
+            Some(other) if !names.is_empty() => {
+                Err(Misuse(format!("{} is on none of the --stores; leave out one of the options", other.name())).into())
+            }
+            _ => Ok(chosen),
+        }
+    }
+
+    /// As [`wanted`](Self::wanted), but all must be built.
+    pub(crate) fn strategies(&self, names: &[String]) -> Result<Vec<Strategy>, Failure> {
+        built(self.wanted(names)?)
+    }
+}
+
+/// These strategies, or an error that names the feature which one of them needs.
+pub(crate) fn built(strategies: Vec<Strategy>) -> Result<Vec<Strategy>, Failure> {
+    for strategy in &strategies {
+        lock_stores::client(strategy.kind().store())?;
+    }
+    Ok(strategies)
+}
+
+/// A store, as it is installed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum StoreName {
+    Memory,
+    Redis,
+    Etcd,
+    Zookeeper,
+    Postgres,
+}
+
+impl From<Store> for StoreName {
+    fn from(store: Store) -> Self {
+        match store {
+            Store::Process => Self::Memory,
+            Store::Redis | Store::Nodes => Self::Redis,
+            Store::Etcd => Self::Etcd,
+            Store::ZooKeeper => Self::Zookeeper,
+            Store::Postgres => Self::Postgres,
+        }
+    }
+}
+
+/// A store that `./x` could not install. It passes `NAME=SENTENCE`.
+#[derive(Clone, Debug)]
+pub(crate) struct Missing {
+    store: StoreName,
+    /// What is missing, and how to add it.
+    pub(crate) sentence: String,
+}
+
+impl Missing {
+    /// Whether a run must do without this store. The user's own servers need only the client.
+    pub(crate) fn rules_out(&self, store: Store, existing: &ExistingServers) -> bool {
+        self.store == store.into() && !(existing.contains(store) && lock_stores::client(store).is_ok())
+    }
+}
+
+impl FromStr for Missing {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (store, sentence) = text.split_once('=').ok_or("write NAME=SENTENCE")?;
+        Ok(Self { store: StoreName::from_str(store, false)?, sentence: sentence.to_owned() })
+    }
+}

@@ -1,0 +1,103 @@
+//! Connects the strategies on Redis.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use deadpool_redis::{Config, Pool, PoolConfig, Runtime};
+use lock_core::backend::Backend;
+use lock_core::{Effect, Error, ErrorKind, Result};
+use lock_naive::{BlindDelete, GetSet, NaiveOptions, SetnxExpire};
+use lock_redis::{
+    Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock,
+};
+use lock_redlock::{Redlock, RedlockOptions};
+use lock_testkit::RedisSentinel;
+
+use crate::endpoint::{Endpoint, RedisAccess};
+use crate::kind::Kind;
+
+pub(super) async fn backend(kind: Kind, at: &Endpoint) -> Result<Arc<dyn Backend>> {
+    Ok(match kind {
+        Kind::SetnxExpire => Arc::new(SetnxExpire::connect_with(at.url(), naive(at)).await?),
+        Kind::GetSet => Arc::new(GetSet::connect_with(at.url(), naive(at)).await?),
+        Kind::BlindDelete => Arc::new(BlindDelete::connect_with(at.url(), naive(at)).await?),
+        Kind::Token => Arc::new(Token::from_connection(connection(at).await?, token(at)).await?),
+        Kind::TokenWatch => {
+            let connection = connection(at).await?.with_pool(pool(at.url())?);
+            Arc::new(Token::from_connection(connection, token(at).with_unlock(Unlock::Watch)).await?)
+        }
+        Kind::Reentrant => Arc::new(Reentrant::from_connection(connection(at).await?, reentrant(at)).await?),
+        Kind::Fair => Arc::new(Fair::from_connection(connection(at).await?, FairOptions::new()).await?),
+        Kind::Redlock => Arc::new(redlock(at).await?),
+        Kind::RedlockFenced => Arc::new(redlock(at).await?.fenced()),
+        other => unreachable!("{other:?} is not on Redis"),
+    })
+}
+
+/// A connection pool for this address, with 16 connections.
+///
+/// # Errors
+///
+/// `InvalidInput` if the address is not valid.
+pub(super) fn pool(url: &str) -> Result<Pool> {
+    const SIZE: usize = 16;
+
+    let mut config = Config::from_url(url);
+    config.pool = Some(PoolConfig::new(SIZE));
+    config.create_pool(Some(Runtime::Tokio1)).map_err(|error| {
+        let message = format!("cannot create a pool for this URL: {error}");
+        Error::new(ErrorKind::InvalidInput, Effect::None, "redis-token-watch", "connect", message)
+    })
+}
+
+fn naive(at: &Endpoint) -> NaiveOptions {
+    NaiveOptions::new().with_request_limit(at.request_limit)
+}
+
+/// Connects in the way that the endpoint names.
+pub async fn connection(at: &Endpoint) -> Result<Connection> {
+    let options = || ConnectionOptions::new().with_request_limit(at.request_limit);
+    let through = |ports: HashMap<u16, u16>| options().with_address_map(move |host, port| (host.into(), ports[&port]));
+    match at.redis.clone() {
+        RedisAccess::Direct => Connection::connect_with(at.url(), options()).await,
+        RedisAccess::Pool => {
+            let connection = Connection::from_pool(pool(at.url())?, options()).await?;
+            Ok(connection.with_pubsub(redis::Client::open(at.url()).expect("the pool has accepted the URL")))
+        }
+        RedisAccess::Sentinel(sentinels, ports) => {
+            Connection::connect_sentinel(sentinels, &format!("redis://{}", RedisSentinel::NAME), through(ports)).await
+        }
+        RedisAccess::Cluster(ports) => Connection::connect_cluster(&at.urls, through(ports)).await,
+    }
+}
+
+/// How long to wait until the replicas confirm a lock.
+const REPLICAS_LIMIT: Duration = Duration::from_millis(500);
+
+/// The options of `Token`.
+#[must_use]
+pub fn token(at: &Endpoint) -> TokenOptions {
+    let options = TokenOptions::new();
+    match at.replicas {
+        Some(count) => options.with_min_replicas(count, REPLICAS_LIMIT),
+        None => options,
+    }
+}
+
+/// The options of `Reentrant`.
+#[must_use]
+pub fn reentrant(at: &Endpoint) -> ReentrantOptions {
+    let options = ReentrantOptions::new();
+    match at.replicas {
+        Some(count) => options.with_min_replicas(count, REPLICAS_LIMIT),
+        None => options,
+    }
+}
+
+/// The limit for each node is long, because the machine may be busy.
+pub async fn redlock(at: &Endpoint) -> Result<Redlock> {
+    let connection = ConnectionOptions::new().with_request_limit(at.request_limit);
+    let options = RedlockOptions::new().with_node_limit(Duration::from_millis(500)).with_connection(connection);
+    Redlock::connect_with(&at.urls, options).await
+}

@@ -1,0 +1,39 @@
+//! Other options of `Token`, which only `./x bench` measures.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use lock_core::backend::Backend;
+use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions};
+
+use super::connect::pool;
+use crate::kind::Kind;
+use crate::strategy::Strategy;
+
+/// `Token` without fencing tokens.
+#[must_use]
+pub fn unfenced_token() -> Strategy {
+    let summary = "as redis-token, without fencing tokens";
+    Strategy::new("redis-token-unfenced", "hasp-Token-unfenced", summary, Kind::Token, |at| {
+        async {
+            let options = ConnectionOptions::new().with_request_limit(at.request_limit);
+            let connection = Connection::connect_with(&at.urls[0], options).await?;
+            let options = TokenOptions::new().without_fencing();
+            Ok(Arc::new(Token::from_connection(connection, options).await?) as Arc<dyn Backend>)
+        }
+        .boxed()
+    })
+}
+
+/// `Token` over a pool.
+#[must_use]
+pub fn token_over_a_pool() -> Strategy {
+    Strategy::new("redis-token-pool", "hasp-Token-pool", "as redis-token, over a pool of 16", Kind::Token, |at| {
+        async {
+            let options = ConnectionOptions::new().with_request_limit(at.request_limit);
+            let connection = Connection::from_pool(pool(&at.urls[0])?, options).await?;
+            Ok(Arc::new(Token::from_connection(connection, TokenOptions::new()).await?) as Arc<dyn Backend>)
+        }
+        .boxed()
+    })
+}
