@@ -1,0 +1,135 @@
+# shellcheck shell=bash
+# `./x check`: everything except the tests.
+
+check() {
+    step "formatting" cargo fmt --all --check
+    step "lints" cargo clippy --quiet --workspace --all-targets --all-features -- -D warnings
+    step "lints of scripts" shellcheck x scripts/*.sh compat/*.sh docs/rustdoc .ci/run
+    step "each library by itself" each_library_by_itself
+    step "programs for Redis alone" programs_for_redis
+    step "docs" build_docs
+    step "dependency directions" dependency_directions
+    step "crates in a user's build" crates_of_users
+    if ! cargo deny --version >/dev/null 2>&1; then
+        echo "Installing cargo-deny $CARGO_DENY with cargo, which checks the licences (about a minute, once)"
+        step "install cargo-deny" cargo install --quiet --locked --debug --version "$CARGO_DENY" cargo-deny
+    fi
+    # Not `advisories`: they need the network, and change without a commit. Use `cargo deny check advisories`.
+    step "licences, bans, sources" cargo deny --workspace --all-features --log-level warn check licenses bans sources
+    step "packages" package
+    step "build programs and examples" build_programs
+    local example
+    for example in {examples,lock-memory}/examples/*.rs; do
+        example=$(basename "$example" .rs)
+        step "example $example" "$TARGET/debug/examples/$example"
+    done
+    step "links in the documentation" cargo test --quiet --workspace --all-features --test links
+    # These are the last steps, because they fail if the compiler is newer than the crate that reads its JSON.
+    step "list the public API" list_api
+    step "released API is kept" keeps_released_api
+    step "docs/api is up to date" compare_api
+}
+
+# With all features of the workspace, so that the tests can reuse this build.
+build_programs() {
+    cargo build --quiet --workspace --all-features --examples --bin hasp --bin lock-bench --bin compat-interface
+}
+
+readonly CARGO_DENY=0.20.2
+
+# Each crate, and the crates of this workspace that it may depend on (docs/design.md, section 1). `*` means all crates,
+# and `-` none. This does not apply to dev-dependencies.
+readonly DIRECTIONS='
+lock-clock     -
+lock-core      -
+lock-memory    lock-core
+lock-naive     lock-core
+lock-redis     lock-core
+lock-redlock   lock-core lock-redis
+lock-etcd      lock-core
+lock-postgres  lock-core
+lock-zookeeper lock-core
+lock-testkit   lock-core
+lock-stores    lock-core lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-testkit
+lock-lab       lock-core lock-memory lock-redis lock-redlock lock-stores lock-testkit lock-clock
+lock-cli       lock-core lock-redis lock-redlock lock-etcd lock-postgres lock-zookeeper
+lock-bench     *
+lock-examples  *
+lock-compat    *
+lock-interop   *
+lock-docs      *
+'
+
+# In a build of the workspace, a dependency has the features that any of the crates enables. So a crate may compile
+# there and fail for its users, who get only the features that this crate enables. Only published crates have users.
+each_library_by_itself() {
+    local crate
+    for crate in $(published_libraries); do
+        cargo clippy --quiet -p "$crate" -- -D warnings || return 1
+    done
+}
+
+# The README's first command, and `hasp` for Redis, must compile without protoc and the clients of the other stores.
+programs_for_redis() {
+    local programs=(-p lock-bench -p lock-cli --no-default-features --features lock-cli/redis) crates
+    crates=$(cargo tree "${programs[@]}" --edges normal,build --prefix none) || return 1
+    if grep -E '^(etcd-client|rslock|sqlx|zookeeper-client) ' <<<"$crates"; then return 1; fi
+    cargo clippy --quiet "${programs[@]}" -- -D warnings
+}
+
+# Packs each published crate, which checks its manifest and its readme. Whether the packages build is left to
+# `./x packages`, because it takes minutes.
+package() {
+    # shellcheck disable=SC2046 # one option for each crate
+    cargo package --quiet --no-verify --allow-dirty $(published | sed 's/^/-p /')
+}
+
+published_libraries() {
+    local crate
+    for crate in $(published); do
+        if [ -f "$crate/src/lib.rs" ]; then echo "$crate"; fi
+    done
+}
+
+published() { grep -L '^publish = false' -- */Cargo.toml | xargs -n 1 dirname; }
+
+dependency_directions() {
+    local tree crate dependency depth line allowed broken=0
+    tree=$(cargo tree --workspace --all-features --edges normal,build --depth 1 --prefix depth) || return 1
+    while read -r line; do
+        depth=${line:0:1} line=${line:1}
+        # Crates of this workspace are printed with their path; a `*` marks one that was printed before.
+        [[ $line == *"($PWD"* ]] || continue
+        if [ "$depth" = 0 ]; then
+            crate=${line%% *}
+            if ! allowed=$(awk -v crate="$crate" '$1 == crate { $1 = ""; print; found = 1 } END { exit !found }' <<<"$DIRECTIONS"); then
+                echo "$crate is not in the table DIRECTIONS of scripts/check.sh; add it, with the crates that it may depend on"
+                broken=1
+            fi
+        else
+            dependency=${line%% *}
+            if [[ "$allowed " != *" $dependency "* && $allowed != " *" ]]; then
+                echo "$crate depends on $dependency, which docs/design.md, section 1, does not allow"
+                broken=1
+            fi
+        fi
+    done <<<"$tree"
+    return "$broken"
+}
+
+# The most crates that a user of lock-redis builds. Each one makes the first build of every user longer.
+readonly MOST_CRATES=76
+
+# Counts them for one platform, so that the number is the same on every machine.
+crates_of_users() {
+    local list="cargo tree -p lock-redis --target x86_64-unknown-linux-gnu -e normal,build --prefix none --no-dedupe"
+    local crates count
+    crates=$($list) || return 1
+    count=$(sort -u <<<"$crates" | wc -l)
+    [ "$count" -gt "$MOST_CRATES" ] || return 0
+    echo "A user of lock-redis builds $count crates, and MOST_CRATES in scripts/check.sh allows $MOST_CRATES."
+    echo "To see which are new, run this with and without your change: $list | sort -u"
+    echo "To see what needs one of them: cargo tree -p lock-redis -e normal,build --invert CRATE"
+    echo "If users gain from the new ones, raise MOST_CRATES, and say in the commit what they gain."
+    return 1
+}

@@ -1,0 +1,73 @@
+# shellcheck shell=bash
+# The commands of lock-bench: installs and builds what a command line needs, and runs it.
+
+lock_bench() {
+    local features=() missing=()
+    # Standard output has only the results, so that a program can read them.
+    case $1 in
+        list | report)
+            find_cargo
+            has cc || fail "$(problem_with linker)"
+            ;;
+        *) prepare_stores "$@" >&2 ;;
+    esac
+    build_lock_bench >&2
+    # A sync costs nothing in memory, so the servers that are measured need a folder on a disk.
+    if ! is_set TMPDIR && [ "$(stat --file-system --format %T /tmp)" = tmpfs ] && [ -w /var/tmp ]; then
+        export TMPDIR=/var/tmp
+    fi
+    exec cargo run --quiet "${LOCK_BENCH_BUILD[@]}" --features "${features[*]}" -- "$1" "${missing[@]}" "${@:2}"
+}
+
+readonly LOCK_BENCH_BUILD=(--release -p lock-bench --no-default-features)
+
+# Installs the stores of a command line, and adds their features to `features`. For a store that cannot be installed,
+# `compare` gets an option in `missing`, and the other commands fail.
+prepare_stores() {
+    local chosen own stores store needs problem
+    chosen=$(chosen_stores "$@")
+    own=$(values_of --servers "$@" | sed -nE 's/^(etcd|zookeeper|postgres)=.*/\1/p')
+    # Costs are relative to the raw commands of Redis, and some faults guard a counter there.
+    stores=$(printf '%s\n' redis "$chosen" "$own" | sort -u)
+    mapfile -t needs < <(for store in $stores; do needs_in_run "$store" "$own" "$@"; done)
+    try_setup setpriv "${needs[@]}"
+    problem=$(problem_with linker setpriv)
+    [ -z "$problem" ] || fail "$problem"
+
+    for store in $stores; do
+        mapfile -t needs < <(needs_in_run "$store" "$own" "$@")
+        problem=$(problem_with "${needs[@]}")
+        if [ -z "$problem" ]; then
+            is_among "$store" memory redis || features+=("$store")
+        elif [ "$1" = compare ] && [[ $own != *$store* ]]; then
+            echo "Going on without a private $store server."
+            missing+=(--missing "$store=$store, because $problem")
+        else
+            fail "$problem"
+        fi
+    done
+    if [[ $chosen == *redis* ]] && measures_peers "$@"; then features+=(rslock); fi
+}
+
+# What the store $1 needs for the command line that begins at $3. $2 lists the stores that run on the user's servers.
+needs_in_run() {
+    client_needs "$1"
+    [[ $2 != *$1* ]] || return 0
+    echo "$1"
+    if ! is_among "$3" compare bench || is_among --full "${@:4}"; then tool_needs "$1"; fi
+}
+
+measures_peers() { [ "$1" = bench ] || { [ "$1" = compare ] && ! is_among --quick "$@"; }; }
+
+# Builds with `features`, or with those of the last build if it has them all: other features mean another build.
+build_lock_bench() {
+    local record=$TARGET/lock-bench-features last=() feature is_enough=true
+    if [ -e "$record" ]; then read -ra last <"$record"; fi
+    for feature in "${features[@]}"; do is_among "$feature" "${last[@]}" || is_enough=false; done
+    if is_among etcd "${last[@]}" && ! has_protoc; then is_enough=false; fi
+    if $is_enough; then features=("${last[@]}"); fi
+    echo "Building (takes minutes the first time, and seconds afterwards)"
+    cargo build "${LOCK_BENCH_BUILD[@]}" --features "${features[*]}"
+    mkdir -p "$TARGET"
+    echo "${features[*]}" >"$record"
+}

@@ -1,0 +1,61 @@
+# shellcheck shell=bash
+# `./x interop`: downloads the foreign clients, and runs the trials.
+
+# Since this version, Go downloads a newer release by itself if a module requires one.
+readonly OLDEST_GO=1.21
+
+interop() {
+    local found pin client missing=()
+    found=$(go version)
+    found=${found#go version go} found=${found%% *}
+    at_least "$OLDEST_GO" "$found" ||
+        fail "$(command -v go) is version $found, and this command needs $OLDEST_GO or newer;" \
+            "put a newer one on PATH (https://go.dev/dl)"
+
+    for pin in interop/drivers/*/{pom.xml,go.mod,requirements.txt}; do
+        [ -e "$pin" ] || continue
+        client=$(basename "$(dirname "$pin")")
+        is_fetched "$client" || missing+=("$client")
+    done
+    if [ ${#missing[@]} -gt 0 ]; then
+        echo "Downloading the foreign clients into $TARGET/interop with their package managers (takes minutes):"
+        for client in "${missing[@]}"; do
+            step "fetch $client" fetch "$client"
+        done
+    fi
+    # With an example among the targets, cargo chooses the features of the tests, and reuses their build.
+    cargo build --quiet --workspace --all-features --example hold_a_lock --bin lock-interop
+    HASP_INTEROP=$(realpath "$TARGET/interop") "$TARGET/debug/lock-interop" "$@"
+}
+
+# Whether a client has been downloaded, and its driver has been built since the last change of its files.
+is_fetched() {
+    local file
+    for file in "interop/drivers/$1"/*; do
+        [ "$TARGET/interop/$1/done" -nt "$file" ] || return 1
+    done
+}
+
+# Downloads a client in the version that its pom.xml, go.mod or requirements.txt names, and builds its driver.
+fetch() {
+    local from=$PWD/interop/drivers/$1 into cache
+    mkdir -p "$TARGET/interop"
+    cache=$(realpath "$TARGET/interop") into=$cache/$1
+    rm -rf "$into"
+    mkdir "$into"
+    if [ -e "$from/pom.xml" ]; then
+        mvn --batch-mode --quiet --file "$from/pom.xml" -Dmaven.repo.local="$cache/maven" \
+            "org.apache.maven.plugins:maven-dependency-plugin:$MAVEN_DEPENDENCY:copy-dependencies" \
+            -DincludeScope=runtime -DoutputDirectory="$into/lib" &&
+            javac -Xlint:all -Werror -cp "$into/lib/*" -d "$into/classes" "$from/Driver.java" || return 1
+    elif [ -e "$from/go.mod" ]; then
+        GOMODCACHE=$cache/go go build -C "$from" -modcacherw -buildvcs=false -o "$into/driver" . || return 1
+    else
+        python3 -m venv "$into" &&
+            "$into/bin/python" -m pip --disable-pip-version-check install --quiet --requirement "$from/requirements.txt" ||
+            return 1
+    fi
+    touch "$into/done"
+}
+
+readonly MAVEN_DEPENDENCY=3.8.1

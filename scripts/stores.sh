@@ -1,0 +1,61 @@
+# shellcheck shell=bash
+# Which stores a command line uses, and what each of them needs.
+
+readonly STORES=(memory redis etcd zookeeper postgres)
+
+# Prints the stores of the options --strategy or --stores among these arguments; all stores if there are none.
+chosen_stores() {
+    local stores strategies name
+    mapfile -t stores < <(values_of --stores "$@")
+    mapfile -t strategies < <(values_of --strategy "$@")
+    for name in "${stores[@]}"; do
+        is_among "$name" "${STORES[@]}" && continue
+        echo "x: there is no store \`$name\`; choose from: ${STORES[*]}" >&2
+        return 64
+    done
+    if [ ${#strategies[@]} -gt 0 ]; then
+        for name in "${strategies[@]}"; do store_of "$name"; done
+    else
+        printf '%s\n' "${stores[@]:-${STORES[@]}}"
+    fi | sort -u
+}
+
+# Prints the values of the option $1 among the other arguments, one on each line. Commas separate values.
+values_of() {
+    local option=$1
+    while shift && [ $# -gt 0 ] && [ "$1" != -- ]; do
+        case $1 in
+            "$option") printf '%s\n' "${2:-}" ;;
+            "$option"=*) printf '%s\n' "${1#*=}" ;;
+        esac
+    done | tr , '\n'
+}
+
+# The store of a strategy or a mutant. A test checks this for each of them.
+store_of() {
+    case $1 in
+        memory) echo memory ;;
+        etcd | mutant-etcd-*) echo etcd ;;
+        zookeeper | mutant-zookeeper-*) echo zookeeper ;;
+        postgres-* | mutant-lease-*) echo postgres ;;
+        *) echo redis ;;
+    esac
+}
+
+# What it takes to build the client of a store.
+client_needs() { if [ "$1" = etcd ]; then echo protoc; fi; }
+
+# What some tests and faults of a store need besides its server.
+tool_needs() {
+    case $1 in
+        etcd) echo etcdctl ;;
+        postgres) echo pgbouncer ;;
+    esac
+}
+
+# Installs everything for the stores in the list $1, and the needs after it.
+setup_stores() {
+    local store needs
+    mapfile -t needs < <(for store in $1; do echo "$store" && client_needs "$store" && tool_needs "$store"; done)
+    setup setpriv "${needs[@]}" "${@:2}"
+}
