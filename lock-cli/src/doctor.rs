@@ -3,20 +3,25 @@
 //! Each kind of store has its file with checks, and `lock.rs` tests what all of them have in common.
 
 mod clock;
+#[cfg(feature = "etcd")]
 mod etcd;
 mod finding;
 mod lock;
+#[cfg(feature = "postgres")]
 mod postgres;
+#[cfg(feature = "redis")]
 mod redis;
+#[cfg(feature = "zookeeper")]
 mod zookeeper;
 
 use clap::Args;
+use lock_core::backend::Backend;
 use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
 
 use self::finding::{Finding, Report};
 use crate::failure::Failure;
-use crate::store::{Servers, StoreOptions};
+use crate::store::{Kind, StoreOptions};
 use crate::{output, runtime};
 
 const HELP: &str = "\
@@ -54,22 +59,9 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     runtime::block_on(async {
         // The report contains what the connection would warn of.
         let connected = store.connect().with_subscriber(NoSubscriber::new()).await;
-        let (mut findings, strategies) = match store.servers() {
-            Servers::Redis(url) => (redis::check_single(&url).await, redis::STRATEGIES),
-            Servers::RedisCluster(urls) => (redis::check_cluster(&urls).await, redis::STRATEGIES),
-            Servers::RedisSentinel { sentinels, master } => {
-                (redis::check_sentinel(&sentinels, &master).await, redis::STRATEGIES)
-            }
-            Servers::Redlock(urls) => (redis::check_redlock(&urls).await, redis::REDLOCK_STRATEGIES),
-            Servers::Etcd { endpoints, options } => (etcd::check(&endpoints, &options).await, etcd::STRATEGIES),
-            Servers::Postgres { url, has_pooler } => (postgres::check(&url, has_pooler).await, postgres::STRATEGIES),
-            Servers::ZooKeeper(hosts) => (zookeeper::check(&hosts).await, zookeeper::STRATEGIES),
-        };
+        let (mut findings, strategies) = check_servers(&store.kind, connected.as_deref().ok()).await;
         match connected {
             Ok(backend) => {
-                if strategies == redis::STRATEGIES {
-                    findings.push(redis::check_wake_up(&*backend));
-                }
                 findings.extend(lock::check(&backend).await);
                 runtime::close(&backend).await;
             }
@@ -83,4 +75,23 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
         output::print(&if options.json { report.json() } else { report.table() })?;
         Ok(if report.endangers_locks { ENDANGERED } else { 0 })
     })
+}
+
+/// What the servers tell, and the strategies that can use them. There is no `backend` if it could not connect.
+async fn check_servers(
+    kind: &Kind,
+    backend: Option<&dyn Backend>,
+) -> (Vec<Finding>, &'static [(&'static str, &'static str)]) {
+    match kind {
+        #[cfg(feature = "redis")]
+        Kind::Redis(store) => (redis::check(&store.server, backend).await, redis::STRATEGIES),
+        #[cfg(feature = "redis")]
+        Kind::Redlock(store) => (redis::check_redlock(&store.nodes).await, redis::REDLOCK_STRATEGIES),
+        #[cfg(feature = "etcd")]
+        Kind::Etcd(store) => (etcd::check(&store.endpoints, &store.options.client).await, etcd::STRATEGIES),
+        #[cfg(feature = "postgres")]
+        Kind::Postgres(store) => (postgres::check(&store.url, store.options.pooler).await, postgres::STRATEGIES),
+        #[cfg(feature = "zookeeper")]
+        Kind::ZooKeeper(store) => (zookeeper::check(&store.hosts).await, zookeeper::STRATEGIES),
+    }
 }

@@ -3,6 +3,14 @@
 //! `hasp run` is in `run.rs`, and each other command has its own file. `store.rs` reads the URL of the store and
 //! connects to it. `failure.rs` has the exit codes.
 
+#![cfg_attr(
+    not(all(feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper")),
+    allow(dead_code, unused_mut, unused_variables, reason = "some of the shared code serves only some of the stores")
+)]
+
+#[cfg(not(any(doc, feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper")))]
+compile_error!("hasp needs a store; add --features with at least one of: etcd, postgres, redis, zookeeper");
+
 mod acquire;
 mod cli;
 mod completions;

@@ -1,14 +1,19 @@
 //! The store: reads its URL, and connects to it.
 //!
-//! `url.rs` parses a URL. Each kind of store has its file, which reads the rest of the URL and connects.
+//! `url.rs` parses a URL. Each kind of store has its file, which reads the rest of the URL and connects, and its
+//! feature.
 
 mod arguments;
+#[cfg(feature = "etcd")]
 mod etcd;
+#[cfg(feature = "postgres")]
 mod postgres;
-mod redis;
+#[cfg(feature = "redis")]
+pub(crate) mod redis;
+#[cfg(feature = "redis")]
 mod redlock;
-mod servers;
 mod url;
+#[cfg(feature = "zookeeper")]
 mod zookeeper;
 
 use std::path::PathBuf;
@@ -25,7 +30,6 @@ use tracing::subscriber::NoSubscriber;
 
 use self::arguments::STORE;
 pub(crate) use self::arguments::hide_password_in_arguments;
-pub(crate) use self::servers::Servers;
 use self::url::{Scheme, Url};
 use crate::failure::Failure;
 
@@ -92,14 +96,8 @@ impl StoreOptions {
                 url.password.clone_from(&password);
             }
         }
-        let kind = match &*urls {
-            _ if nodes.is_some() => Kind::Redlock(redlock::Redlock::read(urls.clone())?),
-            [url] if url.scheme == Scheme::Etcd => Kind::Etcd(etcd::Etcd::read(url.clone())?),
-            [url] if url.scheme == Scheme::Postgres => Kind::Postgres(postgres::Postgres::read(url.clone())?),
-            [url] if url.scheme == Scheme::ZooKeeper => Kind::ZooKeeper(zookeeper::ZooKeeper::read(url.clone())?),
-            _ => Kind::Redis(redis::Redis::read(urls[0].clone())?),
-        };
-        Ok(Store { urls, kind })
+        let is_redlock = nodes.is_some();
+        Ok(Store { kind: Kind::read(&urls, is_redlock)?, urls, is_redlock })
     }
 
     /// The password that is not in the URL.
@@ -142,26 +140,65 @@ const KEY: &str = "HASP_KEY";
 pub(crate) struct Store {
     /// One, or the nodes of a Redlock.
     urls: Vec<Url>,
-    kind: Kind,
+    is_redlock: bool,
+    pub(crate) kind: Kind,
 }
 
+/// The stores that this program was built for.
 #[derive(Clone)]
-enum Kind {
+pub(crate) enum Kind {
+    #[cfg(feature = "redis")]
     Redis(redis::Redis),
+    #[cfg(feature = "redis")]
     Redlock(redlock::Redlock),
+    #[cfg(feature = "etcd")]
     Etcd(etcd::Etcd),
+    #[cfg(feature = "postgres")]
     Postgres(postgres::Postgres),
+    #[cfg(feature = "zookeeper")]
     ZooKeeper(zookeeper::ZooKeeper),
 }
 
 impl Kind {
+    fn read(urls: &[Url], is_redlock: bool) -> Result<Self, Failure> {
+        let url = urls[0].clone();
+        let feature = match url.scheme {
+            _ if is_redlock => "redis",
+            Scheme::Redis | Scheme::RedisSocket | Scheme::RedisCluster | Scheme::RedisSentinel => "redis",
+            Scheme::Etcd => "etcd",
+            Scheme::Postgres => "postgres",
+            Scheme::ZooKeeper => "zookeeper",
+        };
+        match feature {
+            #[cfg(feature = "redis")]
+            "redis" if is_redlock => redlock::Redlock::read(urls.to_vec()).map(Self::Redlock),
+            #[cfg(feature = "redis")]
+            "redis" => redis::Redis::read(url).map(Self::Redis),
+            #[cfg(feature = "etcd")]
+            "etcd" => etcd::Etcd::read(url).map(Self::Etcd),
+            #[cfg(feature = "postgres")]
+            "postgres" => postgres::Postgres::read(url).map(Self::Postgres),
+            #[cfg(feature = "zookeeper")]
+            "zookeeper" => zookeeper::ZooKeeper::read(url).map(Self::ZooKeeper),
+            _ => Err(Failure::usage(format!(
+                "this hasp was built without the feature `{feature}`, which the URL of the store needs; install it \
+                 again, and add {feature} to --features"
+            ))),
+        }
+    }
+
     /// Connects once. `limit` is for ZooKeeper, whose client tries again by itself.
     async fn connect(&self, limit: Duration) -> Result<Arc<dyn Backend>, Error> {
         match self {
+            #[cfg(feature = "redis")]
             Self::Redis(redis) => redis.connect().await,
+            #[cfg(feature = "redis")]
             Self::Redlock(redlock) => redlock.connect().await,
+            #[cfg(feature = "etcd")]
             Self::Etcd(etcd) => etcd.connect().await,
+            #[cfg(feature = "postgres")]
             Self::Postgres(postgres) => postgres.connect().await,
+            #[cfg(feature = "zookeeper")]
             Self::ZooKeeper(zookeeper) => zookeeper.connect(limit).await,
         }
     }
@@ -209,7 +246,7 @@ impl Store {
 
     fn text(&self, write: fn(&Url) -> String) -> String {
         let urls = self.urls.iter().map(write).collect::<Vec<_>>().join(",");
-        if let Kind::Redlock(_) = self.kind { format!("redlock:{urls}") } else { urls }
+        if self.is_redlock { format!("redlock:{urls}") } else { urls }
     }
 
     /// Replaces advice for programmers with advice for users of `hasp`.
@@ -242,7 +279,7 @@ impl fmt::Debug for Store {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper"))]
 mod tests {
     use super::*;
 

@@ -35,8 +35,9 @@ fn main() -> ExitCode {
 fn list(target: &Path, folder: &Path) -> Result<()> {
     fs::create_dir_all(folder)?;
     let write = |name: &str, lines: Vec<String>| fs::write(folder.join(format!("{name}.txt")), lines.join("\n") + "\n");
-    for manifest in Manifest::of_published_libraries()? {
-        let items = library::lines(&target.join("doc"), &manifest.name().replace('-', "_"))?;
+    for manifest in Manifest::of_published_crates()? {
+        let name = manifest.name().replace('-', "_");
+        let items = if manifest.is_library() { library::lines(&target.join("doc"), &name)? } else { Vec::new() };
         write(manifest.name(), [manifest.lines(&items), items].concat())?;
     }
     write("hasp", hasp::lines(&target.join("debug/hasp"))?)?;

@@ -13,13 +13,15 @@ const SHARED: [&str; 3] = ["tokio", "metrics", "tracing"];
 pub(crate) struct Manifest(Value);
 
 impl Manifest {
-    pub(crate) fn of_published_libraries() -> Result<Vec<Self>> {
+    pub(crate) fn of_published_crates() -> Result<Vec<Self>> {
         let metadata = Output::text(Command::new("cargo").args(["metadata", "--no-deps", "--format-version=1"]))?;
         let metadata: Value = serde_json::from_str(&metadata)?;
         let published = elements(&metadata["packages"]).filter(|package| package["publish"].is_null());
-        let libraries =
-            published.filter(|package| elements(&package["targets"]).any(|target| target["kind"][0] == "lib"));
-        Ok(libraries.cloned().map(Self).collect())
+        Ok(published.cloned().map(Self).collect())
+    }
+
+    pub(crate) fn is_library(&self) -> bool {
+        elements(&self.0["targets"]).any(|target| target["kind"][0] == "lib")
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -39,7 +41,9 @@ impl Manifest {
             let name = text(&dependency["name"]);
             let path = name.replace('-', "_");
             // The types of `sqlx` are in `sqlx_core` and `sqlx_postgres`.
-            if SHARED.contains(&name) || words().any(|word| word.starts_with(&path) && word.contains("::")) {
+            if self.is_library() && SHARED.contains(&name)
+                || words().any(|word| word.starts_with(&path) && word.contains("::"))
+            {
                 let numbers: Vec<_> = text(&dependency["req"]).trim_start_matches(['^', '=']).split('.').collect();
                 let significant = numbers.split_inclusive(|number| *number != "0").next().unwrap_or_default();
                 lines.push(format!("works with {name} {}", significant.join(".")));

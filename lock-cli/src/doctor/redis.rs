@@ -9,6 +9,7 @@ use lock_redis::redis::{Client, ConnectionAddr, RedisError, RedisResult, cmd};
 use self::server::{Place, Server, connect};
 use super::clock::SYNCHRONISED_MS;
 use super::finding::{Finding, merged};
+use crate::store::redis::Server as Address;
 
 /// The strategies that can use one Redis, and what is special about each.
 pub(super) const STRATEGIES: &[(&str, &str)] = &[
@@ -22,13 +23,23 @@ pub(super) const REDLOCK_STRATEGIES: &[(&str, &str)] = &[
     ("redlock-plain", "there are no fencing tokens, so a late write of an earlier holder cannot be refused"),
 ];
 
-pub(super) async fn check_single(url: &str) -> Vec<Finding> {
+pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>) -> Vec<Finding> {
+    let mut findings = match address {
+        Address::At(url) => check_single(url).await,
+        Address::Cluster(urls) => check_cluster(urls).await,
+        Address::Under { sentinels, master } => check_sentinel(sentinels, master).await,
+    };
+    findings.extend(backend.map(check_wake_up));
+    findings
+}
+
+async fn check_single(url: &str) -> Vec<Finding> {
     let server = async { Server::ask(&Client::open(url)?).await };
     server.await.map_or_else(|error| vec![unreachable("this server", &error)], |server| server.findings(Place::Alone))
 }
 
 /// Checks each master of a cluster.
-pub(super) async fn check_cluster(urls: &[String]) -> Vec<Finding> {
+async fn check_cluster(urls: &[String]) -> Vec<Finding> {
     let mut failed = None;
     for url in urls {
         match masters(url).await {
@@ -74,7 +85,7 @@ async fn masters(url: &str) -> RedisResult<(Finding, Vec<Client>)> {
 }
 
 /// Checks the sentinels, and the master that they name.
-pub(super) async fn check_sentinel(sentinels: &[String], master: &str) -> Vec<Finding> {
+async fn check_sentinel(sentinels: &[String], master: &str) -> Vec<Finding> {
     let settings = match Client::open(master) {
         Ok(settings) => settings,
         Err(error) => return vec![unreachable("the master", &error)],
@@ -192,7 +203,7 @@ fn address_of(client: &Client) -> (String, u16) {
 }
 
 /// Whether a release wakes the waiters.
-pub(super) fn check_wake_up(backend: &dyn Backend) -> Finding {
+fn check_wake_up(backend: &dyn Backend) -> Finding {
     if backend.guarantees().wake_up == WakeUp::Poll {
         let meaning = "waiters are not woken, so they ask again and again, and get a free lock a little later";
         let fix = "give this user the commands and channels of pub/sub: +@pubsub &hasp-released:* &hasp-granted:* \

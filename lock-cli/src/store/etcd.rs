@@ -12,9 +12,9 @@ use crate::store::url::Url;
 
 /// The members of an etcd cluster, and how the locks are named there.
 #[derive(Clone)]
-pub(super) struct Etcd {
-    pub(super) endpoints: Vec<String>,
-    pub(super) options: EtcdOptions,
+pub(crate) struct Etcd {
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) options: EtcdOptions,
 }
 
 impl Etcd {

@@ -15,10 +15,10 @@ const OF_THE_CLIENT: &[&str] = &["sslmode", "sslrootcert", "sslcert", "sslkey", 
 
 /// A PostgreSQL server, and the names of our tables there.
 #[derive(Clone)]
-pub(super) struct Postgres {
+pub(crate) struct Postgres {
     /// For lock-postgres. It may contain a password.
-    pub(super) url: String,
-    pub(super) options: LeaseOptions,
+    pub(crate) url: String,
+    pub(crate) options: LeaseOptions,
 }
 
 impl Postgres {

@@ -11,14 +11,14 @@ use crate::store::url::{SENTINEL_PASSWORD, SENTINEL_USER, Scheme, Url};
 
 /// A Redis, and the strategy that keeps the locks there.
 #[derive(Clone)]
-pub(super) struct Redis {
-    pub(super) server: Server,
+pub(crate) struct Redis {
+    pub(crate) server: Server,
     strategy: Strategy,
 }
 
 /// All texts are URLs for lock-redis. They may contain passwords.
 #[derive(Clone)]
-pub(super) enum Server {
+pub(crate) enum Server {
     At(String),
     Cluster(Vec<String>),
     Under { sentinels: Vec<String>, master: String },

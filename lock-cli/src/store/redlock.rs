@@ -13,9 +13,9 @@ use crate::store::url::Url;
 
 /// The nodes of a Redlock. Its parameters stand in the URL of the last node.
 #[derive(Clone)]
-pub(super) struct Redlock {
+pub(crate) struct Redlock {
     /// URLs for lock-redis. They may contain passwords.
-    pub(super) nodes: Vec<String>,
+    pub(crate) nodes: Vec<String>,
     is_fenced: bool,
     options: RedlockOptions,
 }

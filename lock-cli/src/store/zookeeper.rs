@@ -12,9 +12,11 @@ use crate::store::url::Url;
 
 /// The servers of a ZooKeeper ensemble, and how the locks are named there.
 #[derive(Clone)]
-pub(super) struct ZooKeeper {
-    /// `host:port,host:port/chroot`.
-    pub(super) servers: String,
+pub(crate) struct ZooKeeper {
+    /// `host:port` of each.
+    pub(crate) hosts: Vec<String>,
+    /// Empty, or with a slash at its beginning.
+    chroot: String,
     options: ZooKeeperOptions,
 }
 
@@ -40,12 +42,13 @@ impl ZooKeeper {
             let login = format!("{}:{}", url.user, url.password);
             options.connector = options.connector.with_auth("digest", login.as_bytes());
         }
-        Ok(Self { servers: format!("{}{}", url.hosts.join(","), url.path.trim_end_matches('/')), options })
+        Ok(Self { chroot: url.path.trim_end_matches('/').to_owned(), hosts: url.hosts, options })
     }
 
     /// Connects within `limit`. The client tries again until then by itself.
     pub(super) async fn connect(&self, limit: Duration) -> Result<Arc<dyn Backend>> {
         let options = self.options.clone().with_connect_limit(limit);
-        Ok(Arc::new(lock_zookeeper::ZooKeeper::connect_with(&self.servers, options).await?))
+        let servers = self.hosts.join(",") + &self.chroot;
+        Ok(Arc::new(lock_zookeeper::ZooKeeper::connect_with(&servers, options).await?))
     }
 }

@@ -123,6 +123,11 @@ fn check(line: &str) -> Result<(), String> {
         ["./x", "test", ref arguments @ ..] | ["cargo", "test" | "run", ref arguments @ ..] => check_cargo(arguments),
         ["./x", command, ref arguments @ ..] => check_x(command, arguments),
         ["cargo", "install", "--path", folder] if Path::new(ROOT).join(folder).join("Cargo.toml").exists() => Ok(()),
+        ["cargo", "install", "--path", folder, "--no-default-features", "--features", features] => {
+            let manifest = fs::read_to_string(Path::new(ROOT).join(folder).join("Cargo.toml")).unwrap();
+            let unknown = features.split(',').find(|feature| !manifest.contains(&format!("\n{feature} = [")));
+            unknown.map_or(Ok(()), |feature| Err(format!("there is no feature `{feature}`")))
+        }
         _ => Err("lock-cli/tests/hasp/documentation.rs cannot check this; extend it".to_owned()),
     }
 }
