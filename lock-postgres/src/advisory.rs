@@ -8,13 +8,14 @@ use lock_core::backend::{
     Stop, Undone, WakeUp, async_trait, timeout,
 };
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
-use sqlx::postgres::{PgConnection, PgRow};
+use sqlx::postgres::PgRow;
 use sqlx::{ConnectOptions as _, Executor as _, PgPool, Row as _};
 use tokio::sync::Mutex;
 
 use crate::error::{self, Failure, explain};
 use crate::row::id;
 use crate::server::Server;
+use crate::sessions::{IdleSessions, Session};
 use crate::ttl::{self, check};
 use crate::value::literal;
 
@@ -30,9 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 ///
 /// | step | statement |
 /// | --- | --- |
-/// | acquire | `SELECT pg_try_advisory_lock(hashtextextended(name, 0))`, on a new connection |
+/// | acquire | `SELECT pg_try_advisory_lock(hashtextextended(name, 0))`, on a connection that holds no other lock |
 /// | renew | nothing: the lock lasts as long as its connection |
-/// | release | `SELECT pg_advisory_unlock(...)`, and close the connection |
+/// | release | `SELECT pg_advisory_unlock(...)` |
 /// | wait | try again every 100 ms |
 ///
 /// Many programs use this lock, because it needs no table. For a lock that must hold, use [`Lease`](crate::Lease).
@@ -45,11 +46,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 ///   gives to another client after the statement. That client can acquire the same lock once more, and the holder's
 ///   release may reach a session that does not have it. So the lock excludes nobody, or stays held for ever.
 /// - **A failover.** Session locks are not replicated.
+/// - **A forced release** ends the holder's connection. If the holder releases at that very moment, the connection may
+///   already hold its next lock, which then ends too.
 /// - **Two names with the same hash**, or another program that uses the same number. They exclude each other.
 /// - **A holder that is stopped** for a while, and then writes. There is no fencing token, and no transaction can check
 ///   the lock.
 ///
-/// Each held lock and each waiter needs a connection.
+/// Each held lock needs a connection. Afterwards the connection serves other locks, until it is ten seconds old.
 ///
 /// # Examples
 ///
@@ -71,10 +74,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The section "Advisory Locks" in the chapter "Explicit Locking" of PostgreSQL's documentation.
 pub struct Advisory {
     server: Server,
+    idle: IdleSessions,
 }
 
-/// The connection that holds a lock. The server frees the lock when the connection ends.
-struct Session(Mutex<Option<PgConnection>>);
+/// The session that holds a lock, until its release. The server frees the lock when the session ends.
+struct Holder(Mutex<Option<Session>>);
 
 impl Advisory {
     /// The guarantees.
@@ -126,62 +130,87 @@ impl Advisory {
     }
 
     async fn new(server: Server) -> Result<Self> {
-        let advisory = Self { server };
-        advisory
-            .open("hasp")
-            .await
-            .map_err(|failure| error::explain_connect(failure, NAME, &advisory.server.options()))?;
+        let advisory = Self { server, idle: IdleSessions::default() };
+        let opened = advisory.open().await;
+        advisory.idle.put(opened.map_err(|failure| error::explain_connect(failure, NAME, &advisory.server.options()))?);
         Ok(advisory)
     }
 
-    /// Opens a session with this name, by which others find it.
-    async fn open(&self, name: &str) -> Result<PgConnection, Failure> {
-        let server = self.server.options().disable_statement_logging().application_name(name);
+    async fn open(&self) -> Result<Session, Failure> {
+        let server = self.server.options().disable_statement_logging().application_name("hasp");
         let opened = timeout(REQUEST_LIMIT, server.connect()).await;
-        opened.map_err(|_elapsed| Failure::Limit(REQUEST_LIMIT))?.map_err(Failure::Connect)
+        opened.map_err(|_elapsed| Failure::Limit(REQUEST_LIMIT))?.map(Session::new).map_err(Failure::Connect)
     }
 
-    /// Tries on `connection`, which a waiter uses for all its attempts.
-    async fn attempt(&self, claim: &Claim, connection: &mut Option<PgConnection>) -> Result<Attempt> {
+    async fn attempt(&self, claim: &Claim) -> Result<Option<Grant>> {
         check(claim.lease.ttl(), NAME, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
-        let mut session = match connection.take() {
-            Some(connection) => connection,
-            None => self.open(&id(claim)).await.map_err(explain)?,
-        };
-        let sent_at = Moment::now();
-        let acquire = "/* hasp acquire */ SELECT pg_try_advisory_lock(hashtextextended($1, 0))";
-        if !answer(&mut session, acquire, &claim.key).await.map_err(explain)? {
-            *connection = Some(session);
-            return Ok(Attempt::Busy { remaining: None });
-        }
-        let session = Arc::new(Session(Mutex::new(Some(session))));
-        Ok(Attempt::Granted(Grant::new(claim.clone(), sent_at, claim.lease.ttl()).with_state(session)))
+        self.attempt_in_any_session(claim)
+            .await
+            .map_err(|failure| explain(failure, NAME, "acquire").with_key(&claim.key))
     }
 
-    /// Runs SQL with one argument over another connection.
+    /// Tries in an idle session, and in a new one if there is none, or if the server has closed it.
+    async fn attempt_in_any_session(&self, claim: &Claim) -> Result<Option<Grant>, Failure> {
+        let on_a_new_one = async || self.attempt_in(self.open().await?, claim).await;
+        let Some(session) = self.idle.take() else { return on_a_new_one().await };
+        let failure = match self.attempt_in(session, claim).await {
+            Err(failure) => failure,
+            answered => return answered,
+        };
+        // The others may be as dead as this one.
+        self.idle.clear();
+        if !failure.is_closed() {
+            return Err(failure);
+        }
+        // Without a last message from the server, the first session may still exist, and may be the holder.
+        let has_ended = failure.sqlstate().is_some();
+        match on_a_new_one().await {
+            Ok(None) | Err(_) if !has_ended => Err(failure),
+            answer => answer,
+        }
+    }
+
+    /// After a failure the session may hold the lock, so it is closed.
+    async fn attempt_in(&self, mut session: Session, claim: &Claim) -> Result<Option<Grant>, Failure> {
+        // The session has the name of the claim exactly while it holds its lock. `abandon` ends the sessions with that
+        // name, and must not hit a later claim.
+        let acquire = format!(
+            "/* hasp acquire */ SELECT CASE WHEN pg_try_advisory_lock(hashtextextended($1, 0)) \
+             THEN set_config('application_name', '{}', false) IS NOT NULL ELSE false END",
+            id(claim)
+        );
+        let sent_at = Moment::now();
+        if !answer(&mut session, &acquire, &claim.key).await? {
+            self.idle.put(session);
+            return Ok(None);
+        }
+        let holder = Arc::new(Holder(Mutex::new(Some(session))));
+        Ok(Some(Grant::new(claim.clone(), sent_at, claim.lease.ttl()).with_state(holder)))
+    }
+
+    /// Runs SQL with one argument over a new connection.
     async fn read(&self, sql: &str, argument: &str, operation: &'static str) -> Result<Vec<PgRow>> {
         let read = async {
-            let (mut connection, sql) = (self.open("hasp").await?, with_argument(sql, argument));
-            let rows = connection.fetch_all(sql.as_str());
+            let (mut session, sql) = (self.open().await?, with_argument(sql, argument));
+            let rows = session.connection.fetch_all(sql.as_str());
             timeout(REQUEST_LIMIT, rows).await.map_err(|_| Failure::Limit(REQUEST_LIMIT))?.map_err(Failure::Request)
         };
         read.await.map_err(|failure| explain(failure, NAME, operation))
     }
 }
 
-/// Each connection runs a statement only once or twice, so it is not worth a further request to prepare it.
+/// The statements are so simple that it is not worth a further request to prepare them.
 fn with_argument(sql: &str, argument: &str) -> String {
     sql.replace("$1", &literal(argument))
 }
 
 /// Runs a statement that answers yes or no for the lock.
-async fn answer(connection: &mut PgConnection, sql: &str, key: &LockKey) -> Result<bool, Failure> {
+async fn answer(session: &mut Session, sql: &str, key: &LockKey) -> Result<bool, Failure> {
     let sql = with_argument(sql, key.as_str());
-    let row = timeout(REQUEST_LIMIT, connection.fetch_one(sql.as_str()))
-        .await
-        .map_err(|_elapsed| Failure::Limit(REQUEST_LIMIT))?;
-    row.and_then(|row| row.try_get(0)).map_err(Failure::Request)
+    // Unlike `fetch_one`, this reads the whole reply, which may end with an error.
+    let rows = timeout(REQUEST_LIMIT, session.connection.fetch_all(sql.as_str())).await;
+    let rows = rows.map_err(|_elapsed| Failure::Limit(REQUEST_LIMIT))?;
+    rows.and_then(|rows| rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)).map_err(Failure::Request)
 }
 
 /// The entry of the lock in `pg_locks`, which shows the number in two halves.
@@ -201,15 +230,14 @@ impl Backend for Advisory {
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        match self.attempt(claim, &mut None).await? {
-            Attempt::Granted(grant) => Ok(Some(grant)),
-            Attempt::Busy { .. } => Ok(None),
-        }
+        self.attempt(claim).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        let connection = Mutex::new(None);
-        wait::poll(stop, POLL_INTERVAL, || async { self.attempt(claim, &mut *connection.lock().await).await }).await
+        const BUSY: Attempt = Attempt::Busy { remaining: None };
+
+        wait::poll(stop, POLL_INTERVAL, || async { Ok(self.attempt(claim).await?.map_or(BUSY, Attempt::Granted)) })
+            .await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
@@ -222,12 +250,16 @@ impl Backend for Advisory {
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
         let key = &grant.claim.key;
-        let session = grant.state.as_ref().and_then(|state| state.downcast_ref::<Session>());
-        let Some(session) = session else { return Ok(Release::NotHeld) };
-        let Some(mut connection) = session.0.lock().await.take() else { return Ok(Release::NotHeld) };
-        let release = "/* hasp release */ SELECT pg_advisory_unlock(hashtextextended($1, 0))";
-        match answer(&mut connection, release, key).await {
-            Ok(true) => Ok(Release::Released),
+        let holder = grant.state.as_ref().and_then(|state| state.downcast_ref::<Holder>());
+        let Some(holder) = holder else { return Ok(Release::NotHeld) };
+        let Some(mut session) = holder.0.lock().await.take() else { return Ok(Release::NotHeld) };
+        let release = "/* hasp release */ SELECT pg_advisory_unlock(hashtextextended($1, 0)), \
+                       set_config('application_name', 'hasp', false)";
+        match answer(&mut session, release, key).await {
+            Ok(true) => {
+                self.idle.put(session);
+                Ok(Release::Released)
+            }
             Ok(false) => Ok(Release::NotHeld),
             // The server has ended the session, and the lock with it. Without a message from the server, the release may
             // have been applied before the connection was lost.
@@ -271,6 +303,7 @@ impl Backend for Advisory {
     }
 
     async fn close(&self) -> Result<()> {
+        self.idle.clear();
         Ok(())
     }
 }

@@ -59,6 +59,7 @@ mod names;
 mod options;
 mod row;
 mod server;
+mod sessions;
 mod statement;
 mod statements;
 mod ttl;

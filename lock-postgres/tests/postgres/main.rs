@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
 
 mod acquire;
+mod advisory;
 mod connections;
 mod errors;
 mod fence;
