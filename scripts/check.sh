@@ -4,7 +4,7 @@
 check() {
     step "formatting" cargo fmt --all --check
     step "lints" cargo clippy --quiet --workspace --all-targets --all-features -- -D warnings
-    step "lints of scripts" shellcheck x scripts/*.sh compat/*.sh docs/rustdoc .ci/run
+    step "lints of scripts" shellcheck x scripts/*.sh benches/tests/path/cargo compat/*.sh docs/rustdoc .ci/run
     step "each library by itself" each_library_by_itself
     step "programs for Redis alone" programs_for_redis
     step "docs" build_docs
@@ -52,6 +52,7 @@ lock-zookeeper lock-core
 lock-testkit   lock-core
 lock-stores    lock-core lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-testkit
 lock-lab       lock-core lock-memory lock-redis lock-redlock lock-stores lock-testkit lock-clock
+lock-workloads lock-core lock-memory lock-stores lock-testkit lock-lab
 lock-cli       lock-core lock-redis lock-redlock lock-etcd lock-postgres lock-zookeeper
 lock-bench     *
 lock-examples  *
@@ -70,11 +71,17 @@ each_library_by_itself() {
 }
 
 # The README's first command, and `hasp` for Redis, must compile without protoc and the clients of the other stores.
+# That `hasp` must name the feature which the URL of another store needs.
 programs_for_redis() {
     local programs=(-p lock-bench -p lock-cli --no-default-features --features lock-cli/redis) crates
     crates=$(cargo tree "${programs[@]}" --edges normal,build --prefix none) || return 1
     if grep -E '^(etcd-client|rslock|sqlx|zookeeper-client) ' <<<"$crates"; then return 1; fi
-    cargo clippy --quiet "${programs[@]}" -- -D warnings
+    cargo clippy --quiet "${programs[@]}" -- -D warnings || return 1
+    local url said
+    for url in etcd://host postgres://host/database zookeeper://host; do
+        said=$(cargo run --quiet -p lock-cli --no-default-features --features redis -- status key --store "$url" 2>&1)
+        [[ $? = 64 && $said == *"without the feature \`${url%%:*}\`"* ]] || { echo "$url: $said" && return 1; }
+    done
 }
 
 # Packs each published crate, which checks its manifest and its readme. Whether the packages build is left to

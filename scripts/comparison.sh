@@ -19,7 +19,7 @@ lock_bench() {
     exec cargo run --quiet "${LOCK_BENCH_BUILD[@]}" --features "${features[*]}" -- "$1" "${missing[@]}" "${@:2}"
 }
 
-readonly LOCK_BENCH_BUILD=(--release -p lock-bench --no-default-features)
+readonly LOCK_BENCH_BUILD=(--profile comparison -p lock-bench --no-default-features)
 
 # Installs the stores of a command line, and adds their features to `features`. For a store that cannot be installed,
 # `compare` gets an option in `missing`, and the other commands fail.

@@ -21,7 +21,6 @@ use lock_lab::failure::Failure;
 use crate::comparison::data::Comparison;
 use crate::report::{html, text};
 use crate::results::{Output, Results};
-use crate::table::Medium;
 
 /// A mistake of the user, other than an unknown name.
 #[derive(Debug)]
@@ -47,8 +46,14 @@ pub(crate) async fn or_interrupted(command: impl Future<Output = Result<u8, Fail
     }
 }
 
-/// Writes the results of a run to files, and prints them. Returns the exit code.
-fn finish(run: &Comparison, name: &str, output: &Output, results: &Results) -> Result<u8, Failure> {
+/// Writes the results of a run to files, and prints them as `print` does. Returns the exit code.
+fn finish(
+    run: &Comparison,
+    name: &str,
+    print: fn(&Comparison) -> String,
+    output: &Output,
+    results: &Results,
+) -> Result<u8, Failure> {
     let json = serde_json::to_string(run)? + "\n";
     let (mut file, path) = results.create(name, "json")?;
     file.write_all(json.as_bytes())?;
@@ -56,8 +61,7 @@ fn finish(run: &Comparison, name: &str, output: &Output, results: &Results) -> R
     if output.json {
         print!("{json}");
     } else {
-        print!("{}", text::report(run, Medium::Output));
-        println!("Took {:.0} s. {written}", run.took_s);
+        println!("{}{} Took {:.0} s.\n{written}", print(run), text::conclusion(run), run.took_s);
     }
     Ok(if run.interrupted { INTERRUPTED } else { u8::from(!run.as_documented) })
 }
@@ -65,8 +69,12 @@ fn finish(run: &Comparison, name: &str, output: &Output, results: &Results) -> R
 /// Writes the reports for people next to the JSON file. Returns a sentence that says where they are.
 fn write_pages(run: &Comparison, json: &Path) -> Result<String, Failure> {
     let (page, html) = (json.with_extension("html"), html::html(run));
-    for (path, content) in [(&page, &html), (&json.with_extension("md"), &text::report(run, Medium::File))] {
-        fs::write(path, content).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    for (path, content) in [(&page, &html), (&json.with_extension("md"), &text::markdown(run))] {
+        write(path, content)?;
     }
     Ok(format!("Report written to {} ({:.1} MB)", page.display(), html.len() as f64 / 1e6))
+}
+
+fn write(path: &Path, content: &str) -> Result<(), Failure> {
+    Ok(fs::write(path, content).map_err(|error| format!("cannot write {}: {error}", path.display()))?)
 }

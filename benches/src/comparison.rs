@@ -9,7 +9,7 @@ mod results;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::{Failure, NotPlayable};
@@ -17,14 +17,17 @@ use lock_lab::matrix::{self, Cell};
 use lock_lab::progress::Progress;
 use lock_lab::scenario::Scenario;
 use lock_lab::strategy::Strategy;
+use lock_workloads::peer::Peer;
+use lock_workloads::round;
+use lock_workloads::stores::Stores;
+use lock_workloads::workload::Workload;
+use lock_workloads::workload::series::{Measured, measure};
+use lock_workloads::workload::size::Size;
 
 use self::data::{Comparison, Effect, Environment, FORMAT, FaultResult, PeerInfo, Profile, ScenarioInfo, StrategyInfo};
-use crate::measure::{Stopwatch, round};
-use crate::peer::Peer;
-use crate::stores::Stores;
-use crate::workload::Workload;
-use crate::workload::series::{Measured, measure};
-use crate::workload::size::Size;
+
+/// The faults in which the strategies differ most.
+pub(crate) const REPRESENTATIVE_FAULTS: [&str; 9] = ["S01", "S04", "S07", "S07+f", "S11", "S18", "S19", "S33", "S36"];
 
 /// What a run compares.
 #[derive(Debug)]
@@ -80,7 +83,7 @@ impl Comparison {
 ///
 /// Cancel safe: the private servers end with the future.
 pub(crate) async fn run(plan: &Plan, program: &Path, progress: &mut Progress) -> Result<Comparison, Failure> {
-    let watch = Stopwatch::start();
+    let watch = Instant::now();
     let (mut comparison, mut measured, mut cells) = (Comparison::new(plan), Measured::default(), Vec::new());
     let running = measure_and_play(plan, program, &mut comparison.environment, &mut measured, &mut cells, progress);
     let interrupted = tokio::select! {

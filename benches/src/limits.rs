@@ -4,14 +4,14 @@ use std::fmt;
 use std::thread::available_parallelism;
 
 use comfy_table::{Cell, Table};
+use lock_workloads::round;
+use lock_workloads::workload::Workload::{self, Handover, Herd, Leases, Throughput, Uncontended};
 
 use self::Bound::{AtLeast, AtMost, PerCore};
 use self::Value::{Figure, RatioTo, RelativeTo};
 use crate::comparison::data::Measurement;
-use crate::measure::round;
 use crate::table::{Medium, good, wrong};
-use crate::workload::Workload::{self, Handover, Herd, Leases, Throughput, Uncontended};
-use crate::workload::table::title;
+use crate::workload_table::title;
 
 /// A limit for a value of a strategy.
 struct Limit {

@@ -1,8 +1,11 @@
 //! The reports of a comparison. All of them are computed from `compare.json` alone, so they can be written again later.
 
-pub(crate) mod advice;
-pub(crate) mod circumstances;
-pub(crate) mod findings;
+mod advice;
+mod circumstances;
+mod document;
+mod findings;
 pub(crate) mod html;
 pub(crate) mod number;
+mod overview;
+pub(crate) mod summary;
 pub(crate) mod text;

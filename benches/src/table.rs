@@ -15,6 +15,40 @@ pub(crate) enum Medium {
 }
 
 impl Medium {
+    /// A text that this medium shows as it is: without control characters other than line feeds on a terminal, and
+    /// without markup in a file.
+    pub(crate) fn escape(self, text: &str) -> String {
+        let letters: Vec<_> = text.chars().collect();
+        let is_in_word = |at: usize| {
+            at > 0
+                && letters[at - 1].is_alphanumeric()
+                && letters.get(at + 1).is_some_and(|next| next.is_alphanumeric())
+        };
+        let escaped = letters.iter().enumerate().map(|(at, letter)| match (self, letter) {
+            (Self::File, '\n') => " ".to_owned(),
+            (_, control) if control.is_control() && *control != '\n' => {
+                self.escape(&control.escape_debug().to_string())
+            }
+            (Self::File, '<') => "&lt;".to_owned(),
+            (Self::File, '&') => "&amp;".to_owned(),
+            (Self::File, '_') if !is_in_word(at) => r"\_".to_owned(),
+            (Self::File, '\\' | '`' | '*' | '[' | ']' | '{' | '|' | '#' | '~' | '^' | '$') => format!("\\{letter}"),
+            _ => letter.to_string(),
+        });
+        escaped.collect()
+    }
+
+    /// As [`escape`](Self::escape), for the beginning of a line, where more is markup: `- a`, `1. a`, `> a`, `===`.
+    pub(crate) fn escape_line(self, text: &str) -> String {
+        let mut line = self.escape(text.trim());
+        let digits = line.bytes().take_while(u8::is_ascii_digit).count();
+        let markers: &[char] = if digits == 0 { &['-', '+', '>', '=', ':'] } else { &['.', ')'] };
+        if self == Self::File && line[digits..].starts_with(markers) {
+            line.insert(digits, '\\');
+        }
+        line
+    }
+
     /// An empty table.
     pub(crate) fn table(self, header: impl IntoIterator<Item = impl Into<Cell>>) -> Table {
         let mut table = Table::new();

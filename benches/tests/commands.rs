@@ -34,8 +34,8 @@ fn a_broken_strategy_is_marked_and_decides_the_exit_code() {
     let (code, stdout, stderr) =
         with_results(&["compare", "--quick", "--strategy", "redis-token,mutant-token-no-compare"]);
     assert_eq!(code, 1, "{stdout}\n{stderr}");
-    let row = stdout.lines().rfind(|line| line.starts_with("| mutant-token-no-compare")).unwrap();
-    assert!(row.contains("UNEXPECTED"), "{stdout}");
+    let row = stdout.lines().rfind(|line| line.starts_with("mutant-token-no-compare")).unwrap();
+    assert!(row.contains("X!"), "{stdout}");
     let explained = "UNEXPECTED  S18, mutant-token-no-compare: observed `breaks`, documented `holds`";
     assert!(stdout.contains(explained) && !stdout.contains("S18, redis-token:"), "{stdout}");
     assert!(stdout.contains("\nNOT everything is as documented"), "{stdout}");
@@ -51,7 +51,7 @@ fn a_run_is_compared_with_an_earlier_one() {
     assert_eq!(code, 0, "{stderr}");
     let (code, stdout, stderr) = lock_bench(&[&run[..], &["--baseline", first.to_str().unwrap()]].concat());
     assert_eq!(code, 0, "{stderr}");
-    assert!(stdout.contains("\n0 of 8 effects of faults differ. "), "{stdout}");
+    assert!(stdout.contains("\n0 of 10 effects of faults differ.\n"), "{stdout}");
 
     let other = folder.path().join("other.json");
     fs::write(&other, fs::read_to_string(&first).unwrap().replacen("\"format\":1", "\"format\":2", 1)).unwrap();
@@ -60,7 +60,6 @@ fn a_run_is_compared_with_an_earlier_one() {
     assert!(stderr.contains("it has format 2, and this version of Hasp reads format 1"), "{stderr}");
 }
 
-/// The pages that list the faults of `./x compare` must list exactly these.
 /// Version 0.1.0 has written the file, with the same arguments. Never write it again.
 #[test]
 fn a_file_of_format_1_gives_a_report_and_is_a_baseline() {
@@ -85,13 +84,14 @@ fn a_file_of_format_1_gives_a_report_and_is_a_baseline() {
     );
 }
 
+/// The pages that list the faults of `./x compare` must list exactly these.
 #[test]
 fn the_pages_name_the_faults_that_a_comparison_plays() {
     let help = fs::read_to_string(Path::new(ROOT).join("benches/help/compare.txt")).unwrap();
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
     let (_, list) = help.split_once("The faults are ").unwrap();
     let (list, _) = list.split_once(". ").unwrap();
-    assert_eq!(list.matches('S').count(), 8, "{list}");
+    assert_eq!(list.matches('S').count(), 9, "{list}");
     let folders = ["", "docs", "docs/strategies"].map(|folder| fs::read_dir(Path::new(ROOT).join(folder)).unwrap());
     let pages = folders.into_iter().flatten().map(|entry| entry.unwrap().path());
     let mut claims = 0;
@@ -193,6 +193,19 @@ fn each_strategy_ends_the_workloads_that_wait() {
 }
 
 #[test]
+fn every_round_of_the_renewal_workload_sees_renewals() {
+    let (code, stdout, stderr) = with_results(&["compare", "--workload", "renewal", "--strategy", "memory", "--json"]);
+    assert_eq!(code, 0, "{stderr}");
+    let run: Value = serde_json::from_str(&stdout).unwrap();
+    let measurements = run["measurements"].as_array().unwrap();
+    assert!(measurements.iter().any(|one| one["subject"] == "memory" && one["at"] == 1_000), "{stdout}");
+    for one in measurements {
+        let fewest = one["figures"]["renewals"]["lowest"].as_f64().unwrap();
+        assert!(2.0 * fewest >= one["at"].as_f64().unwrap(), "{one}");
+    }
+}
+
+#[test]
 fn other_lock_libraries_are_measured_beside_the_strategies() {
     let strategies = "redis-token,redlock,etcd,zookeeper";
     let workloads = "uncontended,throughput,handover";
@@ -218,6 +231,8 @@ fn a_wrong_command_line_exits_with_64_and_lists_the_valid_names() {
         ),
         (&["faults", "S07", "S99"], "there is no scenario `S99`; choose one of C1,"),
         (&["timeline", "S19"], "--strategy"),
+        (&["compare", "--stores", "mysql"], "possible values: memory, redis, etcd, zookeeper, postgres"),
+        (&["bench", "--stores", "redis", "--strategy", "etcd"], "etcd is on none of the --stores"),
         (&["soak", "--strategy", "redis-tokn"], "there is no strategy `redis-tokn`; choose one of memory,"),
         (&["soak", "--strategy", "memory"], "memory cannot be soaked: its holders and its store are one process"),
         (&["soak", "--strategy", "naive-getset", "--runtimes", "2"], "it promises no exclusion"),
@@ -263,17 +278,6 @@ fn the_list_describes_every_strategy_and_fault() {
     for part in ["S07: ", "S19: ", "    1. ", "RawOverlap "] {
         assert!(stdout.contains(part), "{stdout}");
     }
-}
-
-/// Runs `x` with `tests/path/cargo`, which prints a line as a real build does.
-#[test]
-fn the_standard_output_of_x_has_only_the_results() {
-    let path = format!("{ROOT}/benches/tests/path:{}", std::env::var("PATH").unwrap());
-    let mut x = Command::new(Path::new(ROOT).join("x"));
-    x.arg("list").env("PATH", path).env("LOCK_BENCH", env!("CARGO_BIN_EXE_lock-bench"));
-    let (code, stdout, stderr) = finish(&mut x);
-    assert_eq!((code, stdout), (0, lock_bench(&["list"]).1), "{stderr}");
-    assert!(stderr.contains("built"), "{stderr}");
 }
 
 /// The first build takes minutes, so `x` must print the help without cargo. Here cargo is not on PATH.

@@ -115,11 +115,13 @@ fn unusual() -> Value {
 }
 
 #[test]
-fn a_comparison_prints_tables_and_writes_reports() {
+fn a_comparison_prints_a_summary_and_writes_reports() {
     let Run { page, stdout, stderr, json, markdown } = &*RUN;
     let last = stdout.lines().last().unwrap();
     assert!(last.contains(&format!("Report written to {} (", page.display())), "{last}");
     assert!(!stdout.contains("UNEXPECTED") && !stdout.contains('\x1b'), "{stdout}");
+    let is_narrow = |line: &str| line == last || line.chars().count() <= 100;
+    assert!(stdout.lines().count() <= 24 && stdout.lines().all(is_narrow), "it fits one screen:\n{stdout}");
     assert!(stderr.lines().count() > 40, "without a terminal, progress is a line for each step:\n{stderr}");
 
     let report: Value = serde_json::from_str(json).unwrap();
@@ -132,9 +134,8 @@ fn a_comparison_prints_tables_and_writes_reports() {
     assert_eq!(strategies.len(), ours::all().len());
     for strategy in strategies {
         let name = strategy["name"].as_str().unwrap();
-        for text in [stdout, markdown] {
-            assert!(text.matches(&format!("| {name} ")).count() >= 2, "{name} is a row of both tables:\n{text}");
-        }
+        assert!(markdown.matches(&format!("| {name} ")).count() >= 2, "{name} is a row of both tables:\n{markdown}");
+        assert_eq!(stdout.lines().filter(|line| line.starts_with(&format!("{name} "))).count(), 1, "{stdout}");
         let measured = report["measurements"].as_array().unwrap().iter().find(|one| one["subject"] == name).unwrap();
         assert!(measured["figures"]["p50_us"]["median"].as_f64().unwrap() > 0.0, "{measured}");
     }
@@ -146,6 +147,78 @@ fn a_comparison_prints_tables_and_writes_reports() {
         let is_recorded = fault["recording"]["events"].as_array().is_some_and(|events| events.len() > 5);
         assert!(is_recorded || fault["observed"] == "not_played", "{fault}");
     }
+}
+
+#[test]
+fn each_store_is_measured_as_in_production_and_a_failover_is_played() {
+    let run: Value = serde_json::from_str(&RUN.json).unwrap();
+    for (at, (nodes, settings)) in [
+        (1, "appendonly=no"),
+        (5, "appendonly=no"),
+        (1, "etcd's default"),
+        (1, "forceSync=yes"),
+        (1, "fsync=on, synchronous_commit=on"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let store = &run["environment"]["stores"][at];
+        assert_eq!(store["nodes"], nodes, "{store}");
+        assert!(store["durability"]["settings"].as_str().unwrap().starts_with(settings), "{store}");
+        assert!(RUN.stdout.contains(settings) && RUN.markdown.contains(settings), "{settings}: {}", RUN.stdout);
+    }
+    let faults = run["faults"].as_array().unwrap();
+    let failover = |name| faults.iter().find(|one| one["scenario"] == "S33" && one["strategy"] == name).unwrap();
+    let effects = ["redis-token", "redlock", "postgres-lease", "etcd"].map(|name| &failover(name)["observed"]);
+    assert_eq!(effects, ["unsafe", "holds", "unsafe", "holds"]);
+}
+
+#[test]
+fn the_report_opens_with_the_costs_and_faults_of_all_strategies() {
+    let page = Page::of(&COMPARISON);
+    let mut browser = Browser::start();
+    for (width, lowest) in [(1280, 720.0), (390, 1_200.0)] {
+        browser.resize(width, "light");
+        browser.open(&page.url);
+        let bottom = browser.evaluate("overview.getBoundingClientRect().bottom");
+        assert!(bottom.as_f64().unwrap() < lowest, "{bottom} at {width} pixels");
+    }
+    let rows = "[...overview.tBodies[0].rows].map((row) => \
+                [row.cells[0].innerText, row.cells[1].innerText, row.querySelector('.bar').getBBox().width])";
+    let rows: Vec<(String, String, f64)> = serde_json::from_value(browser.evaluate(rows)).unwrap();
+    assert_eq!(rows.len(), COMPARISON["strategies"].as_array().unwrap().len());
+    let row = |name| rows.iter().find(|(strategy, ..)| strategy == name).unwrap();
+    assert_eq!(row("redlock").1, "5 nodes, no sync");
+    let cost = |name| {
+        let mut measurements = COMPARISON["measurements"].as_array().unwrap().iter();
+        let pair = measurements.find(|one| one["workload"] == "uncontended" && one["subject"] == name).unwrap();
+        let ratio = pair["ratios"].as_array().unwrap().iter().find(|ratio| ratio["to"] == "raw-set-nx").unwrap();
+        ratio["spread"]["median"].as_f64().unwrap()
+    };
+    let distortion = row("etcd").2 / row("redlock").2 / (cost("etcd") / cost("redlock"));
+    assert!((0.9..1.1).contains(&distortion), "bars are to scale: {rows:?}");
+    let heads = browser.evaluate("overview.tHead.innerText");
+    assert!(heads.as_str().unwrap().contains("failover to a stale replica"), "{heads}");
+    let in_matrix = links(&mut browser, "#matrix :is(.breaks, .breaks-all, .stuck)");
+    let marked = links(&mut browser, "#overview :is(.breaks, .breaks-all, .stuck)");
+    assert!(marked.contains(&"S33/redis-token".to_owned()) && marked.iter().all(|link| in_matrix.contains(link)));
+}
+
+#[test]
+fn the_overview_is_also_a_picture_with_nothing_beyond_its_edge() {
+    let folder = tempfile::tempdir().unwrap();
+    let [json, picture] = ["run.json", "run.svg"].map(|name| folder.path().join(name));
+    fs::write(&json, COMPARISON.to_string()).unwrap();
+    lock_bench(["report".as_ref(), json.as_os_str(), "--svg".as_ref(), picture.as_os_str()]);
+    let mut browser = Browser::start();
+    browser.resize(1280, "light");
+    browser.open(&format!("file://{}", picture.display()));
+    let count = |selector| format!("document.querySelectorAll('{selector}').length");
+    assert_eq!(browser.evaluate(&count(".bar")), COMPARISON["strategies"].as_array().unwrap().len());
+    assert_eq!(browser.evaluate(&count("parsererror")), 0);
+    let beyond = "[...document.querySelectorAll('text')].filter((text) => \
+                  text.getBoundingClientRect().right > document.querySelector('.ground').getBoundingClientRect().right)";
+    assert_eq!(browser.evaluate(&format!("{beyond}.map((text) => text.textContent)")), json!([]));
 }
 
 #[test]
@@ -223,7 +296,7 @@ fn the_verdict_and_the_matrix_say_what_the_data_says() {
     assert!(!broken.is_empty());
     let marked = links(&mut browser, "#matrix :is(.breaks, .breaks-all, .stuck)");
     assert_eq!(marked.into_iter().collect::<HashSet<_>>(), broken);
-    let mut named = links(&mut browser, ".sentences dd a, .verdict td a");
+    let mut named = links(&mut browser, ".verdict td a");
     named.retain(|link| link.contains('/'));
     assert!(!named.is_empty());
     for link in named {

@@ -224,6 +224,28 @@ fn an_interrupted_run_removes_its_keys() {
     }
 }
 
+#[test]
+fn a_run_that_may_not_fit_into_a_redis_is_refused_before_it_writes() {
+    let builder = RedisServer::builder().config("maxmemory", "32mb").config("maxmemory-policy", "allkeys-lru");
+    let (redis, folder) = (builder.start().unwrap(), tempfile::tempdir().unwrap());
+    let (option, out) = (format!("redis={}", redis.url()), folder.path().to_str().unwrap());
+    let run = |command: &[&str]| {
+        finish(&mut lock_bench(&[command, &["--strategy", "redis-token", "--servers", &option, "--out", out]].concat()))
+    };
+    let assert_refused = |command: &[&str]| {
+        redis.command::<()>(&["CONFIG", "RESETSTAT"]).unwrap();
+        let (code, _, stderr) = run(command);
+        assert!(code == 69 && stderr.contains("MiB left below its maxmemory"), "{stderr}");
+        let commands: String = redis.command(&["INFO", "commandstats"]).unwrap();
+        assert!(!commands.contains("cmdstat_eval") && !commands.contains("cmdstat_set"), "{commands}");
+    };
+    assert_eq!(run(&["faults", "C1"]).0, 0);
+    assert_refused(&["bench", "--workload", "leases"]);
+    redis.command::<u64>(&["SETRANGE", "of-an-application", "20000000", "x"]).unwrap();
+    assert_refused(&["faults", "C1"]);
+    assert_refused(&["compare", "--quick"]);
+}
+
 /// Answers as an old Redis does: with the text for the command, or with `+OK`.
 fn old_redis() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port is free");

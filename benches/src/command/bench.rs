@@ -9,23 +9,23 @@ use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
 use lock_lab::progress::Progress;
 use lock_lab::strategy::Strategy;
+use lock_workloads::peer::Peer;
+use lock_workloads::stores::Stores;
+use lock_workloads::variant::with_variants;
+use lock_workloads::workload::Workload;
+use lock_workloads::workload::series::{Measured, measure};
+use lock_workloads::workload::size::Size;
 use serde::Serialize;
 
 use super::or_interrupted;
-use crate::comparison::data::{Environment, Measurement, Profile};
+use crate::comparison::data::{Environment, Measurement, Profile, StoreInfo};
 use crate::limits::Checked;
-use crate::peer::Peer;
 use crate::performance_page;
 use crate::results::Output;
 use crate::selection::StoreOptions;
 use crate::servers::ServerOptions;
-use crate::stores::Stores;
 use crate::table::Medium;
-use crate::variant::with_variants;
-use crate::workload::Workload;
-use crate::workload::series::{Measured, measure};
-use crate::workload::size::Size;
-use crate::workload::table::table_of;
+use crate::workload_table::table_of;
 
 /// Measure the speed of the strategies and of the stores' raw commands, and compare the ratios with our limits.
 ///
@@ -99,6 +99,11 @@ impl Bench {
         let (peers, progress) = (Peer::of(&strategies, &existing), Progress::on_stderr());
         let mut runner =
             Runner { strategies, peers, stores: Stores::new(existing, true), progress, failures: Vec::new() };
+        environment.stores = runner.stores.describe(&runner.strategies).await?;
+        if !self.output.json {
+            let line = |store: &StoreInfo| Medium::Output.escape(&store.in_full()) + "\n";
+            runner.progress.print(format_args!("{}", String::from_iter(environment.stores.iter().map(line))));
+        }
         let mut all = Vec::new();
         for workload in self.workloads() {
             let mut measured = runner.measure(*workload, self.size(*workload), |_| true).await;
@@ -112,7 +117,7 @@ impl Bench {
         if self.check {
             self.repeat_missed(&mut limits, &mut runner).await;
         }
-        let Runner { strategies, stores, progress, failures, .. } = runner;
+        let Runner { strategies, progress, failures, .. } = runner;
         if !self.output.json {
             if let Some(table) = limits.table(Medium::Output) {
                 progress.print(format_args!("{table}\n"));
@@ -120,7 +125,6 @@ impl Bench {
             progress.print(format_args!("Figures written to {}", path.display()));
         }
         if let Some((path, text)) = page {
-            environment.stores = stores.describe(&strategies).await?;
             let renewed = performance_page::renew(&text, &environment, &all, &limits)
                 .ok_or("the page has no lines that mark the generated tables")?;
             fs::write(path, renewed).map_err(|error| format!("{}: {error}", path.display()))?;

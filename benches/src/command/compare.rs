@@ -7,19 +7,17 @@ use lock_lab::progress::Progress;
 use lock_lab::scenario::{Scenario, catalogue};
 use lock_lab::strategy::kind::Store;
 use lock_lab::strategy::{Strategy, named, ours};
+use lock_workloads::peer::Peer;
+use lock_workloads::workload::Workload;
+use lock_workloads::workload::size::Size;
 
 use super::Misuse;
 use crate::comparison::data::Profile;
-use crate::comparison::{self, Plan, baseline, file};
-use crate::peer::Peer;
+use crate::comparison::{self, Plan, REPRESENTATIVE_FAULTS, baseline, file};
+use crate::report::summary::summary;
 use crate::results::Output;
 use crate::selection::{Missing, StoreOptions, built};
 use crate::servers::ServerOptions;
-use crate::workload::Workload;
-use crate::workload::size::Size;
-
-/// The faults in which the strategies differ most.
-pub(crate) const REPRESENTATIVE_FAULTS: [&str; 9] = ["S01", "S04", "S07", "S07+f", "S11", "S18", "S19", "S33", "S36"];
 
 /// Compare all strategies: what each one costs, and what breaks it.
 ///
@@ -82,7 +80,7 @@ impl Compare {
         let mut comparison = comparison::run(&plan, &std::env::current_exe()?, &mut progress).await?;
         drop(progress);
         comparison.changes = before.map(|before| baseline::changes(&before, &comparison));
-        let code = super::finish(&comparison, "compare", &self.output, &results)?;
+        let code = super::finish(&comparison, "compare", summary, &self.output, &results)?;
         if !self.output.json && self.strategy.is_empty() && wanted.len() < ours::all().len() {
             println!("To compare all stores, run: ./x compare");
         }

@@ -10,6 +10,7 @@ use lock_lab::scenario::{Observed, catalogue};
 
 use crate::comparison::data::{Comparison, Effect, Profile};
 use crate::comparison::{self, Plan};
+use crate::report::text;
 use crate::results::Output;
 use crate::selection::StoreOptions;
 use crate::servers::ServerOptions;
@@ -75,7 +76,7 @@ impl Faults {
         if let Some((path, text)) = page {
             fs::write(path, renew(&text, &comparison)?).map_err(|error| format!("{}: {error}", path.display()))?;
         }
-        super::finish(&comparison, "faults", &self.output, &results)
+        super::finish(&comparison, "faults", text::effects, &self.output, &results)
     }
 }
 

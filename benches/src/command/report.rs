@@ -4,6 +4,7 @@ use clap::Args;
 use lock_lab::failure::Failure;
 
 use crate::comparison::file;
+use crate::report::html::overview_picture::picture;
 
 /// Write the reports of an earlier comparison again.
 ///
@@ -14,12 +15,19 @@ pub(crate) struct Report {
     /// The JSON file of the earlier run, such as target/hasp/compare-1.json.
     #[arg(value_name = "FILE")]
     file: PathBuf,
+    /// Also draw the overview into this file, as SVG.
+    #[arg(long, value_name = "FILE")]
+    svg: Option<PathBuf>,
 }
 
 impl Report {
     pub(crate) fn run(self) -> Result<u8, Failure> {
-        let page = super::write_pages(&file::read(&self.file)?, &self.file)?;
-        println!("{page}");
+        let run = file::read(&self.file)?;
+        println!("{}", super::write_pages(&run, &self.file)?);
+        if let Some(path) = &self.svg {
+            super::write(path, &picture(&run))?;
+            println!("Overview written to {}", path.display());
+        }
         Ok(0)
     }
 }

@@ -1,6 +1,6 @@
 //! Compares a run with an earlier one.
 
-use super::data::{ChangedFault, ChangedRatio, Changes, Comparison, FaultResult, Measurement, Spread};
+use super::data::{ChangedFault, ChangedRatio, Changes, Comparison, FaultResult, Measurement};
 
 /// The differences between two runs. Only what both runs have is compared.
 pub(crate) fn changes(before: &Comparison, now: &Comparison) -> Changes {
@@ -56,16 +56,10 @@ fn same_fault(one: &FaultResult, other: &FaultResult) -> bool {
     (&one.scenario, &one.strategy) == (&other.scenario, &other.strategy)
 }
 
-impl Spread {
-    /// Whether the value is within the range.
-    pub(crate) fn contains(self, value: f64) -> bool {
-        (self.lowest..=self.highest).contains(&value)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::comparison::data::Spread;
     use crate::comparison::data::{Effect, Ratio};
     use crate::comparison::tests::sample;
 

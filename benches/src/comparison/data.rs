@@ -1,9 +1,8 @@
 //! The result of a comparison, which is also the content of `compare.json`. Everything that a report shows is computed
 //! from it, so a report can be written again later.
 
-use std::collections::BTreeMap;
-
 use lock_lab::recording::Recording;
+pub(crate) use lock_workloads::data::{FigureInfo, Measurement, Profile, Ratio, Spread, StoreInfo, WorkloadInfo};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -52,18 +51,6 @@ pub(crate) struct Comparison {
     pub(crate) changes: Option<Changes>,
 }
 
-/// How much a comparison measures and plays.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Profile {
-    /// Half a minute: a demonstration.
-    Quick,
-    /// About three minutes.
-    Default,
-    /// Everything.
-    Full,
-}
-
 /// The machine and the stores of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -80,37 +67,6 @@ pub(crate) struct Environment {
     pub(crate) load: f64,
     /// The stores.
     pub(crate) stores: Vec<StoreInfo>,
-}
-
-/// A store.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct StoreInfo {
-    /// Its name and number, such as "one Redis" or "five Redis".
-    pub(crate) name: String,
-    /// Its software and version, such as `Redis 7.0.15`.
-    pub(crate) version: String,
-    /// Whether the run started it, and stopped it at the end. Otherwise it was the reader's own.
-    pub(crate) private: bool,
-    /// How many servers the workloads connected to. Faults may start more, such as a replica.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) nodes: Option<usize>,
-    /// When it wrote to its disk while it was measured. None if it does not tell.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) durability: Option<Durability>,
-    /// The strategies that keep their locks in it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) strategies: Vec<String>,
-}
-
-/// When a store writes to its disk.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Durability {
-    /// Whether a grant is on the disk before the store answers.
-    pub(crate) synced: bool,
-    /// The settings that decide this, such as `fsync=on, synchronous_commit=on`.
-    pub(crate) settings: String,
 }
 
 /// A strategy.
@@ -161,79 +117,6 @@ pub(crate) enum StrategyGroup {
     Naive,
     /// Strategies with a deliberate flaw, which test the faults.
     Mutant,
-}
-
-/// A workload.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct WorkloadInfo {
-    /// Its name on the command line, such as `throughput`.
-    pub(crate) name: String,
-    /// Its title in reports.
-    pub(crate) title: String,
-    /// What is measured, and how, in one or two sentences.
-    pub(crate) method: String,
-    /// What the parameter `at` of its measurements is, such as "tasks". None if it has no parameter.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) parameter: Option<String>,
-    /// The name of the figure that ratios are computed from.
-    pub(crate) main: String,
-    /// Whether a greater value of the main figure is better.
-    pub(crate) more_is_better: bool,
-    /// The figures, with their units and explanations.
-    pub(crate) figures: Vec<FigureInfo>,
-}
-
-/// A kind of figure.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct FigureInfo {
-    /// Its name in `figures`, such as `p50_us`.
-    pub(crate) name: String,
-    /// What it is, such as "half of the pairs were faster".
-    pub(crate) what: String,
-    /// Its unit, such as `us`, `ms`, `1/s`; empty for a plain number.
-    pub(crate) unit: String,
-}
-
-/// The figures of one strategy, peer or floor in one workload.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Measurement {
-    /// The name of the workload.
-    pub(crate) workload: String,
-    /// The name of the strategy, of the peer, or of the floor: `raw-...`.
-    pub(crate) subject: String,
-    /// The value of the workload's parameter, such as the number of tasks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) at: Option<u32>,
-    /// The figures by name.
-    pub(crate) figures: BTreeMap<String, Spread>,
-    /// The main figure, divided by that of a floor in the same round. The first ratio is to the floor of the same
-    /// store, if it has one.
-    pub(crate) ratios: Vec<Ratio>,
-}
-
-/// The values of the rounds.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Spread {
-    /// The lowest value of all rounds.
-    pub(crate) lowest: f64,
-    /// The median of the rounds.
-    pub(crate) median: f64,
-    /// The highest value of all rounds.
-    pub(crate) highest: f64,
-}
-
-/// A ratio to a floor: the same work, done with raw commands of the store.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Ratio {
-    /// The name of the floor.
-    pub(crate) to: String,
-    /// The ratios of the rounds. The median is the median of these ratios, and not the ratio of two medians.
-    pub(crate) spread: Spread,
 }
 
 /// A fault.

@@ -20,16 +20,33 @@ pub(crate) fn read(path: &Path) -> Result<Comparison, Failure> {
     }
 
     let misuse = |problem: String| Misuse(format!("{}: {problem}", path.display()));
-    let text = std::fs::read(path).map_err(|error| misuse(error.to_string()))?;
-    let AnyFormat { format } = serde_json::from_slice(&text)
-        .map_err(|_| misuse("this is not the JSON file of a comparison; `./x compare` writes one".into()))?;
+    let damaged = |error| misuse(format!("the file is damaged: {error}"));
+    let text = decode(&std::fs::read(path).map_err(|error| misuse(error.to_string()))?);
+    let AnyFormat { format } = serde_json::from_str(&text).map_err(|error| {
+        if !error.is_data() && text.trim_start().starts_with('{') {
+            return damaged(error);
+        }
+        misuse("this is not the JSON file of a comparison; `./x compare` writes one".into())
+    })?;
     if format != FORMAT {
         return Err(misuse(format!(
             "it has format {format}, and this version of Hasp reads format {FORMAT}; make a new run to compare with"
         ))
         .into());
     }
-    serde_json::from_slice(&text).map_err(|error| misuse(format!("the file is damaged: {error}")).into())
+    Ok(serde_json::from_str(&text).map_err(damaged)?)
+}
+
+/// Editors and shells on Windows begin a file with a byte order mark, and some write UTF-16.
+fn decode(bytes: &[u8]) -> String {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit)))
+    };
+    match bytes {
+        [0xFF, 0xFE, text @ ..] => utf16(text, u16::from_le_bytes),
+        [0xFE, 0xFF, text @ ..] => utf16(text, u16::from_be_bytes),
+        [0xEF, 0xBB, 0xBF, text @ ..] | text => String::from_utf8_lossy(text).into_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -44,13 +61,27 @@ mod tests {
         for (content, reason) in [
             ("{\"format\": 7, \"new\": true}", "it has format 7, and this version of Hasp reads format 1"),
             ("{\"format\": 1}", "the file is damaged: missing field"),
+            ("{\"format\": 1, \"ha", "the file is damaged: EOF"),
+            ("<!DOCTYPE html>", "this is not the JSON file of a comparison"),
             ("[1, 2]", "this is not the JSON file of a comparison"),
         ] {
             std::fs::write(&path, content).unwrap();
             let error = read(&path).unwrap_err().to_string();
             assert!(error.contains(reason) && error.contains("run.json"), "{error}");
         }
-        std::fs::write(&path, serde_json::to_string(&sample()).unwrap()).unwrap();
-        assert_eq!(read(&path).unwrap(), sample());
+    }
+
+    #[test]
+    fn a_file_is_read_with_or_without_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let json = serde_json::to_string(&sample()).unwrap();
+        let marked = format!("\u{feff}{json}");
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect();
+        for content in
+            [json.into_bytes(), marked.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
+        {
+            std::fs::write(&file, content).unwrap();
+            assert_eq!(read(file.path()).unwrap(), sample());
+        }
     }
 }

@@ -9,14 +9,14 @@ use lock_lab::scenario::{Damage, Expected, Observed, Scenario};
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::kind::{Kind, Store};
 use lock_testkit::history::Violation;
+use lock_workloads::peer::Peer;
+use lock_workloads::round;
 
 use super::data::{
-    Comparison, Documented, Effect, FaultResult, Measurement, PeerInfo, PlayFigure, Ratio, ScenarioInfo, Seen,
-    StrategyGroup, StrategyInfo,
+    Comparison, Documented, Effect, FaultResult, Measurement, PeerInfo, PlayFigure, ScenarioInfo, Seen, StrategyGroup,
+    StrategyInfo,
 };
 use super::guarantee;
-use crate::measure::round;
-use crate::peer::Peer;
 
 impl StrategyInfo {
     pub(super) fn new(strategy: &Strategy) -> Self {
@@ -137,18 +137,5 @@ impl Comparison {
             self.strategies.iter().filter(|strategy| strategy.excludes).map(|strategy| &strategy.name).collect();
         let measurements = self.measurements.iter();
         measurements.filter(move |measurement| promises.contains(&measurement.subject) && measurement.has_broken())
-    }
-}
-
-impl Measurement {
-    /// Whether the lock broke without a fault: updates were lost that it guarded, or its history has anomalies.
-    pub(crate) fn has_broken(&self) -> bool {
-        let is_above_zero = |name| self.figures.get(name).is_some_and(|figure| figure.highest > 0.0);
-        is_above_zero("lost_updates") || is_above_zero("anomalies")
-    }
-
-    /// The ratio to the floor on one Redis, which all strategies have.
-    pub(crate) fn to_one_redis(&self) -> Option<&Ratio> {
-        self.ratios.iter().find(|ratio| ["raw-set-nx", "raw-ping", "raw-pexpire"].contains(&&*ratio.to))
     }
 }

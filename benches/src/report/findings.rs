@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::comparison::data::{
-    Comparison, Documented, Effect, FaultResult, FigureInfo, Measurement, Ratio, ScenarioInfo, StrategyGroup,
+    Comparison, Documented, Effect, FaultResult, Measurement, Ratio, ScenarioInfo, StoreInfo, StrategyGroup,
     StrategyInfo, WorkloadInfo,
 };
 
@@ -109,6 +109,11 @@ impl<'a> Findings<'a> {
         broke
     }
 
+    /// The store of a strategy. Files of version 0.1.0 do not say which one it is.
+    pub(crate) fn store(&self, strategy: &str) -> Option<&'a StoreInfo> {
+        self.run.environment.stores.iter().find(|store| store.strategies.iter().any(|name| name == strategy))
+    }
+
     pub(crate) fn workload(&self, name: &str) -> Option<&'a WorkloadInfo> {
         self.run.workloads.iter().find(|workload| workload.name == name)
     }
@@ -145,21 +150,5 @@ impl FaultResult {
     /// Whether the fault cannot happen to the strategy.
     pub(crate) fn cannot_apply(&self) -> bool {
         self.observed == Effect::NotPlayed && self.expected == Documented::NotApplicable
-    }
-}
-
-impl WorkloadInfo {
-    /// The unit of a figure.
-    pub(crate) fn unit(&self, figure: &str) -> &str {
-        self.figures.iter().find(|info| info.name == figure).map_or("", |info| &info.unit)
-    }
-}
-
-impl FigureInfo {
-    /// Its name without the unit: `longest_wait_ms` is "longest wait".
-    pub(crate) fn short_name(&self) -> String {
-        let name = self.name.replace("_per_s", "/s").replace("_per_op", " per op");
-        let without_unit = ["_us", "_ms", "_s"].iter().find_map(|unit| name.strip_suffix(unit));
-        without_unit.unwrap_or(&name).replace('_', " ")
     }
 }

@@ -1,6 +1,6 @@
 //! The report for people: one HTML file that needs no network and no other file. Scripts only add keys to the matrix;
 //! everything can be read and opened without them.
-//! [`picture`] draws one time line as a file of its own.
+//! [`picture`] draws one time line as a file of its own, and [`overview_picture`] the overview.
 
 mod baseline;
 mod cost;
@@ -11,6 +11,8 @@ mod group;
 mod lanes;
 mod matrix;
 mod method;
+mod overview;
+pub(crate) mod overview_picture;
 pub(crate) mod picture;
 mod scale;
 mod time_axis;
@@ -60,6 +62,7 @@ pub(crate) fn html(run: &Comparison) -> String {
                     h1 { (title) }
                     p.run { (about_run(run)) }
                     (warnings(run))
+                    (overview::overview(findings))
                     p.claim { @for sentence in advice::claim(findings) { (text(&sentence)) " " } }
                     nav aria-label="Sections" {
                         ul { @for section in &sections { li { a href={ "#" (section.id) } { (section.title) } } } }
@@ -119,12 +122,9 @@ fn hatching() -> Markup {
     }
 }
 
-/// Versions, machine, date and duration in one line.
+/// Version, machine, date and duration in one line.
 fn about_run(run: &Comparison) -> String {
     let mut facts = vec![format!("Hasp {}", run.hasp)];
-    let mut versions: Vec<_> = run.environment.stores.iter().map(|store| &*store.version).collect();
-    versions.dedup();
-    facts.extend(versions.into_iter().map(str::to_owned));
     let cores = run.environment.cores;
     facts.push(format!("{cores} {}", if cores == 1 { "core" } else { "cores" }));
     facts.push(readable(&run.started));
@@ -150,6 +150,7 @@ fn warnings(run: &Comparison) -> Markup {
         @if run.interrupted {
             p.warning { strong { "This run was interrupted." } " What is missing here was not measured or played." }
         }
+        @for sentence in &run.left_out { p.warning { strong { "Left out:" } " " (sentence) } }
         @if !run.as_documented {
             p.warning {
                 strong { "Not everything is as documented." }

@@ -1,11 +1,10 @@
-//! A comparison as Markdown, for a terminal and for a file. The file also has the figures of every workload.
+//! A comparison as Markdown: the file of every run, and what `./x faults` prints.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 
-use comfy_table::{Cell, Table};
-
-use super::advice::{self, Piece};
+use super::advice::use_when;
+use super::document::{Document, Entry, plain};
 use super::findings::{Findings, Mark};
 use super::number::{quantity, ratio, ratio_range};
 use crate::comparison::data::{
@@ -15,60 +14,75 @@ use crate::comparison::data::{
 use crate::table::{Medium, good, number, weak, wrong};
 
 /// Up to this many faults fit on a terminal as the columns of a table. With more, the faults are the rows.
-const MANY_FAULTS: usize = 8;
+const MANY_FAULTS: usize = 9;
 
-/// The report as text.
-pub(crate) fn report(run: &Comparison, medium: Medium) -> String {
-    let findings = Findings::new(run);
-    let mut text = String::new();
+/// The file with all results.
+pub(crate) fn markdown(run: &Comparison) -> String {
+    let (findings, mut document) = (Findings::new(run), Document::new(Medium::File));
+    left_out(&mut document, run);
     if !run.measurements.is_empty() {
-        text.push_str(&verdicts(&findings, medium));
+        verdicts(&mut document, &findings);
     }
-    if !run.scenarios.is_empty() {
-        text.push_str(&faults(&findings, medium));
-    }
-    if medium == Medium::File {
-        run.workloads.iter().for_each(|workload| text.push_str(&figures(run, workload)));
-        text.push_str(&peers(run));
-    }
-    if let Some(changes) = &run.changes {
-        text.push_str(&self::changes(changes, medium));
-    }
-    run.left_out.iter().for_each(|left_out| text.push_str(&format!("\nLeft out: {left_out}\n")));
-    text.push_str(&unexpected(run));
-    text.push_str(&conclusion(run));
-    text
+    stores(&mut document, run);
+    faults(&mut document, &findings);
+    run.workloads.iter().for_each(|workload| figures(&mut document, run, workload));
+    peers(&mut document, run);
+    changes(&mut document, run);
+    unexpected(&mut document, run);
+    document.paragraph(conclusion(run));
+    document.into_text()
 }
 
-/// A sentence for each strategy, and a table to compare them.
-fn verdicts(findings: &Findings<'_>, medium: Medium) -> String {
-    let strategies = &findings.run.strategies;
-    let mut text = String::from("## Verdict\n\n");
-    for strategy in strategies {
-        let _ = writeln!(text, "- `{}`: {}", strategy.name, plain(&advice::sentence(findings, strategy)));
-    }
-    let mut table = medium.table(["", "pair, x raw", "hand-over", "what breaks it", "use it when"]);
-    for strategy in strategies {
-        let pair = findings.pair(&strategy.name).map_or_else(none, |ratio| ratio_range(ratio.spread, "-"));
-        let hand_over = findings.hand_over(&strategy.name).unwrap_or_else(none);
-        let cells = [number(pair), number(hand_over), breaks(findings, strategy).into()];
-        table.add_row(
-            [strategy.name.as_str().into()].into_iter().chain(cells).chain([advice::use_when(strategy).into()]),
-        );
-    }
-    let _ = write!(
-        text,
-        "\n{table}\n\npair, x raw: the time of an acquire and a release, as a multiple of SET NX PX and a script that \
-         compares and deletes, on one Redis. Lowest and highest round.\n"
+/// The effects of all faults, for a terminal.
+pub(crate) fn effects(run: &Comparison) -> String {
+    let mut document = Document::new(Medium::Output);
+    left_out(&mut document, run);
+    faults(&mut document, &Findings::new(run));
+    unexpected(&mut document, run);
+    let versions: BTreeSet<_> = run.environment.stores.iter().map(|store| &*store.version).collect();
+    document.lines((!versions.is_empty()).then(|| format!("{}.", Vec::from_iter(versions).join(", "))));
+    document.into_text()
+}
+
+fn left_out(document: &mut Document, run: &Comparison) {
+    run.left_out.iter().for_each(|sentence| document.paragraph(&format!("Left out: {sentence}")));
+}
+
+/// A table to compare the strategies.
+fn verdicts(document: &mut Document, findings: &Findings<'_>) {
+    let row = |strategy: &StrategyInfo| {
+        let name = &strategy.name;
+        let pair = figure(findings.pair(name).map(|ratio| ratio_range(ratio.spread, "-")));
+        vec![
+            plain(name),
+            pair,
+            figure(findings.hand_over(name)),
+            plain(breaks(findings, name)),
+            plain(use_when(strategy)),
+        ]
+    };
+    document.heading("Verdict");
+    let header = ["", "pair, x raw", "hand-over", "what breaks it", "use it when"];
+    document.table(header, findings.run.strategies.iter().map(row));
+    document.paragraph(
+        "pair, x raw: the time of an acquire and a release, as a multiple of SET NX PX and a script that compares and \
+         deletes, on one Redis. Lowest and highest round.",
     );
-    text
+}
+
+fn stores(document: &mut Document, run: &Comparison) {
+    let stores = run.environment.stores.iter();
+    document.list(stores.map(|store| match &store.strategies[..] {
+        [] => store.in_full(),
+        strategies => format!("{}; for {}", store.in_full(), strategies.join(", ")),
+    }));
 }
 
 /// The faults that broke a strategy, apart from those that break all.
-fn breaks(findings: &Findings<'_>, strategy: &StrategyInfo) -> String {
+fn breaks(findings: &Findings<'_>, strategy: &str) -> String {
     const MOST: usize = 4;
 
-    let broke = findings.breaks(&strategy.name);
+    let broke = findings.breaks(strategy);
     let (shared, own): (Vec<_>, Vec<_>) = broke.into_iter().partition(|info| findings.breaks_all(&info.id));
     let mut names: Vec<_> = own.iter().take(MOST).map(|info| format!("{} ({})", info.name, info.id)).collect();
     if own.len() > MOST {
@@ -82,76 +96,63 @@ fn breaks(findings: &Findings<'_>, strategy: &StrategyInfo) -> String {
 }
 
 /// The effect of each fault on each strategy.
-fn faults(findings: &Findings<'_>, medium: Medium) -> String {
-    let run = findings.run;
-    let mut text = String::from("\n## Faults\n\n");
+fn faults(document: &mut Document, findings: &Findings<'_>) {
+    let Comparison { scenarios, strategies, .. } = findings.run;
+    if scenarios.is_empty() {
+        return;
+    }
     let verdict = |id: &str, strategy: &str| {
-        findings.cell(id, strategy).map_or_else(|| "".into(), |cell| verdict(findings, cell))
+        findings.cell(id, strategy).map_or_else(|| plain(""), |cell| verdict(findings, cell))
     };
-    let table = match &run.strategies[..] {
-        [one] => faults_of(findings, one, medium),
-        _ if run.scenarios.len() > MANY_FAULTS => {
-            // The names of the strategies take several lines each.
-            let names = run.strategies.iter().map(|strategy| strategy.name.replace('-', "-\n"));
-            let mut table = medium.table([String::new()].into_iter().chain(names));
-            for info in &run.scenarios {
-                let cells = run.strategies.iter().map(|strategy| verdict(&info.id, &strategy.name));
-                table.add_row([Cell::new(&info.id)].into_iter().chain(cells));
-            }
-            table
+    document.heading("Faults");
+    match &strategies[..] {
+        [one] => {
+            let rows = scenarios.iter().filter_map(|info| {
+                let reason = &findings.cell(&info.id, &one.name)?.reason;
+                Some(vec![plain(&info.id), plain(&info.title), verdict(&info.id, &one.name), plain(reason)])
+            });
+            document.table(["", "fault", &one.name, "reason"], rows);
+        }
+        _ if scenarios.len() > MANY_FAULTS => {
+            // On a terminal the names of the strategies take several lines each.
+            let hyphen = if document.medium == Medium::Output { "-\n" } else { "-" };
+            let names = strategies.iter().map(|strategy| strategy.name.replace('-', hyphen));
+            let rows = scenarios.iter().map(|info| {
+                let cells = strategies.iter().map(|strategy| verdict(&info.id, &strategy.name));
+                [plain(&info.id)].into_iter().chain(cells).collect()
+            });
+            document.table([String::new()].into_iter().chain(names), rows);
         }
         _ => {
-            let mut table = medium.table([""].into_iter().chain(run.scenarios.iter().map(|info| &*info.id)));
-            for strategy in &run.strategies {
-                let cells = run.scenarios.iter().map(|info| verdict(&info.id, &strategy.name));
-                table.add_row([Cell::new(&strategy.name)].into_iter().chain(cells));
-            }
-            table
-        }
-    };
-    let _ = writeln!(text, "{table}\n");
-    if run.strategies.len() > 1 {
-        for info in &run.scenarios {
-            let _ = writeln!(text, "{:10} {}", info.id, info.title);
-        }
-        text.push_str(
-            "\nbreaks: data can be damaged. stuck: only time is lost. `-`: the fault does not apply.\n\
-             `./x timeline ID --strategy NAME` shows one step by step.\n",
-        );
-    }
-    text.push_str(&counts(run));
-    text
-}
-
-/// The faults of one strategy, with the reasons.
-fn faults_of(findings: &Findings<'_>, strategy: &StrategyInfo, medium: Medium) -> Table {
-    let mut table = medium.table(["", "fault", &strategy.name, "reason"]);
-    for info in &findings.run.scenarios {
-        if let Some(cell) = findings.cell(&info.id, &strategy.name) {
-            table.add_row([
-                info.id.as_str().into(),
-                info.title.as_str().into(),
-                verdict(findings, cell),
-                Cell::new(&cell.reason),
-            ]);
+            let rows = strategies.iter().map(|strategy| {
+                let cells = scenarios.iter().map(|info| verdict(&info.id, &strategy.name));
+                [plain(&strategy.name)].into_iter().chain(cells).collect()
+            });
+            document.table([""].into_iter().chain(scenarios.iter().map(|info| &*info.id)), rows);
         }
     }
-    table
+    if strategies.len() > 1 {
+        document.list(scenarios.iter().map(|info| format!("{}: {}", info.id, info.title)));
+        document.lines([
+            "breaks: data can be damaged. stuck: only time is lost. -: the fault does not apply.".to_owned(),
+            "To see one step by step, run: ./x timeline ID --strategy NAME".to_owned(),
+        ]);
+    }
+    counts(document, findings.run);
 }
 
-fn verdict(findings: &Findings<'_>, cell: &FaultResult) -> Cell {
+fn verdict(findings: &Findings<'_>, cell: &FaultResult) -> Entry {
+    let words = cell.observed.in_words().to_owned();
     match findings.mark(cell) {
-        _ if !cell.as_documented => wrong("UNEXPECTED"),
-        Mark::Breaks | Mark::BreaksAll => weak("breaks"),
-        Mark::Stuck => weak("stuck"),
-        Mark::Holds => good("holds"),
-        Mark::NotPlayed => Cell::new("-"),
-        Mark::Inconclusive => Cell::new("inconclusive"),
+        _ if !cell.as_documented => ("UNEXPECTED".to_owned(), wrong),
+        Mark::Breaks | Mark::BreaksAll | Mark::Stuck => (words, weak),
+        Mark::Holds => (words, good),
+        Mark::NotPlayed | Mark::Inconclusive => plain(words),
     }
 }
 
 /// What the plays counted, a line for each figure.
-fn counts(run: &Comparison) -> String {
+fn counts(document: &mut Document, run: &Comparison) {
     let mut lines = BTreeMap::<_, Vec<String>>::new();
     for cell in &run.faults {
         for figure in &cell.figures {
@@ -159,11 +160,13 @@ fn counts(run: &Comparison) -> String {
             lines.entry((&cell.scenario, &figure.of)).or_default().push(value);
         }
     }
-    lines.iter().map(|((scenario, of), values)| format!("\n{scenario}, {of}: {}.\n", values.join(", "))).collect()
+    for ((scenario, of), values) in lines {
+        document.paragraph(&format!("{scenario}, {of}: {}.", values.join(", ")));
+    }
 }
 
 /// The figures of one workload.
-fn figures(run: &Comparison, workload: &WorkloadInfo) -> String {
+fn figures(document: &mut Document, run: &Comparison, workload: &WorkloadInfo) {
     const RATIOS: [&str; 2] = ["x floor", "x one raw Redis pair"];
 
     let WorkloadInfo { name, title, method, parameter, figures, .. } = workload;
@@ -171,30 +174,34 @@ fn figures(run: &Comparison, workload: &WorkloadInfo) -> String {
     let ratios = measurements.iter().map(|one| one.ratios.len()).max().unwrap_or(0).min(RATIOS.len());
     let header = parameter.iter().cloned().chain(figures.iter().map(FigureInfo::short_name));
     let ratio_names = RATIOS.iter().take(ratios).map(|name| (*name).to_owned());
-    let mut table = Medium::File.table([String::new()].into_iter().chain(header).chain(ratio_names));
-    for measurement in measurements {
-        let at = measurement.at.map(|at| number(at.to_string()));
-        let cells = figures.iter().map(|info| match measurement.figures.get(&info.name) {
-            Some(spread) => number(range(*spread, &info.unit)),
-            None => number(none()),
-        });
+    let row = |measurement: &Measurement| {
+        let at = measurement.at.map(|at| figure(Some(at.to_string())));
+        let cells = figures
+            .iter()
+            .map(|info| figure(measurement.figures.get(&info.name).map(|spread| range(*spread, &info.unit))));
         let ratios = [measurement.ratios.first(), measurement.to_one_redis()]
             .into_iter()
             .take(ratios)
-            .map(|ratio| number(ratio.map_or_else(none, |ratio| times(&ratio.spread))));
-        table.add_row([Cell::new(&measurement.subject)].into_iter().chain(at).chain(cells).chain(ratios));
-    }
-    let legend: String = figures.iter().map(|info| format!("- {}: {}\n", info.short_name(), info.what)).collect();
-    format!("\n## {title}\n\n{method}\n\n{table}\n\n{legend}")
+            .map(|ratio| figure(ratio.map(|ratio| times(&ratio.spread))));
+        [plain(&measurement.subject)].into_iter().chain(at).chain(cells).chain(ratios).collect()
+    };
+    document.heading(title);
+    document.paragraph(method);
+    document.table([String::new()].into_iter().chain(header).chain(ratio_names), measurements.into_iter().map(row));
+    document.list(figures.iter().map(|info| format!("{}: {}", info.short_name(), info.what)));
 }
 
 /// The other lock libraries among the figures.
-fn peers(run: &Comparison) -> String {
+fn peers(document: &mut Document, run: &Comparison) {
     let name = |peer: &PeerInfo| format!("{} {} ({})", peer.name, peer.version, peer.summary);
-    match &run.peers.iter().map(name).collect::<Vec<_>>()[..] {
-        [] => String::new(),
-        names => format!("\nOther lock libraries, with their default settings: {}.\n", names.join(", ")),
+    let names: Vec<_> = run.peers.iter().map(name).collect();
+    if !names.is_empty() {
+        document.paragraph(&format!("Other lock libraries, with their default settings: {}.", names.join(", ")));
     }
+}
+
+fn figure(text: Option<String>) -> Entry {
+    (text.unwrap_or_else(|| "-".to_owned()), number)
 }
 
 /// The median, with the lowest and the highest round.
@@ -208,69 +215,61 @@ fn times(spread: &Spread) -> String {
 }
 
 /// What has changed since an earlier run.
-fn changes(changes: &Changes, medium: Medium) -> String {
-    let Changes { since, hasp, faults_compared, ratios_compared, ratios_within, .. } = changes;
-    let mut text = format!("\n## Changes since {since} (Hasp {hasp})\n\n");
-    let _ = writeln!(
-        text,
-        "{} of {faults_compared} effects of faults differ. {ratios_within} of {ratios_compared} ratios are within the range of \
-         the earlier run, and {} differ by more than their noise.",
-        changes.faults.len(),
-        changes.ratios.len()
-    );
-    for fault in &changes.faults {
+pub(super) fn changes(document: &mut Document, run: &Comparison) {
+    let Some(changes) = &run.changes else { return };
+    let Changes { since, hasp, faults_compared, faults, ratios_compared, ratios_within, ratios } = changes;
+    document.heading(&format!("Changes since {since} (Hasp {hasp})"));
+    document.lines([
+        format!("{} of {faults_compared} effects of faults differ.", faults.len()),
+        format!(
+            "{ratios_within} of {ratios_compared} ratios are within the range of the earlier run, and {} differ by \
+             more than their noise.",
+            ratios.len()
+        ),
+    ]);
+    document.list(faults.iter().map(|fault| {
         let [before, now] = [fault.before, fault.now].map(Effect::in_words);
-        let _ = writeln!(text, "- {}, {}: {before} before, {now} now", fault.scenario, fault.strategy);
-    }
-    if !changes.ratios.is_empty() {
-        let mut table = medium.table(["workload", "strategy", "at", "x", "before", "now"]);
-        for change in &changes.ratios {
+        format!("{}, {}: {before} before, {now} now", fault.scenario, fault.strategy)
+    }));
+    if !ratios.is_empty() {
+        let rows = ratios.iter().map(|change| {
             let at = change.at.map_or_else(String::new, |at| at.to_string());
-            let names = [&change.workload, &change.subject, &at, &change.to].map(Cell::new);
-            table.add_row(names.into_iter().chain([&change.before, &change.now].map(|spread| number(times(spread)))));
-        }
-        let _ = writeln!(text, "\n{table}");
+            let names = [&change.workload, &change.subject, &at, &change.to].map(plain);
+            names.into_iter().chain([&change.before, &change.now].map(|spread| figure(Some(times(spread))))).collect()
+        });
+        document.table(["workload", "strategy", "at", "x", "before", "now"], rows);
     }
-    text
 }
 
 /// Everything that is not as documented.
-fn unexpected(run: &Comparison) -> String {
-    let mut text = String::new();
+pub(super) fn unexpected(document: &mut Document, run: &Comparison) {
     for cell in run.faults.iter().filter(|cell| !cell.as_documented) {
-        text.push_str(&explain(cell));
+        explain(document, cell);
     }
     for Measurement { subject, workload, at, figures, .. } in run.unsound() {
         let count = |name| figures.get(name).map_or(0.0, |spread: &Spread| spread.highest);
-        let _ = writeln!(
-            text,
-            "\nUNEXPECTED  {subject} broke without a fault ({workload}, {}): {} lost updates, {} anomalies",
+        document.paragraph(&format!(
+            "UNEXPECTED  {subject} broke without a fault ({workload}, {}): {} lost updates, {} anomalies",
             at.unwrap_or(0),
             count("lost_updates"),
             count("anomalies")
-        );
+        ));
     }
-    text
 }
 
-fn explain(cell: &FaultResult) -> String {
-    let FaultResult { scenario, strategy, reason, observed, expected, .. } = cell;
+fn explain(document: &mut Document, cell: &FaultResult) {
+    let FaultResult { scenario, strategy, reason, observed, expected, inconclusive_because, seen, .. } = cell;
     let expected = match expected {
         Documented::Breaks => "breaks",
         Documented::Holds => "holds",
         Documented::NotApplicable => "-",
     };
     let observed = observed.in_words();
-    let mut text =
-        format!("\nUNEXPECTED  {scenario}, {strategy}: observed `{observed}`, documented `{expected}`: {reason}\n");
-    if let Some(reason) = &cell.inconclusive_because {
-        let _ = writeln!(text, "  {reason}");
-    }
-    for seen in &cell.seen {
-        let _ = writeln!(text, "  {}", seen.events);
-    }
-    text.push_str(&legend(cell.seen.iter().map(|seen| (&seen.anomaly, &seen.means))));
-    text
+    document.paragraph(&format!(
+        "UNEXPECTED  {scenario}, {strategy}: observed `{observed}`, documented `{expected}`: {reason}"
+    ));
+    document.list(inconclusive_because.iter().chain(seen.iter().map(|seen| &seen.events)).cloned());
+    document.lines(legend(seen.iter().map(|seen| (&seen.anomaly, &seen.means))).lines().map(str::to_owned));
 }
 
 /// What the names of these anomalies mean, a line for each.
@@ -279,15 +278,13 @@ pub(crate) fn legend(anomalies: impl IntoIterator<Item = (impl Display + Ord, im
     anomalies.iter().map(|(anomaly, means)| format!("{anomaly}: {means}\n")).collect()
 }
 
-fn conclusion(run: &Comparison) -> String {
-    let verdict = match (run.interrupted, run.as_documented) {
-        (true, true) => "The run was interrupted. Everything until then is as documented",
-        (false, true) => "Everything is as documented",
-        (_, false) => "NOT everything is as documented",
-    };
-    let versions: BTreeSet<_> = run.environment.stores.iter().map(|store| &*store.version).collect();
-    let versions: Vec<_> = versions.into_iter().collect();
-    format!("\n{verdict}. {}.\n", versions.join(", "))
+/// Whether the run has confirmed the documentation.
+pub(crate) const fn conclusion(run: &Comparison) -> &'static str {
+    match (run.interrupted, run.as_documented) {
+        (true, true) => "The run was interrupted. Everything until then is as documented.",
+        (false, true) => "Everything is as documented.",
+        (_, false) => "NOT everything is as documented.",
+    }
 }
 
 impl Effect {
@@ -302,17 +299,74 @@ impl Effect {
     }
 }
 
-/// A text without links.
-fn plain(text: &[Piece]) -> String {
-    text.iter()
-        .map(|piece| match piece {
-            Piece::Words(text) | Piece::Figure(text) => &**text,
-            Piece::Play { scenario, .. } => scenario,
-            Piece::Strategy { name, .. } => name,
-        })
-        .collect()
-}
+#[cfg(test)]
+mod tests {
+    use pulldown_cmark::{Event, Options, Parser, Tag};
+    use serde_json::Value;
 
-fn none() -> String {
-    "-".to_owned()
+    use super::*;
+    use crate::comparison::tests::sample;
+
+    /// The kinds of the elements of a page, and all of its text.
+    fn parse(markdown: &str) -> (Vec<String>, String) {
+        let (mut elements, mut text) = (Vec::new(), String::new());
+        for event in Parser::new_ext(markdown, Options::all() - Options::ENABLE_SMART_PUNCTUATION) {
+            match event {
+                Event::Text(part) => text.push_str(&part),
+                Event::Start(Tag::Heading { level, .. }) => elements.push(level.to_string()),
+                other => elements.push(format!("{other:?}")),
+            }
+        }
+        (elements, text)
+    }
+
+    /// Gives one text after another this value, and returns the reports of those comparisons that are still valid.
+    fn with_each_text_replaced(value: &str) -> Vec<String> {
+        fn pointers(json: &Value, at: &str) -> Vec<String> {
+            match json {
+                Value::String(_) => vec![at.to_owned()],
+                Value::Array(all) => {
+                    (0..all.len()).flat_map(|key| pointers(&all[key], &format!("{at}/{key}"))).collect()
+                }
+                Value::Object(all) => all.iter().flat_map(|(key, one)| pointers(one, &format!("{at}/{key}"))).collect(),
+                _ => Vec::new(),
+            }
+        }
+
+        let mut run = sample();
+        run.left_out.push("etcd".to_owned());
+        run.faults[0].as_documented = false;
+        let json = serde_json::to_value(run).unwrap();
+        let report = |pointer: String| {
+            let mut json = json.clone();
+            *json.pointer_mut(&pointer).unwrap() = value.into();
+            serde_json::from_value(json).ok().map(|run| markdown(&run))
+        };
+        pointers(&json, "").into_iter().filter_map(report).collect()
+    }
+
+    #[test]
+    fn text_from_a_server_or_a_file_stays_text() {
+        let harmless = with_each_text_replaced("harmless");
+        for (value, shown) in [
+            ("<script>1</script> &amp;", None),
+            ("![a](b) [c](d) *e* _f_ `g` ~~h~~ $i$ ^j^ a|b \\| {#k}", None),
+            ("# a #", None),
+            ("- a", None),
+            ("1. a", None),
+            ("> a", None),
+            ("===", None),
+            (": a", None),
+            ("    a\n\n# b\r\x1b[2J", Some("a  # b\\r\\u{1b}[2J")),
+        ] {
+            let mut times_shown = 0;
+            for (report, harmless) in with_each_text_replaced(value).iter().zip(&harmless) {
+                let (elements, text) = parse(report);
+                assert_eq!(elements, parse(harmless).0, "{report}");
+                assert_eq!(text.contains(shown.unwrap_or(value)), harmless.contains("harmless"), "{report}");
+                times_shown += usize::from(harmless.contains("harmless"));
+            }
+            assert!(times_shown > 10, "{times_shown}");
+        }
+    }
 }

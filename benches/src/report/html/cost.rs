@@ -23,6 +23,13 @@ pub(super) fn cost(findings: &Findings<'_>) -> Markup {
             "are the lowest and the highest one. Blue: strategies to choose from. Grey: floors, other lock libraries, and "
             "what is wrong on purpose. Axes with marks of 1, 3, 10 or 1, 10, 100 are logarithmic."
         }
+        table.facts #stores {
+            tbody {
+                @for store in &findings.run.environment.stores {
+                    tr { th scope="row" { (store.name) } td { (store.in_full()) } }
+                }
+            }
+        }
         @for workload in workloads { (chart(findings, workload)) }
     }
 }

@@ -70,15 +70,19 @@ fn summary(findings: &Findings<'_>) -> String {
     )
 }
 
-fn legend() -> Markup {
-    let entry = |mark, says| html! { li { span.mark.(class(mark)) { (sign(mark)) } " " (says) } };
+/// What the marks mean.
+pub(super) const LEGEND: [(Mark, &str); 5] = [
+    (Mark::Breaks, "breaks"),
+    (Mark::BreaksAll, "breaks every strategy"),
+    (Mark::Stuck, "safe, but stuck or slow"),
+    (Mark::Holds, "holds"),
+    (Mark::NotPlayed, "cannot happen, or not played"),
+];
+
+pub(super) fn legend() -> Markup {
     html! {
         ul.legend {
-            (entry(Mark::Breaks, "breaks"))
-            (entry(Mark::BreaksAll, "breaks every strategy, so no choice helps"))
-            (entry(Mark::Stuck, "safe, but stuck or slow"))
-            (entry(Mark::Holds, "holds"))
-            (entry(Mark::NotPlayed, "cannot happen"))
+            @for (mark, says) in LEGEND { li { span.mark.(class(mark)) { (sign(mark)) } " " (says) } }
             li { span.mark.holds.surprise { (sign(Mark::Holds)) } " not as documented" }
         }
     }
@@ -111,11 +115,11 @@ fn row(findings: &Findings<'_>, info: &ScenarioInfo) -> Markup {
     }
 }
 
-fn link_of(findings: &Findings<'_>, cell: &FaultResult) -> Markup {
+pub(super) fn link_of(findings: &Findings<'_>, cell: &FaultResult) -> Markup {
     let mark = findings.mark(cell);
     let surprise = if cell.as_documented { "" } else { ", not as documented" };
     let name = format!("{}, {}: {}{surprise}", cell.scenario, cell.strategy, effect(cell));
-    html! { a.(class(mark)).surprise[!cell.as_documented] href=(link(cell)) aria-label=(name) { (sign(mark)) } }
+    html! { a.mark.(class(mark)).surprise[!cell.as_documented] href=(link(cell)) aria-label=(name) { (sign(mark)) } }
 }
 
 pub(super) fn class(mark: Mark) -> &'static str {
@@ -129,7 +133,7 @@ pub(super) fn class(mark: Mark) -> &'static str {
     }
 }
 
-fn sign(mark: Mark) -> &'static str {
+pub(super) fn sign(mark: Mark) -> &'static str {
     match mark {
         Mark::Breaks | Mark::BreaksAll => "✕",
         Mark::Stuck => "○",

@@ -31,10 +31,6 @@ pub(super) fn method(findings: &Findings<'_>) -> Markup {
                         }
                     }
                 }
-                @if !run.left_out.is_empty() {
-                    h3 { "Left out" }
-                    ul { @for sentence in &run.left_out { li { (sentence) } } }
-                }
             }
             @if !run.measurements.is_empty() { div { (noise(run)) } }
         }

@@ -1,10 +1,10 @@
-//! The verdict: a sentence for each strategy, and the table for a design review.
+//! The verdict: the table for a design review.
 
 use maud::{Markup, html};
 
 use super::{heads, number_heads, text};
 use crate::comparison::data::StrategyInfo;
-use crate::report::advice::{sentence, use_when};
+use crate::report::advice::use_when;
 use crate::report::circumstances::Circumstance;
 use crate::report::findings::Findings;
 use crate::report::number::ratio_range;
@@ -21,14 +21,6 @@ pub(super) fn verdict(findings: &Findings<'_>) -> Markup {
     let has_costs = !findings.run.measurements.is_empty();
     let shared: Vec<_> = findings.run.scenarios.iter().filter(|info| findings.breaks_all(&info.id)).collect();
     html! {
-        dl.sentences {
-            @for strategy in strategies {
-                div id=(strategy.name) {
-                    dt { a.name href={ "#" (strategy.name) } { (strategy.name) } }
-                    dd { (text(&sentence(findings, strategy))) }
-                }
-            }
-        }
         table.verdict role="table" {
             thead role="rowgroup" {
                 tr role="row" {
@@ -62,7 +54,7 @@ fn row(findings: &Findings<'_>, strategy: &StrategyInfo) -> Markup {
     let figure = |figure: Option<String>| figure.unwrap_or_else(|| "–".to_owned());
     html! {
         tr.naive[!strategy.is_serious()] role="row" {
-            th.name role="rowheader" scope="row" { (strategy.name) }
+            th.name role="rowheader" scope="row" id=(strategy.name) { (strategy.name) }
             td role="cell" data-title="guarantee" { (strategy.guarantee) }
             td role="cell" data-title="breaks" { span { (breaks(findings, &strategy.name)) } }
             @if !findings.run.measurements.is_empty() {

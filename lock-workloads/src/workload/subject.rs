@@ -20,7 +20,7 @@ use crate::stores::Stores;
 
 /// The subject of a measurement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Subject {
+pub(super) enum Subject {
     Strategy(Strategy),
     Peer(Peer),
     Floor(FloorKind),

@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 
 use super::Workload;
-use crate::comparison::data::{FigureInfo, WorkloadInfo};
+use crate::data::{FigureInfo, WorkloadInfo};
 
 /// A name, what it is, and its unit.
 type Figure = (&'static str, &'static str, &'static str);
@@ -36,18 +36,18 @@ struct Texts {
 
 impl Workload {
     /// Its name on the command line.
-    pub(crate) fn name(self) -> String {
+    pub fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
     /// Its name and the value of its parameter, as in "throughput, 256 tasks".
-    pub(crate) fn name_with(self, at: Option<u32>) -> String {
+    pub fn name_with(self, at: Option<u32>) -> String {
         let at = at.zip(self.texts().parameter).map(|(at, parameter)| format!(", {at} {parameter}"));
         self.name() + &at.unwrap_or_default()
     }
 
     /// What reports say about it.
-    pub(crate) fn info(self) -> WorkloadInfo {
+    pub fn info(self) -> WorkloadInfo {
         let Texts { title, method, parameter, figures } = self.texts();
         let info = |(name, what, unit): &Figure| FigureInfo {
             name: (*name).to_owned(),

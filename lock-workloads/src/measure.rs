@@ -97,7 +97,7 @@ pub(crate) fn ratio(a: f64, b: f64) -> f64 {
 }
 
 /// Rounds to four significant digits; more would suggest a precision that the figures do not have.
-pub(crate) fn round(value: f64) -> f64 {
+pub fn round(value: f64) -> f64 {
     const DIGITS: i32 = 4;
 
     if value == 0.0 || !value.is_finite() {

@@ -17,12 +17,12 @@ use lock_testkit::fault::{Direction, Proxy};
 use lock_testkit::{EtcdCluster, PostgresServer, RedisNodes, RedisServer, ZooKeeperEnsemble};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
-use crate::comparison::data::{Durability, StoreInfo};
+use crate::data::{Durability, StoreInfo};
 
 /// The stores of a run. Private servers start on first use. Clones share them, and they stop when the last clone is
 /// dropped.
 #[derive(Clone)]
-pub(crate) struct Stores(Arc<Inner>);
+pub struct Stores(Arc<Inner>);
 
 struct Inner {
     existing: ExistingServers,
@@ -44,7 +44,7 @@ pub(crate) struct Proxied {
 
 impl Stores {
     /// Uses these servers, and private ones for all other stores. Without `has_redis`, nothing is measured on Redis.
-    pub(crate) fn new(existing: ExistingServers, has_redis: bool) -> Self {
+    pub fn new(existing: ExistingServers, has_redis: bool) -> Self {
         let (redis, nodes, etcd, zookeeper, postgres) = Default::default();
         Self(Arc::new(Inner { existing, has_redis, redis, nodes, etcd, zookeeper, postgres }))
     }
@@ -132,7 +132,11 @@ impl Stores {
     /// # Errors
     ///
     /// If a server cannot be started.
-    pub(crate) async fn describe(&self, strategies: &[Strategy]) -> io::Result<Vec<StoreInfo>> {
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: the servers stay with these stores.
+    pub async fn describe(&self, strategies: &[Strategy]) -> io::Result<Vec<StoreInfo>> {
         let mut stores = Vec::new();
         for (store, name, software) in [
             (Store::Redis, "one Redis", "Redis"),

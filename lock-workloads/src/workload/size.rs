@@ -1,24 +1,26 @@
 //! How much of each workload is measured.
 
 use super::Workload;
-use crate::comparison::data::Profile;
+use crate::data::Profile;
 
 /// How much of a workload is measured.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Size {
+pub struct Size {
     /// The values of the workload's parameter. Empty if it has none.
-    pub(crate) at: &'static [u32],
-    pub(crate) rounds: usize,
+    pub at: &'static [u32],
+    /// How often each subject is measured.
+    pub rounds: usize,
     /// What each subject does in one round: for `contended` and `herd` a number of grants, for the others a time in
     /// milliseconds. For `loss` and `takeover` it is the ttl of the lease, for `leases` the time between two renewals.
-    pub(crate) work: u32,
+    pub work: u32,
 }
 
 /// With more tasks or leases than this, a round takes seconds. So there are fewer rounds.
 const MANY: u32 = 1_000;
 
 impl Size {
-    pub(crate) const fn of(workload: Workload, profile: Profile) -> Self {
+    /// The size of a workload in a profile.
+    pub const fn of(workload: Workload, profile: Profile) -> Self {
         use Profile::{Default, Full, Quick};
         use Workload::{
             Contended, FarNode, Handover, Herd, Leases, Loss, Renewal, SlowNetwork, Takeover, Throughput, Uncontended,
@@ -63,7 +65,7 @@ impl Size {
     }
 
     /// The same with only one value of the parameter.
-    pub(crate) fn only(self, at: Option<u32>) -> Self {
+    pub fn only(self, at: Option<u32>) -> Self {
         let position = self.at.iter().position(|one| Some(*one) == at);
         Self { at: position.map_or(&[], |position| &self.at[position..=position]), ..self }
     }

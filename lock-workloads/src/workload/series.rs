@@ -1,5 +1,7 @@
 //! Measures workloads in rounds.
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use lock_lab::progress::Progress;
 use lock_lab::strategy::Strategy;
 
@@ -8,17 +10,17 @@ use super::results;
 use super::run::{Round, Run};
 use super::size::Size;
 use super::subject::Subject;
-use crate::comparison::data::Measurement;
+use crate::data::Measurement;
 use crate::peer::Peer;
 use crate::stores::Stores;
 
 /// What was measured up to now.
 #[derive(Debug, Default)]
-pub(crate) struct Measured {
+pub struct Measured {
     /// A measurement for each workload, each value of its parameter, and each subject.
-    pub(crate) measurements: Vec<Measurement>,
+    pub measurements: Vec<Measurement>,
     /// The workloads that could not be finished, a sentence each.
-    pub(crate) failures: Vec<String>,
+    pub failures: Vec<String>,
 }
 
 /// Measures the strategies, the peers, and the floors of their stores.
@@ -29,7 +31,19 @@ pub(crate) struct Measured {
 /// # Cancel safety
 ///
 /// Cancel safe: `measured` has all rounds that were complete.
-pub(crate) async fn measure(
+pub fn measure<'a>(
+    workloads: &'a [(Workload, Size)],
+    strategies: &'a [Strategy],
+    peers: &'a [Peer],
+    stores: &'a Stores,
+    progress: &'a mut Progress,
+    measured: &'a mut Measured,
+) -> BoxFuture<'a, ()> {
+    // Without the box, all workloads would be compiled in the crate that awaits them, which is not optimised.
+    play_in_turns(workloads, strategies, peers, stores, progress, measured).boxed()
+}
+
+async fn play_in_turns(
     workloads: &[(Workload, Size)],
     strategies: &[Strategy],
     peers: &[Peer],

@@ -1,8 +1,8 @@
 //! The figures of a workload as a table for people.
 
 use comfy_table::{Cell, Table};
+use lock_workloads::workload::Workload;
 
-use super::Workload;
 use crate::comparison::data::{FigureInfo, Measurement, Spread};
 use crate::table::{Medium, figure, number, wrong};
 

@@ -3,7 +3,7 @@
 use super::Workload;
 use super::run::Round;
 use super::subject::Subject;
-use crate::comparison::data::{Measurement, Ratio, Spread};
+use crate::data::{Measurement, Ratio, Spread};
 use crate::floor::FloorKind;
 use crate::measure::{median, round};
 

@@ -7,7 +7,7 @@ use lock_lab::strategy::kind::Store;
 
 /// A library, and the store that it uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Peer {
+pub enum Peer {
     /// `rslock` on one Redis.
     Rslock,
     /// `rslock` on five Redis servers.
@@ -19,15 +19,17 @@ pub(crate) enum Peer {
 }
 
 impl Peer {
-    pub(crate) const ALL: [Self; 4] = [Self::Rslock, Self::RslockQuorum, Self::EtcdClient, Self::ZooKeeperClient];
+    /// All of them.
+    pub const ALL: [Self; 4] = [Self::Rslock, Self::RslockQuorum, Self::EtcdClient, Self::ZooKeeperClient];
 
     /// The peers of these strategies: those that use the same stores. They run on private servers only.
-    pub(crate) fn of(strategies: &[Strategy], existing: &ExistingServers) -> Vec<Self> {
+    pub fn of(strategies: &[Strategy], existing: &ExistingServers) -> Vec<Self> {
         let is_used = |store| strategies.iter().any(|strategy| strategy.kind().store() == store);
         Self::ALL.into_iter().filter(|peer| is_used(peer.store()) && !existing.contains(peer.store())).collect()
     }
 
-    pub(crate) const fn store(self) -> Store {
+    /// The store that it uses.
+    pub const fn store(self) -> Store {
         match self {
             Self::Rslock => Store::Redis,
             Self::RslockQuorum => Store::Nodes,
@@ -37,7 +39,7 @@ impl Peer {
     }
 
     /// Its name in reports.
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Rslock => "rslock",
             Self::RslockQuorum => "rslock-quorum",
@@ -47,7 +49,7 @@ impl Peer {
     }
 
     /// What is measured, in half a line.
-    pub(crate) const fn summary(self) -> &'static str {
+    pub const fn summary(self) -> &'static str {
         match self {
             Self::Rslock => "on one Redis",
             Self::RslockQuorum => "on five Redis servers",
@@ -57,7 +59,7 @@ impl Peer {
     }
 
     /// The version of the library, as in `Cargo.lock`.
-    pub(crate) fn version(self) -> &'static str {
+    pub fn version(self) -> &'static str {
         const PACKAGES: &str = include_str!("../../Cargo.lock");
 
         let library = self.name().trim_end_matches("-quorum");

@@ -12,10 +12,9 @@ mod pairs;
 mod renewal;
 mod results;
 mod run;
-pub(crate) mod series;
-pub(crate) mod size;
+pub mod series;
+pub mod size;
 mod subject;
-pub(crate) mod table;
 mod takeover;
 
 use std::time::Duration;
@@ -28,13 +27,13 @@ use self::crowd::Crowd;
 use self::run::{Round, Run};
 use self::size::Size;
 use self::subject::Subject;
-use crate::comparison::data::Profile;
+use crate::data::Profile;
 use crate::floor::FloorKind;
 use crate::peer::Peer;
 
 /// A workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Workload {
+pub enum Workload {
     /// The latency of an acquire and a release, by one task with one key.
     Uncontended,
     /// Acquires and releases per second, by up to 4,096 tasks with a key each.
@@ -61,7 +60,7 @@ pub(crate) enum Workload {
 
 impl Workload {
     /// All workloads, in the order in which they are measured.
-    pub(crate) const ALL: [Self; 11] = [
+    pub const ALL: [Self; 11] = [
         Self::Uncontended,
         Self::Throughput,
         Self::Contended,
@@ -76,7 +75,7 @@ impl Workload {
     ];
 
     /// The workloads of a comparison.
-    pub(crate) fn of_profile(profile: Profile) -> Vec<Self> {
+    pub fn of_profile(profile: Profile) -> Vec<Self> {
         match profile {
             Profile::Quick => vec![Self::Uncontended, Self::Handover],
             // `Leases` measures `lock-core`, and not what the strategies differ in.
@@ -85,12 +84,12 @@ impl Workload {
     }
 
     /// Whether other lock libraries take part.
-    pub(crate) const fn has_peers(self) -> bool {
+    pub const fn has_peers(self) -> bool {
         matches!(self, Self::Uncontended | Self::Throughput | Self::Handover)
     }
 
     /// How many locks it may use on a store.
-    pub(crate) fn locks_on(self, store: Store, size: Size, strategies: &[Strategy]) -> u64 {
+    pub fn locks_on(self, store: Store, size: Size, strategies: &[Strategy]) -> u64 {
         let most = size.at.iter().copied().max().unwrap_or(1);
         let subjects = self.subjects(None, strategies, &[]);
         subjects.iter().filter(|subject| subject.store() == store).map(|_| u64::from(most)).sum()

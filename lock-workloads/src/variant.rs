@@ -13,7 +13,7 @@ use lock_testkit::Immediate;
 use crate::workload::Workload;
 
 /// These strategies, and the variants of them that take part in the workload.
-pub(crate) fn with_variants(workload: Workload, strategies: &[Strategy]) -> Vec<Strategy> {
+pub fn with_variants(workload: Workload, strategies: &[Strategy]) -> Vec<Strategy> {
     let variants = match workload {
         Workload::Uncontended | Workload::Throughput => vec![unfenced_token(), token_over_a_pool()],
         Workload::Leases => vec![core()],

@@ -1,0 +1,179 @@
+//! Runs `x` on a machine that lacks most programs, and checks what it installs, builds and reports.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use lock_lab::mutant::catalogue;
+use lock_lab::strategy::kind::Store;
+use lock_lab::strategy::ours;
+use serde_json::json;
+use tempfile::TempDir;
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+/// What every Linux with Rust has.
+const BASICS: &str = "awk bash cat cc dirname env grep mkdir mktemp nproc rm sed setpriv sh sleep sort stat tr xargs";
+
+/// A PATH with the basics, a cargo that builds nothing, and a sudo whose installations fail.
+struct Machine {
+    folder: TempDir,
+    /// What cargo prints when it builds the tests.
+    messages: String,
+}
+
+struct Ended {
+    code: i32,
+    stdout: String,
+    stderr: String,
+}
+
+impl Machine {
+    fn with(programs: &[&str]) -> Self {
+        let machine = Self { folder: tempfile::tempdir().unwrap(), messages: String::new() };
+        let path = std::env::var_os("PATH").unwrap();
+        for name in BASICS.split(' ').chain(programs.iter().copied()) {
+            let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.exists());
+            let named = std::env::var_os("HASP_REDIS_SERVER").filter(|_| name == "redis-server").map(PathBuf::from);
+            symlink(named.or(found).expect(name), machine.file(name)).unwrap();
+        }
+        symlink(format!("{ROOT}/benches/tests/path/cargo"), machine.file("cargo")).unwrap();
+        machine.script("id", "echo 1000");
+        machine.script("apt-get", "exit 1");
+        machine.script("sudo", r#"[ "$1" = -n ]"#);
+        machine
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    fn script(&self, name: &str, text: &str) -> PathBuf {
+        let file = self.file(name);
+        fs::write(&file, format!("#!/bin/sh\n{text}\n")).unwrap();
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
+        file
+    }
+
+    fn x(&self, arguments: &str) -> Ended {
+        let mut x = Command::new(Path::new(ROOT).join("x"));
+        x.args(arguments.split(' ')).stdin(Stdio::null()).env_clear().env("PATH", self.folder.path());
+        x.env("CARGO_TARGET_DIR", self.file("target")).env("MESSAGES", &self.messages);
+        let output = x.env("LOCK_BENCH", env!("CARGO_BIN_EXE_lock-bench")).output().unwrap();
+        let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+        Ended { code: output.status.code().unwrap(), stdout, stderr }
+    }
+}
+
+impl Ended {
+    /// The packages that `x` tried to install.
+    fn packages(&self) -> &str {
+        let line = self.stderr.lines().find_map(|line| line.strip_prefix("Installing with sudo apt-get: "));
+        line.and_then(|line| line.split(" (").next()).unwrap_or_default()
+    }
+
+    /// The features with which it built lock-bench.
+    fn features(&self) -> &str {
+        let line = self.stderr.lines().find(|line| line.starts_with("built: ")).expect(&self.stderr);
+        line.split_once(" --no-default-features --features ").unwrap().1
+    }
+}
+
+#[test]
+fn the_first_command_of_the_readme_needs_only_redis_and_works_without_it() {
+    let readme = fs::read_to_string(Path::new(ROOT).join("README.md")).unwrap();
+    let first = readme.lines().find_map(|line| line.strip_prefix("./x ")?.split('#').next()).unwrap();
+    let machine = Machine::with(&[]);
+    let run = machine.x(first.trim());
+    assert_eq!((run.code, run.packages(), run.features()), (0, "redis-server", ""), "{}", run.stderr);
+    let left_out = "redis, because this machine lacks redis-server; run as root: apt-get install redis-server";
+    assert!(run.stdout.starts_with(&format!("Left out: {left_out}\n")), "{}", run.stdout);
+    assert!(run.stdout.lines().any(|line| line.starts_with("memory ") && line.contains(" µs")), "{}", run.stdout);
+    assert!(run.stdout.ends_with("\nTo compare all stores, run: ./x compare\n"), "{}", run.stdout);
+    for (kind, first_result) in [("md", "## Verdict"), ("html", "id=\"overview\"")] {
+        let report = fs::read_to_string(machine.file("target/hasp/compare-1").with_extension(kind)).unwrap();
+        assert!(report.split_once(first_result).unwrap().0.contains(left_out), "{report}");
+    }
+}
+
+#[test]
+fn only_a_comparison_goes_on_without_a_store() {
+    let machine = Machine::with(&["redis-server"]);
+    for (arguments, code) in [("--stores memory,etcd", 0), ("--strategy memory,etcd", 64)] {
+        let run = machine.x(&format!("compare --quick --workload uncontended {arguments}"));
+        assert_eq!((run.code, run.features()), (code, ""), "{}", run.stderr);
+        assert_eq!(run.packages(), "protobuf-compiler libprotobuf-dev etcd-server");
+        assert!(run.stdout.starts_with("Left out: etcd, because ") && run.stdout.contains('×'), "{}", run.stdout);
+    }
+    for command in ["faults", "bench", "test"] {
+        let run = machine.x(&format!("{command} --stores etcd"));
+        assert!(run.code == 1 && run.stderr.contains("x: this machine lacks "), "{command}: {}", run.stderr);
+    }
+}
+
+#[test]
+fn a_command_builds_the_clients_of_its_strategies() {
+    for (arguments, features) in [
+        ("timeline S99 --strategy redlock", ""),
+        ("faults S99 --strategy=memory,postgres-lease", "postgres"),
+        ("bench --stores redis --workload none", "rslock"),
+    ] {
+        let machine = Machine::with(&["redis-server"]);
+        for program in ["initdb", "postgres", "pgbouncer"] {
+            machine.script(program, "exit 1");
+        }
+        let run = machine.x(arguments);
+        assert_eq!((run.code, run.packages(), run.features()), (64, "", features), "{}", run.stderr);
+    }
+}
+
+#[test]
+fn the_list_and_the_report_install_nothing_and_print_only_results() {
+    let machine = Machine::with(&[]);
+    let file = machine.file("earlier.json");
+    fs::write(&file, include_str!("format-1.json")).unwrap();
+    for (arguments, begins) in [("list".to_owned(), "Strategies"), (format!("report {}", file.display()), "Report")] {
+        let run = machine.x(&arguments);
+        assert_eq!((run.code, run.packages(), run.features()), (0, "", ""), "{}", run.stderr);
+        assert!(run.stdout.starts_with(begins), "{}", run.stdout);
+    }
+}
+
+#[test]
+fn x_knows_the_store_of_each_strategy_and_mutant() {
+    for strategy in ours::all().into_iter().chain(catalogue::all().map(|mutant| mutant.strategy())) {
+        let mut bash = Command::new("bash");
+        bash.current_dir(ROOT).args(["-c", "source scripts/stores.sh; store_of $0", strategy.name()]);
+        let store = match strategy.kind().store() {
+            Store::Process => "memory",
+            Store::Nodes => "redis",
+            store => store.name(),
+        };
+        assert_eq!(String::from_utf8(bash.output().unwrap().stdout).unwrap().trim(), store, "{}", strategy.name());
+    }
+}
+
+#[test]
+fn the_tests_end_with_the_failed_ones_and_the_totals() {
+    let mut machine = Machine::with(&["jq"]);
+    for (name, script) in [
+        ("it \"passes\"", "echo 'test result: ok. 3 passed; 0 failed; 0 ignored'"),
+        ("fails", r"printf 'failures:\n    a::b\n\ntest result: FAILED. 2 passed; 1 failed; 0 ignored\n'; exit 101"),
+        ("crashes", "exit 134"),
+    ] {
+        let (executable, manifest) = (machine.script(name, script), format!("{ROOT}/lock-core/Cargo.toml"));
+        let message = json!({
+            "profile": {"test": true}, "target": {"name": name}, "executable": executable, "manifest_path": manifest
+        });
+        machine.messages += &message.to_string();
+    }
+    let Ended { code, stdout, stderr } = machine.x("test --stores memory");
+    assert_eq!((code, stdout.matches("/4] ").count()), (1, 4), "{stdout}{stderr}");
+    let mut last: Vec<_> = stdout.lines().rev().take(3).collect();
+    last.sort_unstable();
+    assert_eq!(last[1..], ["FAILED: lock-core crashes ended without a result", "FAILED: lock-core fails: a::b"]);
+    assert!(stdout.lines().last().unwrap().starts_with("6 passed, 2 failed, 0 ignored"), "{stdout}");
+}
