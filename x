@@ -18,7 +18,7 @@ source scripts/stores.sh
 source scripts/test.sh
 
 main() {
-    local command=${1:-help} argument
+    local command=${1:-help} argument stores
     shift || true
     # Print help before anything is installed or built.
     for argument in "$@"; do
@@ -33,7 +33,7 @@ main() {
     # With `&&` instead of `;`, bash would not stop at an error inside the first function.
     case $command in
         compare | report | faults | timeline | mutants | soak | sweep | bench | list) lock_bench "$command" "$@" ;;
-        setup) setup_stores "${STORES[*]}" ;;
+        setup) stores=$(chosen_stores "$@"); setup_stores "$stores" ;;
         test) run_tests "$@" ;;
         simulate) setup; simulate "${1:-100000}" ;;
         interop) setup_stores "${STORES[*]}" languages; interop "$@" ;;

@@ -27,6 +27,12 @@ fail() {
     exit 1
 }
 
+# Exits with the code for a wrong command line.
+misuse() {
+    echo "x: $*" >&2
+    exit 64
+}
+
 # Whether $1 is one of the other arguments.
 is_among() {
     local word

@@ -3,6 +3,7 @@
 
 lock_bench() {
     local features=() missing=()
+    check_options "$@"
     # Standard output has only the results, so that a program can read them.
     case $1 in
         list | report)
@@ -20,6 +21,21 @@ lock_bench() {
 }
 
 readonly LOCK_BENCH_BUILD=(--profile comparison -p lock-bench --no-default-features)
+
+# Finds the usual mistakes before anything is installed or built for them. lock-bench finds the others.
+check_options() {
+    local argument
+    for argument in "${@:2}"; do
+        [ "$argument" != -- ] || break
+        argument=${argument%%=*}
+        if [[ $argument == --* ]] && ! grep -qE -- "^ +$argument( |$)" "benches/help/$1.txt"; then
+            misuse "\`./x $1\` has no option $argument; see ./x $1 --help"
+        fi
+    done
+    if is_among "$1" timeline soak && [ -z "$(values_of --strategy "$@" && values_of --docs "$@")" ]; then
+        misuse "\`./x $1\` needs --strategy NAME; see ./x $1 --help"
+    fi
+}
 
 # Installs the stores of a command line, and adds their features to `features`. For a store that cannot be installed,
 # `compare` gets an option in `missing`, and the other commands fail.

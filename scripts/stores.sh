@@ -5,19 +5,18 @@ readonly STORES=(memory redis etcd zookeeper postgres)
 
 # Prints the stores of the options --strategy or --stores among these arguments; all stores if there are none.
 chosen_stores() {
-    local stores strategies name
+    local stores strategies name store used=()
     mapfile -t stores < <(values_of --stores "$@")
     mapfile -t strategies < <(values_of --strategy "$@")
     for name in "${stores[@]}"; do
-        is_among "$name" "${STORES[@]}" && continue
-        echo "x: there is no store \`$name\`; choose from: ${STORES[*]}" >&2
-        return 64
+        is_among "$name" "${STORES[@]}" || misuse "there is no store \`$name\`; choose from: ${STORES[*]}"
     done
-    if [ ${#strategies[@]} -gt 0 ]; then
-        for name in "${strategies[@]}"; do store_of "$name"; done
-    else
-        printf '%s\n' "${stores[@]:-${STORES[@]}}"
-    fi | sort -u
+    for name in "${strategies[@]}"; do
+        store=$(store_of "$name") || misuse "there is no strategy \`$name\`; ./x list names all of them"
+        is_among "$store" "${stores[@]:-$store}" || misuse "$name is on none of the --stores; leave out one of the options"
+        used+=("$store")
+    done
+    printf '%s\n' "${used[@]:-${stores[@]:-${STORES[@]}}}" | sort -u
 }
 
 # Prints the values of the option $1 among the other arguments, one on each line. Commas separate values.
@@ -38,7 +37,8 @@ store_of() {
         etcd | mutant-etcd-*) echo etcd ;;
         zookeeper | mutant-zookeeper-*) echo zookeeper ;;
         postgres-* | mutant-lease-*) echo postgres ;;
-        *) echo redis ;;
+        redis-* | redlock* | naive-* | mutant-*) echo redis ;;
+        *) return 1 ;;
     esac
 }
 

@@ -36,7 +36,7 @@ fn a_broken_strategy_is_marked_and_decides_the_exit_code() {
     assert_eq!(code, 1, "{stdout}\n{stderr}");
     let row = stdout.lines().rfind(|line| line.starts_with("mutant-token-no-compare")).unwrap();
     assert!(row.contains("X!"), "{stdout}");
-    let explained = "UNEXPECTED  S18, mutant-token-no-compare: observed `breaks`, documented `holds`";
+    let explained = "UNEXPECTED  S18, mutant-token-no-compare: observed 'breaks', documented 'holds'";
     assert!(stdout.contains(explained) && !stdout.contains("S18, redis-token:"), "{stdout}");
     assert!(stdout.contains("\nNOT everything is as documented"), "{stdout}");
 }
@@ -72,6 +72,9 @@ fn a_file_of_format_1_gives_a_report_and_is_a_baseline() {
     for fact in ["482 µs", "S07", "Redis 7.0.15"] {
         assert!(markdown.contains(fact) && page.contains(fact), "{fact}: {markdown}");
     }
+
+    let (code, _, stderr) = lock_bench(&["report", file.to_str().unwrap(), "--svg", file.to_str().unwrap()]);
+    assert!(code == 64 && stderr.contains("would replace"), "{stderr}");
 
     let run = ["compare", "--quick", "--strategy", "memory,redis-token", "--workload", "uncontended", "--json"];
     let (code, stdout, stderr) = with_results(&[&run[..], &["--baseline", file.to_str().unwrap()]].concat());

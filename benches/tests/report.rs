@@ -181,6 +181,9 @@ fn the_report_opens_with_the_costs_and_faults_of_all_strategies() {
         browser.resize(width, "light");
         browser.open(&page.url);
         let bottom = browser.evaluate("overview.getBoundingClientRect().bottom");
+        let lefts = "[...overview.rows].flatMap((row) => [...row.querySelectorAll('.effect')].map((cell) => \
+                     cell.getBoundingClientRect().left - row.cells[2].getBoundingClientRect().right))";
+        assert_eq!(browser.evaluate(&format!("Math.min(...{lefts}) > -1")), true, "the marks are beside the bars");
         assert!(bottom.as_f64().unwrap() < lowest, "{bottom} at {width} pixels");
     }
     let rows = "[...overview.tBodies[0].rows].map((row) => \
@@ -188,7 +191,7 @@ fn the_report_opens_with_the_costs_and_faults_of_all_strategies() {
     let rows: Vec<(String, String, f64)> = serde_json::from_value(browser.evaluate(rows)).unwrap();
     assert_eq!(rows.len(), COMPARISON["strategies"].as_array().unwrap().len());
     let row = |name| rows.iter().find(|(strategy, ..)| strategy == name).unwrap();
-    assert_eq!(row("redlock").1, "5 nodes, no sync");
+    assert_eq!([&row("redlock").1, &row("postgres-advisory").1], ["5 nodes, no sync", "1 node, no sync"]);
     let cost = |name| {
         let mut measurements = COMPARISON["measurements"].as_array().unwrap().iter();
         let pair = measurements.find(|one| one["workload"] == "uncontended" && one["subject"] == name).unwrap();
@@ -208,7 +211,9 @@ fn the_report_opens_with_the_costs_and_faults_of_all_strategies() {
 fn the_overview_is_also_a_picture_with_nothing_beyond_its_edge() {
     let folder = tempfile::tempdir().unwrap();
     let [json, picture] = ["run.json", "run.svg"].map(|name| folder.path().join(name));
-    fs::write(&json, COMPARISON.to_string()).unwrap();
+    let mut run = COMPARISON.clone();
+    (run["interrupted"], run["left_out"]) = (json!(true), json!(["a <b> \u{1b} ".repeat(30)]));
+    fs::write(&json, run.to_string()).unwrap();
     lock_bench(["report".as_ref(), json.as_os_str(), "--svg".as_ref(), picture.as_os_str()]);
     let mut browser = Browser::start();
     browser.resize(1280, "light");
@@ -216,6 +221,7 @@ fn the_overview_is_also_a_picture_with_nothing_beyond_its_edge() {
     let count = |selector| format!("document.querySelectorAll('{selector}').length");
     assert_eq!(browser.evaluate(&count(".bar")), COMPARISON["strategies"].as_array().unwrap().len());
     assert_eq!(browser.evaluate(&count("parsererror")), 0);
+    assert!(fs::read_to_string(&picture).unwrap().contains(" · interrupted"));
     let beyond = "[...document.querySelectorAll('text')].filter((text) => \
                   text.getBoundingClientRect().right > document.querySelector('.ground').getBoundingClientRect().right)";
     assert_eq!(browser.evaluate(&format!("{beyond}.map((text) => text.textContent)")), json!([]));
@@ -287,7 +293,11 @@ fn a_permalink_needs_no_script() {
 
 #[test]
 fn the_verdict_and_the_matrix_say_what_the_data_says() {
-    let page = Page::of(&COMPARISON);
+    // The verdict names faults only if there are more than the overview shows.
+    let mut run = COMPARISON.clone();
+    let other = |number| json!({"id": format!("X{number}"), "name": "x", "title": "x", "family": "x", "steps": []});
+    run["scenarios"].as_array_mut().unwrap().extend((0..9).map(other));
+    let page = Page::of(&run);
     let mut browser = Browser::start();
     browser.open(&page.url);
     let broke = |cell: &&Value| cell["observed"] == "unsafe" || cell["observed"] == "stuck";

@@ -190,7 +190,7 @@ fn the_data_of_other_programs_stays_unchanged_and_none_of_ours_is_left() {
         assert!(!stdout.contains(PASSWORD) && !stderr.contains(PASSWORD), "{stdout}\n{stderr}");
         assert_eq!(
             stdout.contains("on your own servers, because this needs control"),
-            command[0] == "faults",
+            command[0] != "bench",
             "{stdout}"
         );
         servers.assert_unchanged(&before, command[0]);

@@ -131,6 +131,21 @@ fn a_command_builds_the_clients_of_its_strategies() {
 }
 
 #[test]
+fn nothing_is_installed_or_built_for_a_mistake() {
+    let machine = Machine::with(&[]);
+    for (arguments, says) in [
+        ("compare --quik", "has no option --quik"),
+        ("compare --stores mysql", "there is no store `mysql`"),
+        ("test --strategy postgres", "there is no strategy `postgres`"),
+        ("test --stores redis --strategy etcd", "etcd is on none of the --stores"),
+        ("timeline S07 redis-token", "needs --strategy NAME"),
+    ] {
+        let Ended { code, stderr, .. } = machine.x(arguments);
+        assert!(code == 64 && stderr.lines().count() == 1 && stderr.contains(says), "{arguments}: {stderr}");
+    }
+}
+
+#[test]
 fn the_list_and_the_report_install_nothing_and_print_only_results() {
     let machine = Machine::with(&[]);
     let file = machine.file("earlier.json");

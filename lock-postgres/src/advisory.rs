@@ -45,7 +45,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// - **A pooler in transaction mode**, such as PgBouncer. The lock belongs to the server's session, which the pooler
 ///   gives to another client after the statement. That client can acquire the same lock once more, and the holder's
 ///   release may reach a session that does not have it. So the lock excludes nobody, or stays held for ever.
-/// - **A failover.** Session locks are not replicated.
+/// - **A failover.** Session locks are not replicated. If the former server keeps running, idle connections still take
+///   locks there for up to ten seconds.
 /// - **A forced release** ends the holder's connection. If the holder releases at that very moment, the connection may
 ///   already hold its next lock, which then ends too.
 /// - **Two names with the same hash**, or another program that uses the same number. They exclude each other.

@@ -1,8 +1,10 @@
+use std::fs;
 use std::path::PathBuf;
 
 use clap::Args;
 use lock_lab::failure::Failure;
 
+use super::Misuse;
 use crate::comparison::file;
 use crate::report::html::overview_picture::picture;
 
@@ -23,6 +25,11 @@ pub(crate) struct Report {
 impl Report {
     pub(crate) fn run(self) -> Result<u8, Failure> {
         let run = file::read(&self.file)?;
+        let results = fs::canonicalize(&self.file)?;
+        let pages = ["html", "md"].map(|kind| self.file.with_extension(kind));
+        if pages.iter().chain(&self.svg).any(|page| fs::canonicalize(page).is_ok_and(|page| page == results)) {
+            return Err(Misuse(format!("a report would replace {}; choose another name", self.file.display())).into());
+        }
         println!("{}", super::write_pages(&run, &self.file)?);
         if let Some(path) = &self.svg {
             super::write(path, &picture(&run))?;

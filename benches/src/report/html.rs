@@ -132,9 +132,8 @@ fn about_run(run: &Comparison) -> String {
         seconds if seconds < 100.0 => format!("{seconds:.0} s"),
         seconds => format!("{:.0} min", seconds / 60.0),
     });
-    if run.as_documented {
-        facts.push("every outcome as documented".to_owned());
-    }
+    facts.extend(run.interrupted.then(|| "interrupted".to_owned()));
+    facts.push(format!("{}every outcome as documented", if run.as_documented { "" } else { "NOT " }));
     facts.join(" · ")
 }
 

@@ -54,10 +54,7 @@ impl<'a> Overview<'a> {
             Row {
                 strategy,
                 begins_group: at > 0 && run.strategies[at - 1].group != strategy.group,
-                store: match findings.store(&strategy.name) {
-                    None if strategy.group == StrategyGroup::Memory => "in the process".to_owned(),
-                    store => store.map(StoreInfo::in_short).unwrap_or_default(),
-                },
+                store: store(findings, strategy),
                 cost,
                 bar: spread.map(|Spread { lowest, median, highest }| Spread {
                     lowest: share(lowest),
@@ -71,10 +68,28 @@ impl<'a> Overview<'a> {
         Self { more_faults: run.scenarios.len() - faults.len(), faults, rows }
     }
 
+    /// How to read the bars and the stores.
+    pub(super) fn key(&self) -> String {
+        let bars = self.cost_title().map(|_| "A bar is the median, and its line spans all rounds. ");
+        format!("{}Sync: the store writes a grant to its disk before it answers.", bars.unwrap_or_default())
+    }
+
     /// What the costs are. None if the run has not measured them.
     pub(super) fn cost_title(&self) -> Option<&'static str> {
         let is_ratio = self.rows.iter().find_map(|row| row.cost.as_ref())?.ends_with('×');
         Some(if is_ratio { "acquire and release, × raw Redis commands" } else { "time to acquire and release" })
+    }
+}
+
+fn store(findings: &Findings<'_>, strategy: &StrategyInfo) -> String {
+    match findings.store(&strategy.name) {
+        None if strategy.group == StrategyGroup::Memory => "in the process".to_owned(),
+        None => String::new(),
+        // Its locks are only in the memory of the server, whatever the settings are.
+        Some(store) if strategy.name == "postgres-advisory" => {
+            StoreInfo { durability: None, ..store.clone() }.in_short() + ", no sync"
+        }
+        Some(store) => store.in_short(),
     }
 }
 

@@ -73,7 +73,7 @@ fn verdicts(document: &mut Document, findings: &Findings<'_>) {
 fn stores(document: &mut Document, run: &Comparison) {
     let stores = run.environment.stores.iter();
     document.list(stores.map(|store| match &store.strategies[..] {
-        [] => store.in_full(),
+        [] => format!("{}; {}", store.in_full(), store.name),
         strategies => format!("{}; for {}", store.in_full(), strategies.join(", ")),
     }));
 }
@@ -266,7 +266,7 @@ fn explain(document: &mut Document, cell: &FaultResult) {
     };
     let observed = observed.in_words();
     document.paragraph(&format!(
-        "UNEXPECTED  {scenario}, {strategy}: observed `{observed}`, documented `{expected}`: {reason}"
+        "UNEXPECTED  {scenario}, {strategy}: observed '{observed}', documented '{expected}': {reason}"
     ));
     document.list(inconclusive_because.iter().chain(seen.iter().map(|seen| &seen.events)).cloned());
     document.lines(legend(seen.iter().map(|seen| (&seen.anomaly, &seen.means))).lines().map(str::to_owned));
@@ -363,7 +363,9 @@ mod tests {
             for (report, harmless) in with_each_text_replaced(value).iter().zip(&harmless) {
                 let (elements, text) = parse(report);
                 assert_eq!(elements, parse(harmless).0, "{report}");
-                assert_eq!(text.contains(shown.unwrap_or(value)), harmless.contains("harmless"), "{report}");
+                // The title of a figure has spaces for the underscores of its name.
+                let is_shown = text.replace('_', " ").contains(&shown.unwrap_or(value).replace('_', " "));
+                assert_eq!(is_shown, harmless.contains("harmless"), "{report}");
                 times_shown += usize::from(harmless.contains("harmless"));
             }
             assert!(times_shown > 10, "{times_shown}");

@@ -120,6 +120,7 @@ fn run(block: &Block) -> Result<(), String> {
 fn check(line: &str) -> Result<(), String> {
     let words: Vec<_> = words(line).collect();
     match *words {
+        ["./x", "test", "--stores", _] => check_x("test", &words[2..]),
         ["./x", "test", ref arguments @ ..] | ["cargo", "test" | "run", ref arguments @ ..] => check_cargo(arguments),
         ["./x", command, ref arguments @ ..] => check_x(command, arguments),
         ["cargo", "install", "--path", folder] if Path::new(ROOT).join(folder).join("Cargo.toml").exists() => Ok(()),

@@ -95,7 +95,8 @@ async fn a_waiter_without_a_connection_for_messages_seldom_tries_to_get_one() {
     eventually("30 connections are refused", async || fixture.value(refused).as_deref() == Some("t")).await;
     let took = Moment::now().saturating_duration_since(began);
     assert!(took > PROOF_INTERVAL + Duration::from_secs(1), "{took:?}");
-    client.release(&held).await.unwrap();
+    // The waiter needs the only connection of this client.
+    fixture.lease().await.release(&held).await.unwrap();
     waiter.granted().await;
 }
 

@@ -9,14 +9,13 @@ use crate::report::overview::{Overview, Row};
 
 pub(super) fn overview(findings: &Findings<'_>) -> Markup {
     let overview = Overview::new(findings);
-    let cost_title = overview.cost_title();
     html! {
         table #overview role="table" style={ "--faults:" (overview.faults.len().max(1)) } {
             thead role="rowgroup" {
                 tr role="row" {
                     th.strategy role="columnheader" scope="col" { span.hidden { "strategy" } }
                     th.store role="columnheader" scope="col" { span.hidden { "store" } }
-                    th.cost role="columnheader" scope="col" { (cost_title.unwrap_or_default()) }
+                    th.cost role="columnheader" scope="col" { (overview.cost_title().unwrap_or_default()) }
                     @for info in &overview.faults {
                         th.effect role="columnheader" scope="col" title=(info.title) { span { (info.name) } }
                     }
@@ -26,8 +25,7 @@ pub(super) fn overview(findings: &Findings<'_>) -> Markup {
         }
         (legend())
         p.note {
-            @if cost_title.is_some() { "A bar is the median, and its line goes from the lowest to the highest round. " }
-            "Sync: the store writes a grant to its disk before it answers. Each mark opens its time line."
+            (overview.key()) " Each mark opens its time line."
             @if overview.more_faults > 0 { " " a href="#faults" { (overview.more_faults) " more faults" } " follow." }
         }
     }
@@ -41,7 +39,9 @@ fn row(findings: &Findings<'_>, row: &Row<'_>) -> Markup {
             td.cost role="cell" {
                 @if let Some(cost) = &row.cost { b { (cost) } svg aria-hidden="true" { (bar(row)) } }
             }
-            @for cell in &row.cells { td.effect role="cell" { @if let Some(cell) = cell { (link_of(findings, cell)) } } }
+            @for cell in &row.cells {
+                td.effect role="cell" { @if let Some(cell) = cell { (link_of(findings, cell)) } }
+            }
         }
     }
 }

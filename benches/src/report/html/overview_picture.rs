@@ -8,6 +8,7 @@ use super::{about_run, title};
 use crate::comparison::data::{Comparison, StoreInfo};
 use crate::report::findings::{Findings, Mark};
 use crate::report::overview::{Overview, Row, wrap};
+use crate::table::Medium;
 
 const STYLE: [&str; 2] = [include_str!("colours.css"), include_str!("overview_picture.css")];
 
@@ -33,8 +34,11 @@ pub(crate) fn picture(run: &Comparison) -> String {
     let bottom = HEADER + ROW * overview.rows.len();
     let mut settings: Vec<_> = run.environment.stores.iter().map(StoreInfo::with_settings).collect();
     settings.dedup();
-    let mut notes = wrap(settings, " · ", (width - 2 * EDGE) / LETTER);
-    notes.extend(run.left_out.iter().map(|sentence| format!("Left out: {sentence}")));
+    let letters = (width - 2 * EDGE) / LETTER;
+    let mut notes = [wrap(overview.key().split(' '), " ", letters), wrap(settings, " · ", letters)].concat();
+    notes.extend(
+        run.left_out.iter().flat_map(|sentence| wrap(format!("Left out: {sentence}").split(' '), " ", letters)),
+    );
     notes.push(about_run(run));
     let height = bottom + ROW + EDGE + LINE * notes.len() + EDGE;
     let svg = html! {
@@ -53,11 +57,14 @@ pub(crate) fn picture(run: &Comparison) -> String {
             g transform=(format!("translate(0 {bottom})")) {
                 line.rule x1=(EDGE) x2=(width - EDGE) {}
                 g transform="translate(0 6)" { (legend()) }
-                @for (at, note) in notes.iter().enumerate() { text.small x=(EDGE) y=(ROW + LINE * (at + 1) + 8) { (note) } }
+                @for (at, note) in notes.iter().enumerate() {
+                    text.small x=(EDGE) y=(ROW + LINE * (at + 1) + 8) { (note) }
+                }
             }
         }
     };
-    svg.into_string() + "\n"
+    // XML allows no control characters.
+    Medium::Output.escape(&svg.into_string()) + "\n"
 }
 
 /// The middle of a fault's column.
@@ -89,7 +96,12 @@ fn row(findings: &Findings<'_>, row: &Row<'_>) -> Markup {
 }
 
 fn mark(mark: Mark, x: usize) -> Markup {
-    html! { g class=(class(mark)) { rect x=(x - 11) y="3" width="22" height="19" rx="2" {} text.sign x=(x) y="17" { (sign(mark)) } } }
+    html! {
+        g class=(class(mark)) {
+            rect x=(x - 11) y="3" width="22" height="19" rx="2" {}
+            text.sign x=(x) y="17" { (sign(mark)) }
+        }
+    }
 }
 
 fn legend() -> Markup {

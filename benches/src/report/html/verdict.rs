@@ -8,6 +8,7 @@ use crate::report::advice::use_when;
 use crate::report::circumstances::Circumstance;
 use crate::report::findings::Findings;
 use crate::report::number::ratio_range;
+use crate::report::overview::Overview;
 
 /// How many faults a row names.
 const NAMED: usize = 4;
@@ -19,17 +20,21 @@ const HAND_OVER: &str = "hand-over";
 pub(super) fn verdict(findings: &Findings<'_>) -> Markup {
     let strategies = &findings.run.strategies;
     let has_costs = !findings.run.measurements.is_empty();
-    let shared: Vec<_> = findings.run.scenarios.iter().filter(|info| findings.breaks_all(&info.id)).collect();
+    // Otherwise the overview has shown all of them.
+    let has_faults = Overview::new(findings).more_faults > 0;
+    let shared = findings.run.scenarios.iter().filter(|info| has_faults && findings.breaks_all(&info.id));
+    let shared: Vec<_> = shared.collect();
     html! {
         table.verdict role="table" {
             thead role="rowgroup" {
                 tr role="row" {
-                    (heads(&["strategy", "guarantee", "what breaks it"]))
+                    (heads(&["strategy", "guarantee"]))
+                    @if has_faults { (heads(&["what breaks it"])) }
                     @if has_costs { (number_heads(&[PAIR, HAND_OVER])) }
                     (heads(&["use it when"]))
                 }
             }
-            tbody role="rowgroup" { @for strategy in strategies { (row(findings, strategy)) } }
+            tbody role="rowgroup" { @for strategy in strategies { (row(findings, strategy, has_faults)) } }
         }
         p.note {
             @if has_costs {
@@ -49,14 +54,14 @@ pub(super) fn verdict(findings: &Findings<'_>) -> Markup {
     }
 }
 
-fn row(findings: &Findings<'_>, strategy: &StrategyInfo) -> Markup {
+fn row(findings: &Findings<'_>, strategy: &StrategyInfo, has_faults: bool) -> Markup {
     let pair = findings.pair(&strategy.name).map(|ratio| ratio_range(ratio.spread, "–"));
     let figure = |figure: Option<String>| figure.unwrap_or_else(|| "–".to_owned());
     html! {
         tr.naive[!strategy.is_serious()] role="row" {
             th.name role="rowheader" scope="row" id=(strategy.name) { (strategy.name) }
             td role="cell" data-title="guarantee" { (strategy.guarantee) }
-            td role="cell" data-title="breaks" { span { (breaks(findings, &strategy.name)) } }
+            @if has_faults { td role="cell" data-title="breaks" { span { (breaks(findings, &strategy.name)) } } }
             @if !findings.run.measurements.is_empty() {
                 td.v role="cell" data-title=(PAIR) { (figure(pair)) }
                 td.v role="cell" data-title=(HAND_OVER) { (figure(findings.hand_over(&strategy.name))) }
