@@ -212,7 +212,7 @@ fn the_overview_is_also_a_picture_with_nothing_beyond_its_edge() {
     let folder = tempfile::tempdir().unwrap();
     let [json, picture] = ["run.json", "run.svg"].map(|name| folder.path().join(name));
     let mut run = COMPARISON.clone();
-    (run["interrupted"], run["left_out"]) = (json!(true), json!(["a <b> \u{1b} ".repeat(30)]));
+    (run["interrupted"], run["left_out"]) = (json!(true), json!(["<b> \u{1b}", "a long sentence ".repeat(20)]));
     fs::write(&json, run.to_string()).unwrap();
     lock_bench(["report".as_ref(), json.as_os_str(), "--svg".as_ref(), picture.as_os_str()]);
     let mut browser = Browser::start();

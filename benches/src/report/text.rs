@@ -356,7 +356,7 @@ mod tests {
             ("1. a", None),
             ("> a", None),
             ("===", None),
-            (": a", None),
+            (": z", None),
             ("    a\n\n# b\r\x1b[2J", Some("a  # b\\r\\u{1b}[2J")),
         ] {
             let mut times_shown = 0;
