@@ -11,6 +11,9 @@ use crate::yardstick::Floor;
 /// The default of `Lease`, in microseconds.
 const TTL: i64 = 30_000_000;
 
+/// The ttl of the rows that are renewed. It must outlast the creation of all of them.
+const HELD_TTL: i64 = 20 * TTL;
+
 /// The owner of the rows that are renewed.
 const OWNER: &str = "raw";
 
@@ -46,29 +49,32 @@ impl Floor for PostgresRows {
 
     async fn pair(&self, name: &str, claim: &str) -> Result<(), Failure> {
         let mut connection = self.connection.lock().await;
-        acquire(&mut connection, name, claim).await?;
+        acquire(&mut connection, name, claim, TTL).await?;
         let released = connection.fetch_all(sqlx::query(Lease::RELEASE).bind(name).bind(claim)).await?;
         if released.len() == 1 { Ok(()) } else { Err("a raw lock was lost".into()) }
     }
 
     async fn hold(&self, names: &[String]) -> Result<(), Failure> {
         let mut connection = self.connection.lock().await;
+        // A commit for each row would wait for the disk each time.
+        let mut transaction = connection.begin().await?;
         for name in names {
-            acquire(&mut connection, name, OWNER).await?;
+            acquire(&mut transaction, name, OWNER, HELD_TTL).await?;
         }
-        Ok(())
+        Ok(transaction.commit().await?)
     }
 
     async fn renew(&self, names: &[String]) -> Result<(), Failure> {
-        let (owners, ttls, are_last) = (vec![OWNER; names.len()], vec![TTL; names.len()], vec![false; names.len()]);
+        let (owners, ttls, are_last) =
+            (vec![OWNER; names.len()], vec![HELD_TTL; names.len()], vec![false; names.len()]);
         let renew = sqlx::query(Lease::RENEW).bind(names).bind(owners).bind(ttls).bind(are_last);
         let renewed = self.connection.lock().await.fetch_all(renew).await?;
         if renewed.len() == names.len() { Ok(()) } else { Err("a raw row ended before its renewal".into()) }
     }
 }
 
-async fn acquire(connection: &mut PgConnection, name: &str, claim: &str) -> Result<(), Failure> {
-    let acquire = sqlx::query(Lease::ACQUIRE).bind(name).bind(claim).bind(TTL).bind(None::<&str>);
+async fn acquire(connection: &mut PgConnection, name: &str, claim: &str, ttl: i64) -> Result<(), Failure> {
+    let acquire = sqlx::query(Lease::ACQUIRE).bind(name).bind(claim).bind(ttl).bind(None::<&str>);
     let granted = connection.fetch_all(acquire.bind(false).bind(0_i64)).await?;
     if granted.len() == 1 { Ok(()) } else { Err("a raw lock was busy".into()) }
 }
