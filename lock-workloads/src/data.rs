@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub enum Profile {
     /// Half a minute: a demonstration.
     Quick,
-    /// About four minutes.
+    /// Four to five minutes.
     Default,
     /// Everything.
     Full,
