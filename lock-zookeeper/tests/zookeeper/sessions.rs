@@ -203,10 +203,13 @@ async fn a_waiter_whose_session_has_ended_enters_the_queue_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_restart_with_its_data_loses_no_lock() {
-    let fixture = Fixture::new();
-    let (ours, theirs) = (fixture.direct().await, fixture.direct().await);
+    // The session must outlast the start of the server, which takes many seconds on a busy machine.
+    let ensemble = ZooKeeperEnsemble::builder(1).config("maxSessionTimeout", "60000").start().unwrap();
+    let options = ZooKeeperOptions::new().with_connector(Client::connector().with_session_timeout(SESSION * 10));
+    let ours: Arc<dyn Backend> = Arc::new(ZooKeeper::connect_with(&ensemble.hosts(), options).await.unwrap());
+    let theirs = open(&ensemble.hosts(), ZooKeeperOptions::new()).await;
     let held = acquire(&ours, &claim("restart")).await;
-    fixture.ensemble.restart(0).unwrap();
+    ensemble.restart(0).unwrap();
     let seen = async || theirs.inspect(&held.claim.key).await.is_ok_and(|seen| seen.held);
     eventually("the lock is seen again", seen).await;
     let renewed = async || ours.renew(&[lock_core::backend::Renew::new(&held, held.ttl)]).await[0].is_ok();
