@@ -98,7 +98,7 @@ pub mod sweep;
 pub use self::immediate::Immediate;
 #[cfg(feature = "tls")]
 pub use self::server::certificates::Certificates;
-pub use self::server::etcd::{EtcdCluster, EtcdClusterBuilder, EtcdMember};
+pub use self::server::etcd::{EtcdCluster, EtcdClusterBuilder, EtcdMember, EtcdSnapshot};
 pub use self::server::folder::TempFolder;
 pub use self::server::postgres::{PgBouncer, PgBouncerBuilder, PostgresServer, PostgresServerBuilder};
 pub use self::server::process::Process;

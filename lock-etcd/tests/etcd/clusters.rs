@@ -1,6 +1,5 @@
 //! Endpoints that lead to another cluster: while a client runs, when it starts, and after a restore.
 
-use std::process::Command;
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Permission};
@@ -9,7 +8,7 @@ use lock_core::{Effect, Error, ErrorKind, Release, Result};
 use lock_etcd::{Etcd, EtcdOptions};
 use lock_testkit::fault::{Direction, Proxy, Request, WrongAddress};
 use lock_testkit::support::{TEST_LIMIT, acquire, eventually, fixed_claim, renewed_claim, soon};
-use lock_testkit::{EtcdCluster, TempFolder};
+use lock_testkit::{EtcdCluster, EtcdSnapshot, TempFolder};
 
 use crate::fixture::{admin, etcd, keys, one, revoke, secs};
 
@@ -144,15 +143,11 @@ async fn a_member_without_a_leader_has_a_vote() {
 #[tokio::test]
 async fn a_restored_cluster_is_refused_unless_it_has_the_same_id() {
     let (original, folder) = (one(), TempFolder::new("hasp-restore-").unwrap());
-    let path = |name| folder.path().join(name).display().to_string();
-    let restore = |name| {
-        etcdctl(&["snapshot", "restore", &path("snapshot"), "--data-dir", &path(name)]);
-        EtcdCluster::builder().flag("data-dir", &path(name)).start().unwrap()
-    };
     let proxy = proxy(&original);
     let old = Etcd::connect_with([url(&proxy)], patient()).await.unwrap();
     let held = acquire(&old, &renewed_claim("a", secs(60))).await;
-    etcdctl(&["--endpoints", &original.member(0).url(), "snapshot", "save", &path("snapshot")]);
+    let snapshot = EtcdSnapshot::save(original.member(0), &folder.path().join("snapshot")).unwrap();
+    let restore = |name| snapshot.restore(&folder.path().join(name)).unwrap();
     let restored = restore("first");
     redirect(&proxy, &restored);
     refusal("another cluster", async || renew(&old, &held).await.map(drop)).await;
@@ -223,9 +218,4 @@ async fn enable_users(cluster: &EtcdCluster) -> ConnectOptions {
     }
     root.auth_enable().await.unwrap();
     ConnectOptions::new().with_user("app", "secret")
-}
-
-fn etcdctl(arguments: &[&str]) {
-    let output = Command::new("etcdctl").env("ETCDCTL_API", "3").args(arguments).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

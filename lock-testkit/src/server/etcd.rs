@@ -1,4 +1,5 @@
 mod gateway;
+mod snapshot;
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, OpenOptions};
@@ -13,6 +14,7 @@ use std::{env, fmt, thread};
 use lock_core::Moment;
 use serde_json::{Value, json};
 
+pub use self::snapshot::EtcdSnapshot;
 use crate::port::Port;
 use crate::server::{act, program};
 use crate::{Process, TempFolder};
@@ -430,6 +432,18 @@ impl EtcdMember {
             return Err(io::Error::new(io::ErrorKind::NotFound, format!("etcd has no metric `{name}`")));
         }
         Ok(values.iter().sum())
+    }
+
+    /// The member's version: major, minor and patch.
+    ///
+    /// # Errors
+    ///
+    /// If the member does not answer within 10 s.
+    pub fn version(&self) -> io::Result<[u32; 3]> {
+        let answer = gateway::get(self.addr(), "/version")?;
+        let parts = answer["etcdserver"].as_str().unwrap_or_default().split(['.', '-']).take(3);
+        let parts: Vec<u32> = parts.filter_map(|part| part.parse().ok()).collect();
+        parts.try_into().map_err(|_| io::Error::new(io::ErrorKind::InvalidData, format!("not a version: {answer}")))
     }
 
     fn status(&self) -> io::Result<Status> {

@@ -1,10 +1,9 @@
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use lock_testkit::history::Anomaly;
-use lock_testkit::{EtcdCluster, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, EtcdSnapshot, ZooKeeperEnsemble};
 
 use super::servers::Servers;
 use crate::contender::Contender;
@@ -183,19 +182,6 @@ impl Stores {
 
 /// A new etcd, restored from a snapshot of the lab's etcd.
 fn restored(case: &Case<'_>) -> Result<EtcdCluster, Failure> {
-    let file = |kind| case.lab.folder().join(format!("{}.{kind}", &case.key)).display().to_string();
-    let (snapshot, data) = (file("snapshot"), file("etcd"));
-    etcdctl(&["--endpoints", &case.lab.etcd()?.member(0).url(), "snapshot", "save", &snapshot])?;
-    etcdctl(&["snapshot", "restore", &snapshot, "--data-dir", &data])?;
-    // If a flag is given twice, etcd uses the second one.
-    Ok(EtcdCluster::builder().flag("data-dir", &data).start()?)
-}
-
-fn etcdctl(arguments: &[&str]) -> Result<(), Failure> {
-    let ran = Command::new("etcdctl").env("ETCDCTL_API", "3").args(arguments).output();
-    let output = ran.map_err(|error| format!("cannot run etcdctl: {error}; install Debian's package `etcd-client`"))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(format!("`etcdctl {}` failed: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr)).into())
+    let file = |kind| case.lab.folder().join(format!("{}.{kind}", &case.key));
+    Ok(EtcdSnapshot::save(case.lab.etcd()?.member(0), &file("snapshot"))?.restore(&file("etcd"))?)
 }
