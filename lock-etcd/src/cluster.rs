@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use etcd_client::ResponseHeader;
+use etcd_client::{Client, Error as ClientError, GetOptions, GetResponse, ResponseHeader};
 
 use crate::error::Failure;
 
@@ -22,6 +22,12 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn new(id: Option<u64>, probe_key: String) -> Arc<Self> {
         Arc::new(Self { id: id.map_or_else(OnceLock::new, OnceLock::from), probe_key })
+    }
+
+    /// Reads from the member's own state. The key is new each time, because etcd's gRPC proxy caches such reads.
+    pub(crate) async fn read_locally(&self, client: &Client) -> Result<GetResponse, ClientError> {
+        let key = format!("{}{:x}", self.probe_key, fastrand::u64(..));
+        client.kv_client().get(key, Some(GetOptions::new().with_count_only().with_serializable())).await
     }
 }
 

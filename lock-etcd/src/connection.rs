@@ -1,6 +1,7 @@
 //! One connection to an endpoint.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd_client::{Client, GetOptions, KvClient, LeaseClient, ResponseHeader, WatchClient};
 use lock_core::backend::LossSignal;
@@ -10,19 +11,29 @@ use crate::error::Failure;
 
 /// The parts of one client. They share one connection.
 pub(crate) struct Connection {
+    pub(crate) client: Client,
     pub(crate) kv: KvClient,
     pub(crate) lease: LeaseClient,
     pub(crate) watch: WatchClient,
     /// Fired when this connection is replaced. None for a client that the program provided, because we cannot create it
     /// again.
     pub(crate) replaced: Option<LossSignal>,
+    is_wrong: AtomicBool,
     membership: Arc<Membership>,
 }
 
 impl Connection {
-    pub(crate) fn of(client: &Client, membership: &Arc<Membership>, replaced: Option<LossSignal>) -> Self {
+    pub(crate) fn of(client: Client, membership: &Arc<Membership>, replaced: Option<LossSignal>) -> Self {
         let (kv, lease, watch) = (client.kv_client(), client.lease_client(), client.watch_client());
-        Self { kv, lease, watch, replaced, membership: Arc::clone(membership) }
+        Self {
+            client,
+            kv,
+            lease,
+            watch,
+            replaced,
+            is_wrong: AtomicBool::new(false),
+            membership: Arc::clone(membership),
+        }
     }
 
     /// Fails if an answer comes from another cluster. The connection is then replaced, because it would stay with that
@@ -40,9 +51,21 @@ impl Connection {
 
     /// Makes the next request open a new connection, if we can create the client again.
     pub(crate) fn mark_replaced(&self) {
+        self.is_wrong.store(true, Ordering::Relaxed);
+        self.mark_silent();
+    }
+
+    /// The same, because a firewall may have dropped this connection without a reset. It is used again if it answers
+    /// before the new one.
+    pub(crate) fn mark_silent(&self) {
         if let Some(replaced) = &self.replaced {
             replaced.fire();
         }
+    }
+
+    /// Whether the connection must not be used again, even if it answers.
+    pub(crate) fn is_wrong(&self) -> bool {
+        self.is_wrong.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_replaced(&self) -> bool {

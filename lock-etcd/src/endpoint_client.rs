@@ -1,24 +1,22 @@
-//! The client of one endpoint: connects, sends a request, and accepts only the answers of our cluster.
+//! The client of one endpoint: sends a request, logs in again if necessary, and accepts only the answers of our
+//! cluster.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
 
-use etcd_client::{Client, ConnectOptions, Error as ClientError, GetOptions, KvClient, ResponseHeader};
+use etcd_client::{Client, ConnectOptions, Error as ClientError, ResponseHeader};
 use futures_util::FutureExt;
 use lock_core::Moment;
-use lock_core::backend::wait::Turn;
-use lock_core::backend::{LossSignal, timeout};
-use tokio::runtime;
-use tokio::task::JoinHandle;
+use lock_core::backend::timeout;
 
 use crate::answer::Answer;
-use crate::channel;
+use crate::attempts::Attempts;
 use crate::cluster::{Cluster, Membership};
 use crate::connection::Connection;
 use crate::endpoint::Endpoint;
 use crate::error::Failure;
 use crate::heartbeat::Heartbeat;
+use crate::managed_client::ManagedClient;
+use crate::options::Limits;
 
 /// How error messages name the server of a client that the program provided. It does not expose its endpoints.
 const PROVIDED: &str = "the server of the program's client";
@@ -26,79 +24,111 @@ const PROVIDED: &str = "the server of the program's client";
 pub(crate) struct EndpointClient {
     pub(crate) membership: Arc<Membership>,
     source: Source,
+    limits: Limits,
 }
 
 enum Source {
-    /// A client that we create on first use, and again when its connection is replaced.
-    Managed(Box<ManagedClient>),
+    Managed(ManagedClient),
     /// A client that the program provided.
     Provided(Arc<ClientParts>),
 }
 
 impl EndpointClient {
-    pub(crate) fn managed(endpoint: Endpoint, options: ConnectOptions, cluster: &Arc<Cluster>) -> Self {
-        let Endpoint { url, name } = endpoint;
-        let managed = ManagedClient { url, options, connected: Mutex::default(), connecting: Turn::default() };
-        Self { membership: Membership::new(cluster, name), source: Source::Managed(Box::new(managed)) }
+    pub(crate) fn managed(endpoint: Endpoint, options: ConnectOptions, cluster: &Arc<Cluster>, limits: Limits) -> Self {
+        let membership = Membership::new(cluster, endpoint.name);
+        let managed = ManagedClient::new(endpoint.url, options, Arc::clone(&membership), limits);
+        Self { membership, source: Source::Managed(managed), limits }
     }
 
-    pub(crate) fn provided(client: &Client, cluster: &Arc<Cluster>) -> Self {
+    pub(crate) fn provided(client: Client, cluster: &Arc<Cluster>, limits: Limits) -> Self {
         let membership = Membership::new(cluster, PROVIDED.into());
-        let parts = ClientParts::new(Connection::of(client, &membership, None));
-        Self { membership, source: Source::Provided(parts) }
+        let parts = ClientParts::new(Connection::of(client, &membership, None), limits);
+        Self { membership, source: Source::Provided(parts), limits }
     }
 
     pub(crate) fn name(&self) -> &Arc<str> {
         &self.membership.name
     }
 
-    /// Sends a request. Replaces a connection that does not answer, because a firewall may have dropped it without a
-    /// reset.
-    pub(crate) async fn send<T, R, F>(&self, request: &R, end: Moment, limit: Duration) -> Result<T, Failure>
+    /// The connection, if a request can be sent at once.
+    pub(crate) fn usable(&self) -> Option<Arc<ClientParts>> {
+        match &self.source {
+            Source::Managed(managed) => managed.usable(),
+            Source::Provided(parts) => Some(Arc::clone(parts)),
+        }
+    }
+
+    /// The connection, even if it has fallen silent.
+    pub(crate) fn existing(&self) -> Option<Arc<ClientParts>> {
+        match &self.source {
+            Source::Managed(managed) => managed.existing(),
+            Source::Provided(parts) => Some(Arc::clone(parts)),
+        }
+    }
+
+    /// Returns the connection, and connects if there is none. The caller must limit the wait.
+    pub(crate) async fn parts(&self) -> Result<Arc<ClientParts>, Failure> {
+        match &self.source {
+            Source::Managed(managed) => managed.parts().await,
+            Source::Provided(parts) => Ok(Arc::clone(parts)),
+        }
+    }
+
+    /// Sends a request, and sends it again after a login if the server refuses the token.
+    pub(crate) async fn send<T, R, F>(&self, request: &R, parts: &ClientParts, end: Moment) -> Result<T, Failure>
     where
         R: Fn(&ClientParts) -> F + Send + Sync,
         F: Future<Output = Result<T, ClientError>> + Send,
         T: Answer,
     {
-        let limit_reached = |_elapsed| Failure::Limit(limit);
-        let parts = timeout(end.remaining(), self.parts(limit)).await.map_err(limit_reached)?;
-        let parts = parts.map_err(Failure::of_unknown_cluster)?;
-        let had_time = end.remaining() >= limit / 2;
-        let answer = timeout(end.remaining(), self.exchange(request, &parts)).await;
-        answer.unwrap_or_else(|elapsed| Err(limit_reached(elapsed))).inspect_err(|failure| {
-            let is_silent = matches!(failure, Failure::Limit(_)) && had_time;
-            if is_silent || failure.needs_login() || failure.is_unidentified() {
-                parts.connection.mark_replaced();
-            }
-        })
-    }
-
-    /// Asks which cluster the endpoint leads to. A member answers even without a leader, so that another cluster is not
-    /// the only one to answer during an election.
-    pub(crate) async fn identify(&self, limit: Duration) -> Result<ResponseHeader, Failure> {
-        let asking = async {
-            let kv = self.parts(limit).await?.connection.kv.clone();
-            match (self.read_header(kv).await, &self.source) {
-                (Err(failure), Source::Managed(managed)) if failure.has_no_leader() => {
-                    let client = channel::connect(&managed.url, managed.options.clone().with_require_leader(false));
-                    let kv = client.await.map_err(Failure::Connect)?.kv_client();
-                    self.read_header(kv).await
+        let (limit, mut has_logged_in) = (self.limits.request, false);
+        let failure = loop {
+            let (round, had_time) = (parts.logins.round(), end.remaining() >= limit / 2);
+            match timeout(end.remaining(), self.exchange(request, parts)).await {
+                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Err(failure)) if !failure.needs_login() => break failure,
+                Ok(Err(failure)) if has_logged_in => break Failure::Unidentified(Box::new(failure)),
+                Ok(Err(_)) => has_logged_in = true,
+                Err(_elapsed) => {
+                    if had_time {
+                        parts.connection.mark_silent();
+                    }
+                    break Failure::Limit(limit);
                 }
-                (header, _) => header,
+            }
+            // In a box, because every request would carry the space for this future.
+            match timeout(end.remaining(), parts.log_in(round).boxed()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(failure)) => break failure.of_unknown_cluster(),
+                Err(_elapsed) => break Failure::NotConnected(limit),
             }
         };
-        timeout(limit, asking).await.unwrap_or_else(|_elapsed| {
-            self.disconnect();
-            Err(Failure::Limit(limit))
-        })
+        if failure.is_unidentified() {
+            parts.connection.mark_replaced();
+        }
+        Err(failure)
+    }
+
+    /// Connects, and asks which cluster the endpoint leads to. A member answers even without a leader, so that another
+    /// cluster is not the only one to answer during an election. The caller must limit the wait.
+    pub(crate) async fn identify(&self) -> Result<ResponseHeader, Failure> {
+        let read_header = async |client: Client| {
+            let mut answer = self.membership.cluster.read_locally(&client).await?;
+            answer.take_header().ok_or(Failure::UnexpectedAnswer("no header"))
+        };
+        let client = self.parts().await?.connection.client.clone();
+        match (read_header(client).await, &self.source) {
+            (Err(failure), Source::Managed(managed)) if failure.has_no_leader() => {
+                read_header(managed.without_leader().await?).await
+            }
+            (header, _) => header,
+        }
     }
 
     /// Ends the connection of this runtime and its watches, if we can create the client again.
     pub(crate) fn disconnect(&self) {
-        if let Source::Managed(managed) = &self.source
-            && let Some(connected) = managed.connected().remove(&runtime::Handle::current().id())
-        {
-            connected.parts.connection.mark_replaced();
+        if let Source::Managed(managed) = &self.source {
+            managed.disconnect();
         }
     }
 
@@ -125,89 +155,24 @@ impl EndpointClient {
         }
         Err(failure)
     }
-
-    /// Reads from the member's own state. The key is new each time, because etcd's gRPC proxy caches such reads.
-    async fn read_header(&self, mut kv: KvClient) -> Result<ResponseHeader, Failure> {
-        let key = format!("{}{:x}", self.membership.cluster.probe_key, fastrand::u64(..));
-        let mut answer = kv.get(key, Some(GetOptions::new().with_count_only().with_serializable())).await?;
-        answer.take_header().ok_or(Failure::UnexpectedAnswer("no header"))
-    }
-
-    async fn parts(&self, limit: Duration) -> Result<Arc<ClientParts>, Failure> {
-        match &self.source {
-            Source::Managed(managed) => managed.parts(&self.membership, limit).await,
-            Source::Provided(parts) => Ok(Arc::clone(parts)),
-        }
-    }
 }
 
-/// A connection, and the heartbeat that proves it for waiters.
+/// A connection, the heartbeat that proves it for waiters, and its logins.
 pub(crate) struct ClientParts {
     pub(crate) connection: Arc<Connection>,
     pub(crate) heartbeat: Heartbeat,
+    logins: Attempts,
 }
 
 impl ClientParts {
-    fn new(connection: Connection) -> Arc<Self> {
-        Arc::new(Self { connection: Arc::new(connection), heartbeat: Heartbeat::default() })
-    }
-}
-
-struct ManagedClient {
-    url: String,
-    options: ConnectOptions,
-    /// By runtime, because a connection makes progress only while its own runtime runs.
-    connected: Mutex<HashMap<runtime::Id, Connected>>,
-    connecting: Turn,
-}
-
-impl ManagedClient {
-    async fn parts(&self, membership: &Arc<Membership>, limit: Duration) -> Result<Arc<ClientParts>, Failure> {
-        if let Some(parts) = self.usable() {
-            return Ok(parts);
-        }
-        // One caller connects at a time, because a login with a password is expensive for the server.
-        let _turn = self.connecting.take(limit).await;
-        if let Some(parts) = self.usable() {
-            return Ok(parts);
-        }
-        // In a box, because every request would carry the space for this future.
-        let connecting = channel::connect(&self.url, self.options.clone()).boxed();
-        let client = connecting.await.map_err(Failure::Connect)?;
-        let parts = ClientParts::new(Connection::of(&client, membership, Some(LossSignal::new())));
-        let connected = Connected { parts: Arc::clone(&parts), runtime_task: tokio::spawn(std::future::pending()) };
-        let mut all = self.connected();
-        all.retain(|_, connected| connected.is_alive());
-        all.insert(runtime::Handle::current().id(), connected);
-        Ok(parts)
+    pub(crate) fn new(connection: Connection, limits: Limits) -> Arc<Self> {
+        let logins = Attempts::new(limits);
+        Arc::new(Self { connection: Arc::new(connection), heartbeat: Heartbeat::default(), logins })
     }
 
-    fn usable(&self) -> Option<Arc<ClientParts>> {
-        let connected = self.connected();
-        let connected = connected.get(&runtime::Handle::current().id()).filter(|connected| connected.is_alive())?;
-        Some(Arc::clone(&connected.parts))
-    }
-
-    fn connected(&self) -> MutexGuard<'_, HashMap<runtime::Id, Connected>> {
-        self.connected.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// A client and the runtime that drives its connection.
-struct Connected {
-    parts: Arc<ClientParts>,
-    /// A task that ends only with its runtime. When it has ended, the connection has ended too.
-    runtime_task: JoinHandle<()>,
-}
-
-impl Connected {
-    fn is_alive(&self) -> bool {
-        !self.runtime_task.is_finished() && !self.parts.connection.is_replaced()
-    }
-}
-
-impl Drop for Connected {
-    fn drop(&mut self) {
-        self.runtime_task.abort();
+    /// Gets a new token over the same connection, unless another caller has done so since `round`.
+    async fn log_in(&self, round: u64) -> Result<(), Failure> {
+        let client = self.connection.client.clone();
+        self.logins.run(round, async move { client.refresh_token().await.map_err(Failure::Connect) }).await
     }
 }

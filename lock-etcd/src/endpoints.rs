@@ -13,8 +13,9 @@ use etcd_client::{
     Client, ConnectOptions, Error as ClientError, GetOptions, GetResponse, LeaseGrantOptions, ResponseHeader, Txn,
     TxnResponse, WatchFilterType, WatchOptions,
 };
-use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, select};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::timeout;
 
@@ -23,6 +24,7 @@ use crate::cluster::Cluster;
 use crate::endpoint::Endpoint;
 use crate::endpoint_client::{ClientParts, EndpointClient};
 use crate::error::Failure;
+use crate::options::Limits;
 use crate::vote::Vote;
 use crate::watch::{ActiveWatch, WatchEvents};
 
@@ -38,7 +40,7 @@ pub(crate) struct Endpoints {
     cluster: Arc<Cluster>,
     clients: Vec<EndpointClient>,
     current: AtomicUsize,
-    limit: Duration,
+    limits: Limits,
 }
 
 impl Endpoints {
@@ -46,26 +48,35 @@ impl Endpoints {
         endpoints: Vec<Endpoint>,
         options: &ConnectOptions,
         cluster: Arc<Cluster>,
-        limit: Duration,
+        limits: Limits,
     ) -> Self {
-        let client = |endpoint| EndpointClient::managed(endpoint, options.clone(), &cluster);
+        let client = |endpoint| EndpointClient::managed(endpoint, options.clone(), &cluster, limits);
         let clients: Vec<_> = endpoints.into_iter().map(client).collect();
         // A random start, because otherwise the first member would serve every program.
         let current = AtomicUsize::new(fastrand::usize(..clients.len()));
-        Self { cluster, clients, current, limit }
+        Self { cluster, clients, current, limits }
     }
 
-    pub(crate) fn provided(client: &Client, cluster: Arc<Cluster>, limit: Duration) -> Self {
-        let clients = vec![EndpointClient::provided(client, &cluster)];
-        Self { cluster, clients, current: AtomicUsize::new(0), limit }
+    pub(crate) fn provided(client: Client, cluster: Arc<Cluster>, limits: Limits) -> Self {
+        let clients = vec![EndpointClient::provided(client, &cluster, limits)];
+        Self { cluster, clients, current: AtomicUsize::new(0), limits }
     }
 
-    /// Chooses the cluster, and checks that it has a leader and lets us read. This must succeed before any other call.
-    pub(crate) async fn connect(&self) -> Result<(), Failure> {
+    /// Connects until `end`, chooses the cluster, and checks that it has a leader and lets us read. This must succeed
+    /// before any other call.
+    pub(crate) async fn connect(&self, end: Moment) -> Result<(), Failure> {
         if self.clients.len() > 1 && self.cluster.id.get().is_none() {
-            self.adopt(Vote::take(&self.clients, self.limit).await?);
+            self.adopt(Vote::take(&self.clients, self.limits, end).await?);
+        } else {
+            self.connect_any(end).await?;
         }
-        self.get(self.cluster.probe_key.as_bytes(), GetOptions::new().with_keys_only()).await.map(drop)
+        self.get(self.cluster.probe_key.as_bytes(), GetOptions::new().with_keys_only()).await?;
+        // A firewall may drop an idle connection before it is needed.
+        let current = self.current.load(Ordering::Relaxed);
+        for (_, client) in self.clients.iter().enumerate().filter(|(at, _)| *at != current) {
+            client.disconnect();
+        }
+        Ok(())
     }
 
     /// The number of endpoints; at least one.
@@ -75,7 +86,7 @@ impl Endpoints {
 
     /// The longest that a call may take.
     pub(crate) fn limit(&self) -> Duration {
-        self.limit
+        self.limits.request
     }
 
     /// Sends the transaction that `txn` builds. It builds it again for each further try.
@@ -153,7 +164,7 @@ impl Endpoints {
         let at = self.current.load(Ordering::Relaxed);
         self.call_idempotent(&|parts: &ClientParts| {
             let (connection, key, options) = (Arc::clone(&parts.connection), key.to_owned(), options.clone());
-            let signal = parts.heartbeat.subscribe(&connection, self.limit);
+            let signal = parts.heartbeat.subscribe(&connection, self.limit());
             async move {
                 let stream = connection.watch.clone().watch(key, Some(options)).await?;
                 Ok(ActiveWatch { events: WatchEvents::new(stream, connection), at, signal })
@@ -165,7 +176,7 @@ impl Endpoints {
     /// The failure of a call that waited for another caller's request until the limit was over.
     pub(crate) fn limit_failure(&self) -> Failure {
         let current = &self.clients[self.current.load(Ordering::Relaxed)];
-        Failure::Limit(self.limit).after(Vec::new(), current.name())
+        Failure::Limit(self.limit()).after(Vec::new(), current.name())
     }
 
     /// Moves on to the next endpoint, unless another caller has done so since `at` was current.
@@ -175,18 +186,28 @@ impl Endpoints {
         let _ = self.current.compare_exchange(at, next, Ordering::Relaxed, Ordering::Relaxed);
     }
 
-    /// Continues with one endpoint of the chosen cluster. The other connections end, because a firewall may drop an
-    /// idle one before it is needed.
+    /// Continues with one endpoint of the chosen cluster.
     fn adopt(&self, Vote { cluster_id, mut answers }: Vote) {
         self.cluster.id.get_or_init(|| cluster_id);
         answers.retain(|(at, header)| self.clients[*at].membership.check(Some(header)).is_ok());
         let (chosen, _) = fastrand::choice(answers).expect("an endpoint has named the chosen cluster");
         self.current.store(chosen, Ordering::Relaxed);
-        for (at, client) in self.clients.iter().enumerate() {
-            if at != chosen {
-                client.disconnect();
+    }
+
+    /// Connects to all endpoints at once, and waits for the first connection.
+    async fn connect_any(&self, end: Moment) -> Result<(), Failure> {
+        let mut pending = FuturesUnordered::new();
+        for client in &self.clients {
+            pending.push(timeout(end.remaining(), client.parts()).map(move |parts| (client, parts)));
+        }
+        let mut failures = Vec::new();
+        while let Some((client, parts)) = pending.next().await {
+            match parts.unwrap_or(Err(Failure::NotConnected(self.limits.connect))) {
+                Ok(_) => return Ok(()),
+                Err(failure) => failures.push((Arc::clone(client.name()), failure)),
             }
         }
+        Err(Failure::of_all(failures))
     }
 
     /// Sends a request that is safe to apply twice. If there is no answer after half of the limit, this also sends it
@@ -203,17 +224,19 @@ impl Endpoints {
         if self.clients.len() == 1 {
             return first.await;
         }
-        if let Ok(answer) = timeout(self.limit / 2, &mut first).await {
+        if let Ok(answer) = timeout(self.limit() / 2, &mut first).await {
             return answer;
         }
         self.rotate(at);
-        let second = timeout(self.limit / 2, self.call(request)).boxed();
+        let second = timeout(self.limit() / 2, self.call(request)).boxed();
         let second = second.map(|answer| answer.unwrap_or_else(|_elapsed| Err(self.limit_failure())));
         let has_answered = |outcome: &Result<T, Failure>| !matches!(outcome, Err(failure) if failure.is_outage());
         match select(first, second).await {
             Either::Left((outcome, _)) if has_answered(&outcome) => outcome,
             Either::Right((outcome, _)) if has_answered(&outcome) => {
-                self.clients[at].disconnect();
+                if let Some(parts) = self.clients[at].usable() {
+                    parts.connection.mark_silent();
+                }
                 outcome
             }
             Either::Left((_, second)) => second.await,
@@ -228,27 +251,68 @@ impl Endpoints {
         F: Future<Output = Result<T, ClientError>> + Send,
         T: Answer,
     {
-        let end = Moment::now().saturating_add(self.limit);
-        let (mut tried, mut has_logged_in) = (Vec::new(), false);
+        let end = Moment::now().saturating_add(self.limit());
+        let mut tried = Vec::new();
         loop {
             let at = self.current.load(Ordering::Relaxed);
-            let failure = match self.clients[at].send(request, end, self.limit).await {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => failure,
+            let (at, parts) = match self.clients[at].usable() {
+                Some(parts) => (at, Ok(parts)),
+                // In a box, because every request would carry the space for this future.
+                None => self.await_connection(at, &tried, end).boxed().await,
             };
-            if failure.needs_login() && !std::mem::replace(&mut has_logged_in, true) {
-                continue;
-            }
+            let failure = match parts {
+                Ok(parts) => match self.clients[at].send(request, &parts, end).await {
+                    Ok(answer) => return Ok(answer),
+                    Err(failure) => failure,
+                },
+                Err(failure) => failure.of_unknown_cluster(),
+            };
             let name = self.clients[at].name();
             if !failure.is_outage() {
                 return Err(failure.after(tried, name));
             }
             self.rotate(at);
             let failure = failure.confirmed_by_majority(&tried, self.clients.len());
-            if !failure.is_outage() || tried.len() + 1 == self.clients.len() || !failure.had_no_effect() {
+            let is_last = tried.len() + 1 == self.clients.len() || end.remaining().is_zero();
+            if is_last || !failure.is_outage() || !failure.had_no_effect() {
                 return Err(failure.after(tried, name));
             }
             tried.push((Arc::clone(name), failure));
+        }
+    }
+
+    /// Connects to the endpoint `at`. If that is slow, a connection to an endpoint that was not `tried` may serve
+    /// instead, because a renewal must not wait for a login while another connection works.
+    async fn await_connection(
+        &self,
+        at: usize,
+        tried: &[(Arc<str>, Failure)],
+        end: Moment,
+    ) -> (usize, Result<Arc<ClientParts>, Failure>) {
+        let another = async {
+            tokio::time::sleep(self.limit() / 4).await;
+            let mut pending = FuturesUnordered::new();
+            for (other, client) in self.clients.iter().enumerate() {
+                if other != at && client.existing().is_some() && tried.iter().all(|(name, _)| name != client.name()) {
+                    pending.push(client.parts().map(move |parts| (other, parts)));
+                }
+            }
+            while let Some((other, parts)) = pending.next().await {
+                if parts.is_ok() {
+                    return Some((other, parts));
+                }
+            }
+            None
+        };
+        tokio::select! {
+            biased;
+            parts = timeout(end.remaining(), self.clients[at].parts()) => {
+                (at, parts.unwrap_or_else(|_elapsed| Err(Failure::NotConnected(self.limit()))))
+            }
+            Some((other, parts)) = another => {
+                self.current.store(other, Ordering::Relaxed);
+                (other, parts)
+            }
         }
     }
 }

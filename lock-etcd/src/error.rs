@@ -4,7 +4,7 @@ use std::time::Duration;
 use etcd_client::Error as ClientError;
 use lock_core::{Effect, Error, ErrorKind};
 
-use crate::meaning::{FULL, Meaning, NO_LEADER, OUTDATED, meaning};
+use crate::meaning::{EXPIRED, FULL, KNOWN_LEASE, Meaning, NO_LEADER, OUTDATED, meaning};
 
 /// The strategy's name in errors and tables.
 pub(crate) const NAME: &str = "etcd";
@@ -16,6 +16,8 @@ pub(crate) enum Failure {
     Client(ClientError),
     /// The client could not connect or log in, so our request was not sent.
     Connect(ClientError),
+    /// There was no connection or no login within the limit, so our request was not applied.
+    NotConnected(Duration),
     /// There was no answer within the limit.
     Limit(Duration),
     /// The server does not have the lease: it has ended, or this member has not received it yet.
@@ -39,6 +41,12 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
+    /// Combines the failures of endpoints that were tried at the same time. A refusal decides the kind of the error.
+    pub(crate) fn of_all(mut failures: Vec<(Arc<str>, Self)>) -> Self {
+        failures.sort_by_key(|(_, failure)| (failure.is_rejection(), failure.is_refusal()));
+        Self::AtEndpoints(failures)
+    }
+
     /// Adds this failure at `endpoint` to the failures at the endpoints before it. A lease that has ended has ended on
     /// every member, so that failure stays as it is.
     pub(crate) fn after(self, mut tried: Vec<(Arc<str>, Self)>, endpoint: &Arc<str>) -> Self {
@@ -84,15 +92,16 @@ impl Failure {
     /// Whether the server said that a lease with this id exists: an earlier request of ours has created it.
     pub(crate) fn is_known_lease(&self) -> bool {
         match self {
-            Self::Client(ClientError::GRpcStatus(status)) => status.message().contains("lease already exists"),
+            Self::Client(ClientError::GRpcStatus(status)) => status.message().contains(KNOWN_LEASE),
             Self::AtEndpoints(tried) => tried.last().is_some_and(|(_, last)| last.is_known_lease()),
             _ => false,
         }
     }
 
-    /// Whether our token is older than the last change of a user. Such a change invalidates every JWT.
+    /// Whether our token has expired, or is older than the last change of a user. Such a change invalidates every JWT.
     pub(crate) fn needs_login(&self) -> bool {
-        matches!(self, Self::Client(ClientError::GRpcStatus(status)) if status.message().contains(OUTDATED))
+        let is_about_token = |message: &str| message.contains(EXPIRED) || message.contains(OUTDATED);
+        matches!(self, Self::Client(ClientError::GRpcStatus(status)) if is_about_token(status.message()))
     }
 
     /// Whether the server accepts no more writes.
@@ -119,6 +128,11 @@ impl Failure {
         match self {
             Self::Client(error) => meaning(error, server),
             Self::Connect(error) => Meaning { effect: Effect::None, ..meaning(error, server) },
+            Self::NotConnected(limit) => Meaning::outage(
+                Effect::None,
+                format!("{server} did not answer within {limit:?} while the client connected or logged in"),
+                "check that the member is up and that this is etcd's port, or raise the connect limit if logins are slow",
+            ),
             Self::Limit(limit) => Meaning::outage(
                 Effect::Unknown,
                 format!("{server} did not answer within {limit:?}"),
@@ -175,7 +189,8 @@ impl Failure {
             Self::Client(source) | Self::Connect(source) => Some(source),
             Self::AtEndpoints(mut tried) => tried.pop()?.1.into_source(),
             Self::Unidentified(refusal) => refusal.into_source(),
-            Self::Limit(_)
+            Self::NotConnected(_)
+            | Self::Limit(_)
             | Self::OtherCluster { .. }
             | Self::Disagreement(_)
             | Self::LeaseGone
@@ -277,7 +292,7 @@ mod tests {
             ),
             (status(Code::InvalidArgument, "etcdserver: request is too large"), K::InvalidInput, E::None, "label"),
             (status(Code::InvalidArgument, "too many operations in txn"), K::Backend, E::None, "report it"),
-            (status(Code::DataLoss, "corrupt"), K::Backend, E::Unknown, "report it"),
+            (Failure::NotConnected(Duration::from_secs(1)), K::Unavailable, E::None, "raise the connect limit"),
             (ClientError::InvalidUri(uri).into(), K::InvalidInput, E::None, "http://host:2379"),
             (ClientError::InvalidArgs("empty endpoints".into()).into(), K::InvalidInput, E::None, "http://host:2379"),
             (
@@ -303,6 +318,54 @@ mod tests {
             assert!(text.contains(says), "{text}");
             assert!(text.contains("10.0.0.7:2379") || !is_about_the_server, "{text}");
             assert_eq!(text.matches("; ").count(), 1, "one piece of advice: {text}");
+        }
+    }
+
+    /// The errors that a request of ours can get: `rpctypes/error.go` of etcd 3.4 to 3.7, and those that `togRPCError`
+    /// passes on with the code `Unknown`.
+    #[test]
+    fn a_member_is_left_unless_every_member_would_refuse() {
+        use lock_core::{Effect as E, ErrorKind as K};
+
+        let of_one_member = [
+            (Code::Unavailable, "rpc not supported for learner", K::Unavailable, E::None),
+            (Code::FailedPrecondition, "rpc not supported for learner", K::Unavailable, E::None),
+            (Code::Unavailable, "not capable", K::Unavailable, E::None),
+            (Code::FailedPrecondition, "not capable", K::Unavailable, E::None),
+            (Code::FailedPrecondition, "not leader", K::Unavailable, E::None),
+            (Code::Unknown, "not a primary lessor", K::Unavailable, E::None),
+            (Code::Unknown, "too many requests", K::Unavailable, E::None),
+            (Code::Unknown, "raft proposal dropped", K::Unavailable, E::Unknown),
+            (Code::Unknown, "request cancelled", K::Unavailable, E::Unknown),
+            (Code::Cancelled, "request canceled", K::Unavailable, E::Unknown),
+            (Code::DeadlineExceeded, "context deadline exceeded", K::Unavailable, E::Unknown),
+            (Code::Unavailable, "server stopped", K::Unavailable, E::Unknown),
+            (Code::Unavailable, "unhealthy cluster", K::Unavailable, E::Unknown),
+            (Code::Unavailable, "request timed out, possibly due to connection lost", K::Unavailable, E::Unknown),
+            (Code::Unknown, "request timed out, leader transfer took too long", K::Unavailable, E::Unknown),
+            (Code::Unknown, "words of a later version", K::Unavailable, E::Unknown),
+            (Code::Internal, "words of a later version", K::Unavailable, E::Unknown),
+            (Code::DataLoss, "words of a later version", K::Unavailable, E::Unknown),
+            (Code::FailedPrecondition, "words of a later version", K::Backend, E::None),
+            (Code::InvalidArgument, "too many operations in txn request", K::Backend, E::None),
+            (Code::Unimplemented, "unknown service", K::Unsupported, E::None),
+        ];
+        let of_all_members = [
+            (Code::DataLoss, "corrupt cluster", K::Rejected, E::None),
+            (Code::ResourceExhausted, "mvcc: database space exceeded", K::Rejected, E::None),
+            (Code::PermissionDenied, "permission denied", K::Rejected, E::None),
+            (Code::FailedPrecondition, "user name not found", K::Rejected, E::None),
+            (Code::Unknown, "authentication failed, password was given for no password user", K::Rejected, E::None),
+            (Code::FailedPrecondition, "lease already exists", K::Backend, E::None),
+        ];
+        for (rows, is_left) in [(&of_one_member[..], true), (&of_all_members[..], false)] {
+            for &(code, words, kind, effect) in rows {
+                let failure = status(code, &format!("etcdserver: {words}"));
+                assert_eq!(failure.is_outage(), is_left, "{code:?}: {words}");
+                let error = explain(failure, "acquire");
+                assert_eq!((error.kind(), error.effect()), (kind, effect), "{code:?}: {error}");
+                assert!(error.to_string().contains(words), "{error}");
+            }
         }
     }
 

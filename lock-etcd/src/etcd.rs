@@ -1,5 +1,4 @@
 use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
 use futures_util::FutureExt;
@@ -7,7 +6,7 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
 
 use crate::claim_keys::ClaimKeys;
 use crate::cluster::Cluster;
@@ -16,6 +15,7 @@ use crate::error::{Failure, NAME, explain, invalid};
 use crate::keys::{self, Layout};
 use crate::lease::GrantState;
 use crate::leases::{self, Leases, explain_without_effect, whole_seconds};
+use crate::options::Limits;
 use crate::queue_entry::{Position, QueueEntry, delete};
 use crate::renewal::grant_state;
 use crate::wait::WaitOutcome;
@@ -110,17 +110,18 @@ impl Etcd {
     /// One reachable member is enough, if the cluster has a leader.
     ///
     /// Unless the options name the cluster, more than half of the endpoints must lead to the same one, or else all that
-    /// answer within the request limit. This backend never accepts another cluster afterwards, so create a new one
-    /// after a restore that changes the cluster's id.
+    /// answer within one request limit of the first. This backend never accepts another cluster afterwards, so create a
+    /// new one after a restore that changes the cluster's id.
     ///
     /// Each endpoint gets its own client, because a single client for all of them would send a share of the requests to
     /// a member that is down.
     ///
     /// # Errors
     ///
-    /// - `InvalidInput` if there is no endpoint, an endpoint is not an address, the request limit is zero, or the
-    ///   prefix has control characters.
-    /// - `Unavailable` if no member answers, or if the endpoints lead to different clusters and none has a majority.
+    /// - `InvalidInput` if there is no endpoint, an endpoint is not an address, a limit is zero, or the prefix has
+    ///   control characters.
+    /// - `Unavailable` if no member answers within the connect limit, or if the endpoints lead to different clusters
+    ///   and none has a majority.
     /// - `Rejected` if the user may not read below the prefix.
     ///
     /// # Cancel safety
@@ -135,8 +136,9 @@ impl Etcd {
             return Err(invalid("connect", "there is no endpoint; give at least one, such as http://127.0.0.1:2379"));
         }
         let endpoints = endpoint::all(urls)?;
-        let client = options.client.clone().with_require_leader(true).with_auto_token_refresh(true);
-        Self::new(options, |cluster, limit| Endpoints::open(endpoints, &client, cluster, limit)).await
+        // The library would log in as a part of the request, and so within its limit.
+        let client = options.client.clone().with_require_leader(true).with_auto_token_refresh(false);
+        Self::new(options, |cluster, limits| Endpoints::open(endpoints, &client, cluster, limits)).await
     }
 
     /// Keeps locks through a client that the program already has. Create that client with one endpoint and with
@@ -151,30 +153,29 @@ impl Etcd {
     ///
     /// This method is cancel safe: it leaves nothing behind.
     pub async fn from_client(client: Client, options: EtcdOptions) -> Result<Self> {
-        Self::new(options, |cluster, limit| Endpoints::provided(&client, cluster, limit)).await
+        Self::new(options, |cluster, limits| Endpoints::provided(client, cluster, limits)).await
     }
 
-    async fn new(options: EtcdOptions, open: impl FnOnce(Arc<Cluster>, Duration) -> Endpoints + Send) -> Result<Self> {
-        if options.request_limit.is_zero() {
-            return Err(invalid("connect", "`request_limit` is zero; set it to at least a few milliseconds"));
-        }
-        let (cluster_id, limit) = (options.cluster_id, options.request_limit);
+    async fn new(options: EtcdOptions, open: impl FnOnce(Arc<Cluster>, Limits) -> Endpoints + Send) -> Result<Self> {
+        let limits = options.limits().map_err(|says| invalid("connect", says))?;
+        let cluster_id = options.cluster_id;
         let layout = Layout::new(options)?;
-        let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect")), limit));
+        let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect")), limits));
         let leases = Arc::new(Leases::new(Arc::clone(&endpoints), layout.clone()));
         let etcd = Self { endpoints, layout, leases, claim_keys: Arc::default() };
-        etcd.reach_cluster().await?;
+        etcd.reach_cluster(Moment::now().saturating_add(limits.connect)).await?;
         Ok(etcd)
     }
 
     /// Connects with one try for each endpoint, because a try may end at one that is silent or is not etcd.
-    async fn reach_cluster(&self) -> Result<()> {
+    async fn reach_cluster(&self, end: Moment) -> Result<()> {
         let mut untried = self.endpoints.count();
         loop {
             untried -= 1;
-            let Err(failure) = self.endpoints.connect().await else { return Ok(()) };
+            let Err(failure) = self.endpoints.connect(end).await else { return Ok(()) };
             let error = explain(failure, "connect").with_effect(Effect::None);
-            if untried == 0 || !matches!(error.kind(), ErrorKind::Backend | ErrorKind::Unavailable) {
+            let is_last = untried == 0 || end.remaining().is_zero();
+            if is_last || !matches!(error.kind(), ErrorKind::Backend | ErrorKind::Unavailable) {
                 return Err(error);
             }
         }

@@ -62,7 +62,7 @@ async fn prove_regularly(signal: Weak<Signal>, connection: Arc<Connection>, limi
             }
             Err(_elapsed) => {
                 tracing::debug!(?limit, "a connection with watches does not answer");
-                connection.mark_replaced();
+                connection.mark_silent();
             }
         }
     }

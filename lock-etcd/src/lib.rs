@@ -41,6 +41,7 @@
 //! `TlsOptions::new().with_enabled_roots()` trusts those of the system.
 
 mod answer;
+mod attempts;
 mod channel;
 mod claim_keys;
 mod cluster;
@@ -56,6 +57,7 @@ mod keys;
 mod lease;
 mod leases;
 mod listing;
+mod managed_client;
 mod meaning;
 mod options;
 mod queue_entry;

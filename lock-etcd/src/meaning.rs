@@ -9,6 +9,12 @@ use tonic::{Code, ConnectError, Status};
 /// Part of rustls's message about a certificate that it does not trust.
 const DISTRUSTED: &str = "invalid peer certificate";
 
+/// Part of the server's message about a token that it does not know any more.
+pub(crate) const EXPIRED: &str = "invalid auth token";
+
+/// Part of the server's message about a lease that an earlier request has created.
+pub(crate) const KNOWN_LEASE: &str = "lease already exists";
+
 /// Part of the server's message about a token that is older than the last change of a user.
 pub(crate) const OUTDATED: &str = "revision of auth store is old";
 
@@ -17,6 +23,10 @@ pub(crate) const FULL: &str = "space exceeded";
 
 /// Part of the message of a member without a leader.
 pub(crate) const NO_LEADER: &str = "no leader";
+
+const CHECK_LOGIN: &str = "check user and password";
+const REPORT: &str = "search for this message, or report it as a bug";
+const SEND_FEWER: &str = "try again later, or send fewer requests";
 
 pub(crate) struct Meaning {
     pub(crate) kind: ErrorKind,
@@ -58,23 +68,25 @@ pub(crate) fn meaning(error: &ClientError, server: &str) -> Meaning {
             format!("the connection to {server} failed ({error})"),
             "check the network and the members' logs",
         ),
-        _ => Meaning::new(
+        _ => Meaning::of_endpoint(
             ErrorKind::Backend,
             Effect::Unknown,
             format!("the client for {server} failed ({error})"),
-            "search for this message, or report it as a bug",
+            REPORT,
         ),
     }
 }
 
-/// The texts are those of etcd 3.4; the codes are those of `rpctypes/error.go`.
 fn status_meaning(status: &Status, server: &str) -> Meaning {
     use {Effect as E, ErrorKind as K};
 
     let message = status.message();
+    if let Some(meaning) = known_refusal(message, server) {
+        return meaning;
+    }
     let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
-    let refused =
-        |kind, what: &str, remedy| Meaning::new(kind, E::None, format!("{server} {what} ({message})"), remedy);
+    let problem = |what: &str| format!("{server} {what} ({message})");
+    let refused = |kind, what, remedy| Meaning::new(kind, E::None, problem(what), remedy);
     let lost = || {
         let problem = format!("the connection to {server} failed ({})", cause(status));
         Meaning::outage(E::Unknown, problem, "check the network, the members' logs, and whether the port expects TLS")
@@ -115,11 +127,6 @@ fn status_meaning(status: &Status, server: &str) -> Meaning {
             "check that this is etcd's port for clients (2379 unless changed), and write https:// if the port expects \
              TLS, otherwise http://",
         ),
-        Code::Unavailable if has(&[NO_LEADER]) => Meaning::outage(
-            E::None,
-            format!("{server} has no leader ({message})"),
-            "check that a majority of the members is up and connected",
-        ),
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Aborted => Meaning::outage(
             E::Unknown,
             format!("{server} did not answer the request ({})", cause(status)),
@@ -141,40 +148,69 @@ fn status_meaning(status: &Status, server: &str) -> Meaning {
         {
             lost()
         }
-        Code::ResourceExhausted if has(&[FULL]) => refused(
+        Code::ResourceExhausted => refused(K::Unavailable, "is overloaded", SEND_FEWER),
+        Code::PermissionDenied => {
+            refused(K::Rejected, "denies this user access", "grant readwrite on the prefix of the locks")
+        }
+        Code::Unauthenticated => refused(K::Rejected, "refused the login", CHECK_LOGIN),
+        // Words that we do not know may describe the state of this member, so the next one is asked.
+        Code::Unimplemented => Meaning::of_endpoint(
+            K::Unsupported,
+            E::None,
+            problem("does not support this request"),
+            "use etcd 3.4 or newer",
+        ),
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange | Code::NotFound | Code::AlreadyExists => {
+            Meaning::of_endpoint(K::Backend, E::None, problem("refused a valid request"), REPORT)
+        }
+        _ => Meaning::outage(E::Unknown, problem("failed"), "search for this message, and check the member's log"),
+    }
+}
+
+/// The refusals of etcd 3.4 to 3.7 (`rpctypes/error.go`, `lease/lessor.go`), by their words. The codes change between
+/// versions, and `togRPCError` sends some errors as `Unknown`.
+fn known_refusal(message: &str, server: &str) -> Option<Meaning> {
+    use ErrorKind as K;
+
+    const REFUSALS: &[(&[&str], ErrorKind, &str, &str)] = &[
+        (&[NO_LEADER], K::Unavailable, "has no leader", "check that a majority of the members is up and connected"),
+        (&["not a primary lessor", "etcdserver: not leader"], K::Unavailable, "is no longer the leader", "try again"),
+        (&["not supported for learner"], K::Unavailable, "is a learner", "promote it, or add the voting members"),
+        (&["etcdserver: not capable"], K::Unavailable, "has not finished its start", "try again"),
+        (&["too many requests"], K::Unavailable, "is overloaded", SEND_FEWER),
+        (
+            &[FULL],
             K::Rejected,
             "has used up its quota",
             "compact and defragment the store and disarm the alarm, or raise the quota",
         ),
-        Code::ResourceExhausted => refused(K::Unavailable, "is overloaded", "try again later, or send fewer requests"),
-        Code::OutOfRange if has(&["TTL"]) => refused(K::InvalidInput, "refuses this ttl", "ask for a shorter one"),
-        Code::PermissionDenied => {
-            refused(K::Rejected, "denies this user access", "grant readwrite on the prefix of the locks")
-        }
-        Code::Unauthenticated => refused(K::Rejected, "refused the login", "check user and password"),
-        Code::InvalidArgument if has(&["authentication failed", "user name is empty"]) => {
-            refused(K::Rejected, "refused the credentials", "check user and password")
-        }
-        Code::InvalidArgument if has(&[OUTDATED]) => {
-            refused(K::Rejected, "has changed its users since this client logged in", "create a new client")
-        }
-        Code::InvalidArgument if has(&["request is too large"]) => {
-            refused(K::InvalidInput, "refuses a request of this size", "use a shorter label")
-        }
-        Code::FailedPrecondition if has(&["authentication is not enabled"]) => {
-            refused(K::Rejected, "has authentication turned off", "leave out user and password")
-        }
-        Code::Unimplemented => refused(K::Unsupported, "does not support this request", "use etcd 3.4 or newer"),
-        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange | Code::NotFound | Code::AlreadyExists => {
-            refused(K::Backend, "refused a valid request", "search for this message, or report it as a bug")
-        }
-        _ => Meaning::new(
-            K::Backend,
-            E::Unknown,
-            format!("{server} sent an unexpected answer ({message})"),
-            "search for this message, or report it as a bug",
+        (
+            &["etcdserver: corrupt cluster"],
+            K::Rejected,
+            "has found a member with damaged data",
+            "replace the member that `etcdctl alarm list` names, and disarm the alarm",
         ),
-    }
+        (
+            &["authentication failed", "user name is empty", "user name not found"],
+            K::Rejected,
+            "refused the credentials",
+            CHECK_LOGIN,
+        ),
+        (&[OUTDATED], K::Rejected, "has changed its users since this client logged in", "create a new client"),
+        (
+            &["authentication is not enabled"],
+            K::Rejected,
+            "has authentication turned off",
+            "leave out user and password",
+        ),
+        (&["too large lease TTL"], K::InvalidInput, "refuses this ttl", "ask for a shorter one"),
+        (&["request is too large"], K::InvalidInput, "refuses a request of this size", "use a shorter label"),
+        (&[KNOWN_LEASE], K::Backend, "refused a valid request", REPORT),
+    ];
+
+    let &(_, kind, what, remedy) =
+        REFUSALS.iter().find(|(words, ..)| words.iter().any(|word| message.contains(word)))?;
+    Some(Meaning::new(kind, Effect::None, format!("{server} {what} ({message})"), remedy))
 }
 
 /// Whether the server does not speak HTTP/2, or speaks another protocol inside it.

@@ -25,12 +25,16 @@ pub struct EtcdOptions {
     pub prefix: String,
     /// How a lock's name is written in a key; escaped unless set.
     pub names: Names,
-    /// The longest that one request may take, including reconnecting and trying other endpoints; 1 s unless set. After
-    /// that the request fails with unknown effect. Keep this limit well below a third of the shortest ttl in use.
+    /// The longest that one request may take, including the wait for a connection and trying other endpoints; 1 s
+    /// unless set. After that the request fails. Keep this limit well below a third of the shortest ttl in use.
     pub request_limit: Duration,
+    /// The longest that connecting or logging in may take; 10 s unless set, and at least the request limit.
+    /// [`connect_with`](crate::Etcd::connect_with) waits for this long. A later request waits only for the request
+    /// limit, but the attempt goes on and serves the next request.
+    pub connect_limit: Duration,
     /// The client's own options: user and password, TLS, keep-alive. Unless set, the client disconnects from a member
-    /// that is silent for 15 s while a request waits. Two options are always on: `with_require_leader`, so that a
-    /// member without a leader reports it, and `with_auto_token_refresh`, so that an expired token is replaced.
+    /// that is silent for 15 s while a request waits. `with_require_leader` is always on, so that a member without a
+    /// leader reports it. An expired token is always replaced, whatever `with_auto_token_refresh` says.
     pub client: ConnectOptions,
     /// The id of the cluster that keeps the locks; endpoints that lead to another one are refused. Unless set, the
     /// endpoints that answer at the start decide. `etcdctl endpoint status -w fields` prints it as `ClusterID`.
@@ -53,6 +57,7 @@ impl EtcdOptions {
             prefix: "hasp/".to_owned(),
             names: Names::Escaped,
             request_limit: Self::REQUEST_LIMIT,
+            connect_limit: Duration::from_secs(10),
             client,
             cluster_id: None,
         }
@@ -79,6 +84,13 @@ impl EtcdOptions {
         self
     }
 
+    /// Sets the limit for connecting and logging in.
+    #[must_use]
+    pub fn with_connect_limit(mut self, limit: Duration) -> Self {
+        self.connect_limit = limit;
+        self
+    }
+
     /// Sets the options of the client.
     #[must_use]
     pub fn with_client(mut self, options: ConnectOptions) -> Self {
@@ -91,6 +103,16 @@ impl EtcdOptions {
     pub fn with_cluster_id(mut self, id: u64) -> Self {
         self.cluster_id = Some(id);
         self
+    }
+
+    /// Returns the limits, or an explanation if they cannot be used.
+    pub(crate) fn limits(&self) -> Result<Limits, String> {
+        for (name, limit) in [("request_limit", self.request_limit), ("connect_limit", self.connect_limit)] {
+            if limit.is_zero() {
+                return Err(format!("`{name}` is zero; set it to at least a few milliseconds"));
+            }
+        }
+        Ok(Limits { request: self.request_limit, connect: self.connect_limit.max(self.request_limit) })
     }
 }
 
@@ -107,9 +129,17 @@ impl fmt::Debug for EtcdOptions {
             .field("prefix", &self.prefix)
             .field("names", &self.names)
             .field("request_limit", &self.request_limit)
+            .field("connect_limit", &self.connect_limit)
             .field("cluster_id", &self.cluster_id)
             .finish_non_exhaustive()
     }
+}
+
+/// The limits of [`EtcdOptions`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    pub(crate) request: Duration,
+    pub(crate) connect: Duration,
 }
 
 /// How a lock's name is written in a key.

@@ -1,14 +1,16 @@
 //! Decides at the start which cluster keeps the locks, so that the choice does not depend on which endpoint is first.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_client::ResponseHeader;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use lock_core::Moment;
+use lock_core::backend::timeout;
 
 use crate::endpoint_client::EndpointClient;
 use crate::error::Failure;
+use crate::options::Limits;
 
 /// The cluster that the endpoints have chosen.
 pub(crate) struct Vote {
@@ -19,15 +21,21 @@ pub(crate) struct Vote {
 
 impl Vote {
     /// Asks all endpoints at once. A cluster wins as soon as more than half of them name it. With fewer, it wins only
-    /// if each other endpoint is down or silent.
-    pub(crate) async fn take(clients: &[EndpointClient], limit: Duration) -> Result<Self, Failure> {
+    /// if each other endpoint is down or silent. The first answer may take until `end`, and the others one request limit
+    /// longer than the first.
+    pub(crate) async fn take(clients: &[EndpointClient], limits: Limits, mut end: Moment) -> Result<Self, Failure> {
         let mut pending = FuturesUnordered::new();
         for (at, client) in clients.iter().enumerate() {
-            pending.push(client.identify(limit).map(move |answer| (at, answer)));
+            pending.push(client.identify().map(move |answer| (at, answer)));
         }
         let name = |at: usize| Arc::clone(clients[at].name());
         let (mut answers, mut failures) = (Vec::new(), Vec::new());
-        while let Some((at, answer)) = pending.next().await {
+        let (mut silent, mut limit): (Vec<_>, _) = ((0..clients.len()).collect(), limits.connect);
+        while let Ok(Some((at, answer))) = timeout(end.remaining(), pending.next()).await {
+            silent.retain(|other| *other != at);
+            if answer.as_ref().err().is_none_or(Failure::is_rejection) {
+                (end, limit) = (end.min(Moment::now().saturating_add(limits.request)), limits.request);
+            }
             match answer {
                 Ok(header) => {
                     let cluster_id = header.cluster_id();
@@ -39,11 +47,13 @@ impl Vote {
                 Err(failure) => failures.push((name(at), failure)),
             }
         }
+        for at in silent {
+            clients[at].disconnect();
+            failures.push((name(at), Failure::NotConnected(limit)));
+        }
         // The members of a cluster have the same users. So one that denies access disagrees with one that answers.
         if answers.is_empty() || failures.iter().any(|(_, failure)| failure.is_rejection()) {
-            // The last failure decides the kind of the error.
-            failures.sort_by_key(|(_, failure)| (failure.is_rejection(), failure.is_refusal()));
-            return Err(Failure::AtEndpoints(failures));
+            return Err(Failure::of_all(failures));
         }
         let cluster_id = answers[0].1.cluster_id();
         if count(&answers, cluster_id) == answers.len() {

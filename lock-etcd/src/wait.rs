@@ -10,6 +10,7 @@ use lock_core::backend::Stop;
 use lock_core::backend::wait::Pace;
 
 use crate::error::Failure;
+use crate::meaning::{EXPIRED, OUTDATED};
 use crate::queue_entry::{Position, Predecessor, QueueEntry};
 use crate::watch::ActiveWatch;
 
@@ -122,6 +123,10 @@ impl QueueEntry<'_> {
                         reason = message.cancel_reason(),
                         "the watch was cancelled; checking the queue again"
                     );
+                    // The check replaces a token that the server refuses.
+                    if ![EXPIRED, OUTDATED].iter().any(|words| message.cancel_reason().contains(words)) {
+                        self.endpoints.rotate(watch.active.at);
+                    }
                 }
                 Ok(Some(message)) => {
                     let begun_at = message.header().map_or(i64::MAX, ResponseHeader::revision);

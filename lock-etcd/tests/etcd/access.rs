@@ -203,10 +203,12 @@ async fn a_provided_client_works_and_inspect_returns_the_label() {
 async fn unusable_options_are_refused() {
     let none: [&str; 0] = [];
     let zero = EtcdOptions::new().with_request_limit(Duration::ZERO);
+    let no_connect = EtcdOptions::new().with_connect_limit(Duration::ZERO);
     let control = EtcdOptions::new().with_prefix("a\nb");
     for (etcd, says) in [
         (Etcd::connect(none).await, "there is no endpoint"),
         (Etcd::connect_with(["http://127.0.0.1:1"], zero).await, "`request_limit` is zero"),
+        (Etcd::connect_with(["http://127.0.0.1:1"], no_connect).await, "`connect_limit` is zero"),
         (Etcd::connect_with(["http://127.0.0.1:1"], control).await, "control character"),
     ] {
         let error = etcd.unwrap_err();

@@ -16,7 +16,7 @@ use crate::fixture::{admin, one, secs};
 const PASSWORD: &str = "hunter2";
 
 fn within(limit: Duration) -> EtcdOptions {
-    EtcdOptions::new().with_request_limit(limit)
+    EtcdOptions::new().with_request_limit(limit).with_connect_limit(limit)
 }
 
 fn login() -> ConnectOptions {

@@ -15,9 +15,9 @@ async fn an_acquire_and_a_release_take_one_request_and_a_batch_of_renewals_takes
     let cluster = one();
     let proxy = Proxy::start_etcd(cluster.member(0).addr()).unwrap();
     let etcd = Etcd::connect([format!("http://{}", proxy.addr())]).await.unwrap();
-    // The first grant creates the session. Its watch reads the markers once. Before that, `connect` has read a key.
+    // The first grant creates the session. Its watch reads the markers once. Before that, `connect` has read two keys.
     let mut held = vec![acquire(&etcd, &renewed_claim("first", secs(60))).await];
-    eventually("the session is watched", async || proxy.count("Range") == 2).await;
+    eventually("the session is watched", async || proxy.count("Range") == 3).await;
     let mut before = proxy.counts();
     let mut sent = || {
         let now = proxy.counts();

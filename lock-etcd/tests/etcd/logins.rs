@@ -1,0 +1,104 @@
+//! Slow logins and refused connections: neither may cost a lock while a connection works.
+
+use std::time::Duration;
+
+use etcd_client::{Client, ConnectOptions};
+use lock_core::backend::{Backend, Grant, Renew, Renewal};
+use lock_core::{ErrorKind, Result};
+use lock_etcd::{Etcd, EtcdOptions};
+use lock_testkit::EtcdCluster;
+use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::support::{acquire_with_retries, eventually, renewed_claim};
+
+use crate::fixture::{admin, secs};
+
+const REQUEST_LIMIT: Duration = secs(2);
+
+#[tokio::test]
+async fn a_login_may_take_longer_than_a_request() {
+    let cluster = with_users().await;
+    for count in [1, 3] {
+        let proxies = proxies(&cluster, count);
+        let logins: Vec<_> = proxies.iter().map(|proxy| proxy.when(login()).every_time().hold_reply()).collect();
+        let slow = async {
+            logins[0].seen().await;
+            tokio::time::sleep(REQUEST_LIMIT + REQUEST_LIMIT / 4).await;
+            for login in &logins {
+                login.release();
+            }
+        };
+        let (etcd, ()) = tokio::join!(connect(&proxies), slow);
+        etcd.unwrap();
+        assert!(proxies.iter().all(|proxy| proxy.count("Authenticate") <= 1), "a login was started again");
+    }
+}
+
+#[tokio::test]
+async fn a_token_is_replaced_on_its_connection_even_after_the_request_has_given_up() {
+    let cluster = with_users().await;
+    let proxies = proxies(&cluster, 1);
+    let (etcd, proxy) = (connect(&proxies).await.unwrap(), &proxies[0]);
+    let held = acquire_with_retries(&etcd, &renewed_claim("a", secs(120))).await;
+    proxy.refuse_connections();
+    let slow = proxy.when(login()).hold_reply();
+    // The server forgets the user's tokens.
+    let mut root = Client::connect(cluster.urls(), Some(root())).await.unwrap();
+    root.user_change_password("root", "r").await.unwrap();
+    let (renewed, _later) = tokio::join!(renew(&etcd, &held), async {
+        slow.seen().await;
+        proxy.when(login()).every_time().hold_request()
+    });
+    assert_eq!(renewed.unwrap_err().kind(), ErrorKind::Unavailable);
+    slow.release();
+    eventually("the lock is renewed", async || renew(&etcd, &held).await.is_ok()).await;
+}
+
+#[tokio::test]
+async fn a_connection_that_was_slow_once_serves_while_no_login_succeeds() {
+    let cluster = with_users().await;
+    let play = async |count| {
+        let proxies = proxies(&cluster, count);
+        let etcd = connect(&proxies).await.unwrap();
+        let held = acquire_with_retries(&etcd, &renewed_claim(&format!("of {count}"), secs(120))).await;
+        let hold = |request: Request| -> Vec<_> {
+            proxies.iter().map(|proxy| proxy.when(request.clone()).every_time().hold_reply()).collect()
+        };
+        let (_logins, slow) = (hold(login()), hold(Request::command("LeaseKeepAlive")));
+        renew(&etcd, &held).await.unwrap_err();
+        for keep_alive in slow {
+            keep_alive.release();
+        }
+        renew(&etcd, &held).await.unwrap();
+    };
+    tokio::join!(play(1), play(5));
+}
+
+async fn with_users() -> EtcdCluster {
+    let cluster = EtcdCluster::builder().flag("bcrypt-cost", "4").start().unwrap();
+    let mut admin = admin(&cluster).await;
+    admin.user_add("root", "r", None).await.unwrap();
+    admin.user_grant_role("root", "root").await.unwrap();
+    admin.auth_enable().await.unwrap();
+    cluster
+}
+
+fn proxies(cluster: &EtcdCluster, count: usize) -> Vec<Proxy> {
+    (0..count).map(|_| Proxy::start_etcd(cluster.member(0).addr()).unwrap()).collect()
+}
+
+async fn connect(proxies: &[Proxy]) -> Result<Etcd> {
+    let options = EtcdOptions::new().with_client(root()).with_request_limit(REQUEST_LIMIT);
+    Etcd::connect_with(proxies.iter().map(|proxy| format!("http://{}", proxy.addr())), options).await
+}
+
+fn root() -> ConnectOptions {
+    ConnectOptions::new().with_user("root", "r")
+}
+
+fn login() -> Request {
+    Request::command("Authenticate")
+}
+
+async fn renew(etcd: &Etcd, grant: &Grant) -> Result<Renewal> {
+    etcd.renew(&[Renew::new(grant, grant.ttl)]).await.remove(0)
+}
