@@ -6,6 +6,9 @@ use zookeeper_client::Error as ClientError;
 use crate::naming::Naming;
 use crate::servers::Servers;
 
+/// `EPHEMERALONLOCALSESSION` of `KeeperException.Code`, for which the client library has no name.
+const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;
+
 /// Why a request failed.
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
@@ -88,6 +91,16 @@ pub(crate) const fn is_answer(error: &ClientError) -> bool {
             | ClientError::QuotaExceeded
             | ClientError::Unimplemented
     )
+}
+
+/// Whether the server has sent an error that describes its own state, so that another server may succeed.
+pub(crate) const fn is_server_fault(error: &ClientError) -> bool {
+    use ClientError as C;
+
+    match error {
+        C::UnexpectedErrorCode(code) => *code != EPHEMERAL_ON_LOCAL_SESSION,
+        error => matches!(error, C::SessionMoved | C::NotReadOnly | C::Throttled | C::MarshallingError),
+    }
 }
 
 /// Whether the client cannot serve any request after this error.
@@ -240,6 +253,17 @@ fn meaning(error: &ClientError, servers: &Servers) -> (ErrorKind, Effect, String
         C::SessionMoved | C::NotReadOnly | C::Throttled => {
             (K::Unavailable, E::None, format!("{servers} cannot serve this now ({error}); try again"))
         }
+        C::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
+            let says = "the server has only local sessions, which own no nodes; set localSessionsUpgradingEnabled=true";
+            (K::Rejected, E::None, says.to_owned())
+        }
+        // The server sends `MarshallingError` for any exception. The codes without a name are faults and timeouts.
+        C::MarshallingError | C::UnexpectedErrorCode(_) => {
+            (K::Unavailable, E::Unknown, format!("{servers} failed ({error}); check the server's log"))
+        }
+        C::Unimplemented => {
+            (K::Unsupported, E::None, format!("{servers} does not support this request; use ZooKeeper 3.5 or newer"))
+        }
         C::NoAuth => (
             K::Rejected,
             E::None,
@@ -263,7 +287,7 @@ fn meaning(error: &ClientError, servers: &Servers) -> (ErrorKind, Effect, String
             (K::Rejected, E::None, says.to_owned())
         }
         C::BadArguments(says) => {
-            let says = format!("the client library refused the request ({says}); correct the options");
+            let says = format!("the request is not valid ({says}); correct the options");
             (K::InvalidInput, E::None, says)
         }
         error if is_answer(error) => {
@@ -325,7 +349,10 @@ mod tests {
             (Failure::Client(C::NoChildrenForEphemerals), K::Rejected, E::None, "another prefix"),
             (Failure::Client(C::BadArguments(&"path")), K::InvalidInput, E::None, "correct the options"),
             (Failure::Client(C::BadVersion), K::Backend, E::None, "report it"),
-            (Failure::Client(C::MarshallingError), K::Backend, E::Unknown, "report it"),
+            (Failure::Client(C::MarshallingError), K::Unavailable, E::Unknown, "the server's log"),
+            (Failure::Client(C::UnexpectedErrorCode(-7)), K::Unavailable, E::Unknown, "-7"),
+            (Failure::Client(C::UnexpectedErrorCode(-120)), K::Rejected, E::None, "localSessionsUpgradingEnabled"),
+            (Failure::Client(C::Unimplemented), K::Unsupported, E::None, "3.5 or newer"),
             (Failure::Connect(C::Timeout, Vec::new()), K::Unavailable, E::None, "a majority of the servers"),
             (Failure::Connect(C::NoHosts, Vec::new()), K::Unavailable, E::None, "a majority of the servers"),
             (Failure::Connect(C::ConnectionLoss, Vec::new()), K::Unavailable, E::None, "a majority of the servers"),

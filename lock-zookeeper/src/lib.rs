@@ -34,6 +34,7 @@
 //! thousands of locks or waiters needs more than one.
 
 mod connect;
+mod created_paths;
 mod deprecated;
 mod error;
 #[cfg(test)]

@@ -8,14 +8,15 @@ use lock_core::backend::Claim;
 use lock_core::{Moment, Release};
 use zookeeper_client::{Acls, CreateMode, Error as ClientError};
 
+use crate::created_paths::CreatedPaths;
 use crate::error::Failure;
 use crate::queue::{Position, Queue};
 use crate::session::{Call, Session, SessionUse};
 use crate::uncontended::{LastNode, PathWatch, Proof};
 use crate::{ZooKeeperOptions, parent, path};
 
-/// How often one attempt creates the paths above a lock. The server removes an empty path only after a minute, so once
-/// should be enough.
+/// How often one attempt creates the paths above a lock. A new path lives for at least a second, so once should be
+/// enough.
 const PARENTS_TRIES: usize = 5;
 
 /// A claim's entry in the queue: its node.
@@ -50,6 +51,7 @@ impl QueueEntry {
     /// the new one is deleted.
     pub(crate) async fn enter(
         options: &ZooKeeperOptions,
+        created_paths: &Arc<CreatedPaths>,
         mut used: SessionUse,
         claim: &Claim,
     ) -> Result<(Self, PositionCheck), Failure> {
@@ -79,7 +81,7 @@ impl QueueEntry {
             }
             let (stat, sequence) = match created {
                 Err(Failure::Client(ClientError::NoNode)) => {
-                    parent::make(options, &session, &parent).boxed().await?;
+                    parent::make(options, &session, created_paths, &parent).boxed().await?;
                     // The first node on a new path has the number 0.
                     (before, proof) = (None, Proof::Number);
                     continue;

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use zookeeper_client::{Client, Error as ClientError, SessionState, StateWatcher};
 
-use crate::error::{Failure, ends_session, is_answer};
+use crate::error::{Failure, ends_session, is_answer, is_server_fault};
 use crate::load::{NODE_BYTES, PathBudget, WAIT_BYTES};
 use crate::proof::Proofs;
 use crate::uncontended::KnownPaths;
@@ -37,6 +37,8 @@ pub(crate) struct Session {
     states: watch::Receiver<SessionState>,
     /// When the session's task last ran. The client's own task is on the same runtime.
     last_run: Mutex<Moment>,
+    /// The first and the last error of the server since its last proper answer.
+    faults: Mutex<Option<(Moment, Moment)>>,
     over: AtomicBool,
     loss: LossSignal,
 }
@@ -139,6 +141,7 @@ impl Session {
             lists_nodes: AtomicBool::new(true),
             states: states.clone(),
             last_run: Mutex::new(Moment::now()),
+            faults: Mutex::default(),
             over: AtomicBool::new(false),
             loss: LossSignal::new(),
         });
@@ -166,6 +169,12 @@ impl Session {
         let limit = (self.heartbeat_interval() + self.request_limit) * 2;
         let last_run = *self.last_run.lock().unwrap_or_else(PoisonError::into_inner);
         Moment::now().saturating_duration_since(last_run) > limit
+    }
+
+    /// Whether the server has answered only with errors of its own for a request limit. The client library stays with a
+    /// server for as long as the connection works, so only a new session can reach another one.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.faults().is_some_and(|(first, last)| last.saturating_duration_since(first) >= self.request_limit)
     }
 
     /// Fires when the server has ended the session.
@@ -280,6 +289,12 @@ impl Session {
     fn note_answer(&self, sent_at: Moment) {
         self.proofs().record(sent_at);
         self.signal.prove(sent_at, self.request_limit);
+        *self.faults() = None;
+    }
+
+    fn note_fault(&self) {
+        let now = Moment::now();
+        self.faults().get_or_insert((now, now)).1 = now;
     }
 
     fn note_end(&self, error: ClientError) -> Failure {
@@ -292,6 +307,10 @@ impl Session {
 
     fn usage(&self) -> MutexGuard<'_, Usage> {
         self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn faults(&self) -> MutexGuard<'_, Option<(Moment, Moment)>> {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn proofs(&self) -> MutexGuard<'_, Proofs> {
@@ -375,7 +394,12 @@ impl Call<'_> {
                 Err(error.into())
             }
             Err(error) if ends_session(&error) => Err(self.session.note_end(error)),
-            Err(error) => Err(error.into()),
+            Err(error) => {
+                if is_server_fault(&error) {
+                    self.session.note_fault();
+                }
+                Err(error.into())
+            }
         }
     }
 }

@@ -44,8 +44,8 @@ impl OpenSessions {
     /// Uses the session with this id, or another one that has room. This holds the mutex, so a session cannot be
     /// retired at the same time.
     ///
-    /// A claim does not use a session whose runtime does not run. But a request that undoes a claim must use the
-    /// claim's own session, because its node may still be created when the runtime runs again.
+    /// A claim does not use a session whose runtime does not run, or whose server keeps failing. But a request that
+    /// undoes a claim must use the claim's own session, because its node may still be created there.
     fn enter(&mut self, purpose: Purpose, known: Option<i64>) -> Option<SessionUse> {
         self.sessions.retain(|session| !session.is_over());
         let known = self.sessions.iter().find(|session| known == Some(session.id()));
@@ -56,7 +56,9 @@ impl OpenSessions {
         }
         // Newest first, so that the older sessions run out of uses and end.
         let sessions = known.into_iter().chain(self.sessions.iter().rev());
-        sessions.filter(|session| !session.is_stalled()).find_map(|session| session.enter(purpose))
+        sessions
+            .filter(|session| !session.is_stalled() && !session.is_failing())
+            .find_map(|session| session.enter(purpose))
     }
 }
 
@@ -92,6 +94,11 @@ impl Sessions {
         // In a box, because every request would carry the space for this future.
         let made = timeout(limit, self.make(options, purpose, known).boxed()).await;
         made.map_err(|_elapsed| Failure::ConnectLimit(limit, self.faults.borrow().clone()))?
+    }
+
+    /// Uses a session that is open, if there is one.
+    pub(crate) fn existing(&self) -> Option<SessionUse> {
+        self.lock().enter(Purpose::Call, None)
     }
 
     /// Ends each session after its last use. The next claim creates a new one.

@@ -10,6 +10,7 @@ use lock_core::backend::{
 };
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Moment, Release, Result};
 
+use crate::created_paths::CreatedPaths;
 use crate::error::{Failure, explain};
 use crate::queue_entry::{self, PositionCheck, QueueEntry, delete, released};
 use crate::recently_held::RecentlyHeld;
@@ -40,8 +41,9 @@ const MIN_TTL: Duration = Duration::from_millis(100);
 /// other byte is written `%XX`.
 ///
 /// The paths above the node are created on demand. With Curator's naming they are container nodes, which the server
-/// removes when they are empty. Before 3.5.1 there are no containers, so the paths are persistent and stay. With
-/// kazoo's naming they are always persistent, because a kazoo `Lock` creates its path only once.
+/// removes when they are empty. A client that creates more than 32 of them in a minute deletes the further ones itself.
+/// Before 3.5.1 there are no containers, so the paths are persistent and stay. With kazoo's naming they are always
+/// persistent, because a kazoo `Lock` creates its path only once.
 ///
 /// # Examples
 ///
@@ -60,7 +62,8 @@ const MIN_TTL: Duration = Duration::from_millis(100);
 /// ```
 #[derive(Debug)]
 pub struct ZooKeeper {
-    sessions: Sessions,
+    sessions: Arc<Sessions>,
+    created_paths: Arc<CreatedPaths>,
     options: ZooKeeperOptions,
     uncertain: UncertainClaims,
     recently_held: RecentlyHeld,
@@ -117,9 +120,14 @@ impl ZooKeeper {
         let invalid = |says| Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "connect", says);
         options.check().map_err(invalid)?;
         let servers = Servers::parse(hosts).map_err(invalid)?;
-        let sessions = Sessions::new(options.connector.clone(), hosts.to_owned(), servers);
-        let zookeeper =
-            Self { sessions, options, uncertain: UncertainClaims::default(), recently_held: RecentlyHeld::default() };
+        let sessions = Arc::new(Sessions::new(options.connector.clone(), hosts.to_owned(), servers));
+        let zookeeper = Self {
+            created_paths: CreatedPaths::new(&sessions),
+            sessions,
+            options,
+            uncertain: UncertainClaims::default(),
+            recently_held: RecentlyHeld::default(),
+        };
         zookeeper.session(Purpose::Call).await.map_err(|failure| zookeeper.explain(&failure, "connect"))?;
         Ok(zookeeper)
     }
@@ -154,7 +162,7 @@ impl ZooKeeper {
     async fn enter_in(&self, session: SessionUse, claim: &Claim) -> Result<(QueueEntry, PositionCheck), Failure> {
         check_fixed(claim.lease, claim.lease.ttl(), &session)?;
         self.uncertain.note_request(claim.id, session.id());
-        QueueEntry::enter(&self.options, session, claim).await
+        QueueEntry::enter(&self.options, &self.created_paths, session, claim).await
     }
 
     /// Makes the grant of an entry that is the first in its queue. Its lease counts from `sent_at`.
@@ -359,6 +367,8 @@ impl Backend for ZooKeeper {
     }
 
     async fn close(&self) -> Result<()> {
+        // The driver waits for two request limits, and the end of the sessions may need one.
+        self.created_paths.close(self.options.request_limit / 4 * 3).await;
         self.sessions.close().await.map_err(|failure| self.explain(&failure, "close"))
     }
 }

@@ -3,6 +3,7 @@
 mod access;
 mod cancelled;
 mod errors;
+mod failing;
 mod failures;
 mod fixture;
 mod hostile;
@@ -14,4 +15,5 @@ mod replies;
 mod runtimes;
 mod sessions;
 mod uncontended;
+mod upkeep;
 mod waiting;
