@@ -54,7 +54,7 @@ pub mod wait;
 mod yielding;
 
 use std::fmt::Debug;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The attribute that `impl Backend` needs, re-exported from the crate `async-trait`.
@@ -187,7 +187,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// # Contract
     ///
     /// - It reports whether the lock is held, and the other fields as far as the store knows them.
-    /// - A lock whose lease has ended is free, even if the store still has its entry.
+    /// - A lock whose lease has ended is free, even if the store still has its entry, unless
+    ///   [something blocks it](Inspection::blocked_by).
     ///
     /// # Errors
     ///
@@ -211,7 +212,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// # Contract
     ///
     /// - The lock is free afterwards, waiters are woken, and the next renewal of the former holder returns `Lost`.
-    /// - A free lock returns `NotHeld`, and so does a lock whose lease has ended.
+    /// - A free lock returns `NotHeld`, and so does a lock whose lease has ended, unless
+    ///   [something blocks it](Inspection::blocked_by).
     ///
     /// # Errors
     ///
@@ -245,6 +247,7 @@ pub struct Stop(Arc<Signals>);
 struct Signals {
     fired: Flag,
     waiting: Flag,
+    blocker: Mutex<Option<String>>,
 }
 
 impl Stop {
@@ -286,6 +289,17 @@ impl Stop {
         self.0.waiting.is_raised()
     }
 
+    /// Reports what keeps the lock from being granted although no lease runs, as in [`Inspection::blocked_by`], or
+    /// `None` if that has ended. The error of a waiter that reaches its limit names it.
+    pub fn report_blocker(&self, blocker: Option<String>) {
+        *self.0.blocker.lock().unwrap_or_else(PoisonError::into_inner) = blocker;
+    }
+
+    /// Returns what the backend has last passed to [`report_blocker`](Stop::report_blocker).
+    pub(crate) fn blocker(&self) -> Option<String> {
+        self.0.blocker.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Waits until the backend calls [`report_waiting`](Stop::report_waiting).
     pub(crate) async fn waiting(&self) {
         self.0.waiting.raised().await;
@@ -320,4 +334,6 @@ pub struct Inspection {
     pub remaining: Option<Duration>,
     /// The number of waiters.
     pub waiters: Option<u64>,
+    /// What keeps the lock held although its lease has ended, such as an open transaction; a text for people.
+    pub blocked_by: Option<String>,
 }

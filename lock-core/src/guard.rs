@@ -414,10 +414,10 @@ impl Watch {
 
     /// Returns why the last renewal failed, or `None` if it succeeded. Use it to explain why
     /// [`expires_within`](Watch::expires_within) has returned. After a loss it is `None`, because the error is then logged
-    /// with the loss.
+    /// with the loss, and [`check`](Watch::check) names it.
     #[must_use]
     pub fn renewal_error(&self) -> Option<Error> {
-        self.held.renewal_error()
+        self.held.renewal_error().filter(|_| matches!(self.held.loss(), None | Some(LossReason::Released)))
     }
 
     fn check_in(&self, operation: &'static str) -> Result<()> {
@@ -427,7 +427,9 @@ impl Watch {
     fn lost_error(&self, operation: &'static str, reason: LossReason) -> Error {
         let driver = self.driver.upgrade();
         let backend = driver.as_ref().map_or("lock-core", |driver| driver.backend.name());
-        let message = format!("the lock is lost: {reason}; stop the work that it guards");
+        let cause = self.held.renewal_error().filter(|_| reason == LossReason::Expired);
+        let cause = cause.map(|error| format!(" (the last one failed: {})", error.message())).unwrap_or_default();
+        let message = format!("the lock is lost: {reason}{cause}; stop the work that it guards");
         let kind = if reason == LossReason::ShutDown { ErrorKind::ShutDown } else { ErrorKind::Lost };
         Error::new(kind, Effect::None, backend, operation, message).with_key(&self.held.grant.claim.key)
     }

@@ -194,7 +194,7 @@ impl<'a> Acquisition<'a> {
                 event = Event::next(driver, &self.stop, waiting, limits, outage.as_ref()) => match event {
                     Event::Waiting => {
                         driver.report.waiting(&self.claim.key, "another client");
-                        self.entry().note_answer();
+                        self.entry().note_waiting(&self.stop);
                     }
                     Event::Closing => return Err(driver.closed_error("acquire")),
                     Event::LimitReached => {

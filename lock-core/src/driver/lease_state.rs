@@ -192,7 +192,7 @@ impl LeaseState {
     pub(super) fn take_changes(&mut self) -> (bool, Option<(HoldEnd, Option<Error>)>) {
         let changed = std::mem::take(&mut self.changed);
         let end = self.unreported.take().map(|end| match end {
-            HoldEnd::Lost(_) => (end, self.take_failure().map(|failure| failure.error)),
+            HoldEnd::Lost(_) => (end, self.last_error().cloned()),
             _ => (end, None),
         });
         (changed, end)

@@ -80,7 +80,12 @@ impl Limits {
 /// Returns the error for a lock that another client held during all of `limit`, or at the only attempt if `limit` is
 /// zero.
 pub(super) fn timed_out(driver: &Driver, key: &LockKey, limit: Duration) -> Error {
-    let message = if limit.is_zero() {
+    let message = if let Some(blocker) = driver.queue.blocker(key) {
+        format!(
+            "the lock was not free within {limit:?}, because {blocker} blocks it beyond its lease; try again later, or \
+             end that with `force_release`"
+        )
+    } else if limit.is_zero() {
         "another client holds the lock; try again later or wait longer".to_owned()
     } else {
         format!("another client held the lock for all of {limit:?}; try again later or wait longer")

@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use super::lease_state::LeaseState;
 use super::metrics::Gauged;
 use super::report::Reporter;
-use crate::backend::Grant;
+use crate::backend::{Grant, Stop};
 use crate::{Error, LockKey, Moment};
 
 /// How many mutexes protect the queues, so that threads with different keys rarely wait for each other.
@@ -41,7 +41,7 @@ struct Slot {
     crowd: Option<Box<Crowd>>,
 }
 
-/// What only a key has that several tasks want, or whose store does not answer. So a key with one holder needs little
+/// What only a key has that a task waits for, or whose store does not answer. So a key with one holder needs little
 /// memory.
 #[derive(Debug, Default)]
 struct Crowd {
@@ -50,6 +50,8 @@ struct Crowd {
     /// Sorted by ticket, and so by arrival.
     waiters: BTreeMap<u64, Arc<WaiterState>>,
     outage: Option<Outage>,
+    /// The signals of the call that has last begun to wait at the store.
+    contender: Option<Stop>,
 }
 
 /// A grant and the state of its lease. It is defined in this module because a lease has an entry in the queue, and the
@@ -110,6 +112,11 @@ impl LocalQueue {
         let ticket = self.next_ticket.fetch_add(1, Ordering::Relaxed);
         slot.crowd().waiters.insert(ticket, Arc::clone(&waiter));
         Err(Waiter { queue, key, ticket, state: Some(waiter), answers: slot.answers })
+    }
+
+    /// Returns what the backend has named as the reason why the tasks that want `key` must wait.
+    pub(crate) fn blocker(&self, key: &LockKey) -> Option<String> {
+        self.slots(key).get(key)?.crowd.as_ref()?.contender.as_ref()?.blocker()
     }
 
     /// Returns an entry that never waits for a turn.
@@ -395,6 +402,14 @@ impl QueueEntry {
             slot.answered |= self.has_turn;
             slot.note_answer();
         }
+    }
+
+    /// Records that the store has answered, and that the call with these signals waits for its turn there.
+    pub(crate) fn note_waiting(&self, stop: &Stop) {
+        if let Some(slot) = self.queue.slots(&self.key).get_mut(&self.key) {
+            slot.crowd().contender = Some(stop.clone());
+        }
+        self.note_answer();
     }
 
     /// Whether the store has answered other tasks since this one arrived. If so, a wait without an answer means
