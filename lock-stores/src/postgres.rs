@@ -9,7 +9,8 @@ use futures_util::future::BoxFuture;
 use lock_core::backend::{Backend, Guarantees, async_trait};
 use lock_core::{ErrorKind, LockGuard, Result};
 use lock_postgres::{Advisory, FenceTransaction, Lease, LeaseOptions, was_idle_too_long};
-use sqlx::{Connection as _, Executor as _, PgConnection};
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{ConnectOptions as _, Connection as _, Executor as _, PgConnection};
 
 use self::floor::PostgresRows;
 use crate::Failure;
@@ -49,7 +50,7 @@ impl Client for PostgresClient {
         const SETTINGS: &str = "SELECT split_part(current_setting('server_version'), ' ', 1), \
                                 current_setting('fsync'), current_setting('synchronous_commit')";
 
-        let mut connection = PgConnection::connect(urls.first()?).await.ok()?;
+        let mut connection = log_in(urls.first()?).await.ok()?;
         let (version, fsync, commit): (String, String, String) =
             sqlx::query_as(SETTINGS).fetch_one(&mut connection).await.ok()?;
         let settings = format!("fsync={fsync}, synchronous_commit={commit}");
@@ -63,7 +64,7 @@ impl Client for PostgresClient {
         let url = &urls[0];
         drop(Lease::connect(url).await?);
         let create = format!("CREATE SCHEMA \"{run}\"");
-        let created = PgConnection::connect(url).await?.execute(create.as_str()).await;
+        let created = log_in(url).await?.execute(create.as_str()).await;
         created.map(drop).map_err(|error| {
             format!("postgres: cannot create a schema ({error}); grant the user the right to CREATE in the database")
                 .into()
@@ -72,7 +73,7 @@ impl Client for PostgresClient {
 
     /// Removes the schema of the run with everything in it. Returns 1, or 0 if there is no such schema.
     async fn remove(&self, urls: &[String], run: &str) -> Result<usize, Failure> {
-        let mut connection = PgConnection::connect(&urls[0]).await?;
+        let mut connection = log_in(&urls[0]).await?;
         let find = sqlx::query("SELECT FROM pg_namespace WHERE nspname = $1").bind(run);
         let found = find.fetch_all(&mut connection).await?.len();
         connection.execute(format!("DROP SCHEMA IF EXISTS \"{run}\" CASCADE").as_str()).await?;
@@ -91,18 +92,18 @@ impl Client for PostgresClient {
 #[async_trait]
 impl Database for PostgresClient {
     async fn begin(&self, url: &str, sql: &str) -> Result<Box<dyn Send>, Failure> {
-        let mut connection = PgConnection::connect(url).await?;
+        let mut connection = log_in(url).await?;
         connection.execute(format!("BEGIN; {sql}").as_str()).await?;
         Ok(Box::new(connection))
     }
 
     async fn read(&self, url: &str, sql: &str) -> Result<i64, Failure> {
-        let mut connection = PgConnection::connect(url).await?;
+        let mut connection = log_in(url).await?;
         Ok(sqlx::query_scalar(sql).fetch_one(&mut connection).await?)
     }
 
     async fn write(&self, url: &str, sql: &str, guard: &LockGuard, fenced: bool) -> Result<bool, Failure> {
-        let mut connection = PgConnection::connect(url).await?;
+        let mut connection = log_in(url).await?;
         let mut transaction = if fenced {
             match guard.begin_fenced(&mut connection).await {
                 Err(error) if error.kind() == ErrorKind::Lost => return Ok(false),
@@ -130,7 +131,7 @@ impl Database for PostgresClient {
         guard: &LockGuard,
         pause: BoxFuture<'_, ()>,
     ) -> Result<(), Failure> {
-        let mut connection = PgConnection::connect(url).await?;
+        let mut connection = log_in(url).await?;
         let mut transaction = connection.begin().await?;
         transaction.execute(sql).await?;
         let fenced = guard.fenced(&mut transaction).await;
@@ -138,6 +139,11 @@ impl Database for PostgresClient {
         transaction.commit().await?;
         Ok(fenced?)
     }
+}
+
+/// A connection without `extra_float_digits`, which a pooler refuses.
+async fn log_in(url: &str) -> sqlx::Result<PgConnection> {
+    url.parse::<PgConnectOptions>()?.extra_float_digits(None).connect().await
 }
 
 /// The server ends an idle session. Otherwise a client that has stopped would keep its lock for ever.

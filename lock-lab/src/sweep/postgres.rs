@@ -34,7 +34,9 @@ impl Postgres {
         let server = PostgresServer::builder().config("authentication_timeout", "2");
         let server = server.config("max_connections", "600").start()?;
         server.query("CREATE TABLE writes (key text)")?;
-        let pooler = has_pooler.then(|| PgBouncer::builder(&server).pool_size(50).start()).transpose()?;
+        // Many runs share it, so only its sizes differ from the defaults.
+        let pooler = PgBouncer::builder(&server).default_settings().pool_size(50).config("max_client_conn", "1000");
+        let pooler = has_pooler.then(|| pooler.start()).transpose()?;
         Ok(Arc::new(Self { strategy, pooler, server, is_migrated: AtomicBool::new(false) }))
     }
 }

@@ -16,6 +16,9 @@ use crate::{Process, TempFolder};
 /// How long it may take until it answers; it usually takes some milliseconds.
 const START_LIMIT: Duration = Duration::from_secs(30);
 
+/// The settings with which the pooler accepts more than a new installation.
+const CONCESSIONS: &str = "max_client_conn = 1000\nignore_startup_parameters = extra_float_digits\n";
+
 /// A private `PgBouncer` in front of a [`PostgresServer`], with a reserved port and a temporary folder. Dropping it
 /// kills the pooler and removes the folder. The same happens when this process is killed.
 ///
@@ -23,8 +26,10 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 /// the transactions of one client run on several connections, and everything that needs a session fails, such as
 /// LISTEN, session locks and prepared statements.
 ///
-/// It ignores the parameter `extra_float_digits`, which some clients set. The program is `pgbouncer` on PATH or in
-/// `/usr/sbin`, or the one in the variable `HASP_PGBOUNCER`. It needs Linux.
+/// It accepts 1,000 clients and ignores the parameter `extra_float_digits`, which `sqlx` sets. A new installation does
+/// neither, so test with [`default_settings`](PgBouncerBuilder::default_settings) what must work everywhere.
+///
+/// The program is `pgbouncer` on PATH or in `/usr/sbin`, or the one in the variable `HASP_PGBOUNCER`. It needs Linux.
 ///
 /// # Examples
 ///
@@ -32,7 +37,7 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 /// use lock_testkit::{PgBouncer, PostgresServer};
 ///
 /// let server = PostgresServer::start()?;
-/// let pooler = PgBouncer::start(&server)?;
+/// let pooler = PgBouncer::builder(&server).default_settings().start()?;
 /// println!("connect to {}", pooler.url());
 /// # Ok::<(), std::io::Error>(())
 /// ```
@@ -60,7 +65,7 @@ impl PgBouncer {
 
     /// Configures a pooler.
     pub fn builder(server: &PostgresServer) -> PgBouncerBuilder<'_> {
-        PgBouncerBuilder { server, config: "pool_mode = transaction\n".to_owned() }
+        PgBouncerBuilder { server, concessions: CONCESSIONS, config: "pool_mode = transaction\n".to_owned() }
     }
 
     /// The pooler's address: 127.0.0.1 and a port that stays the same while this value lives.
@@ -155,10 +160,18 @@ impl fmt::Debug for PgBouncer {
 #[must_use = "a builder starts nothing until `start` is called"]
 pub struct PgBouncerBuilder<'a> {
     server: &'a PostgresServer,
+    concessions: &'static str,
     config: String,
 }
 
 impl PgBouncerBuilder<'_> {
+    /// Leaves all settings as in a new installation, except for the mode, the logins, and those of this builder. So the
+    /// pooler accepts 100 clients, and refuses one that sets `extra_float_digits`.
+    pub const fn default_settings(mut self) -> Self {
+        self.concessions = "";
+        self
+    }
+
     /// Uses session mode: a connection to the server belongs to one client until that client disconnects.
     pub fn session_mode(self) -> Self {
         self.config("pool_mode", "session")
@@ -213,8 +226,8 @@ impl PgBouncerBuilder<'_> {
             "[databases]\n{NAME} = host=127.0.0.1 port={server}\n\
              [pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir = {folder}\n\
              auth_type = hba\nauth_hba_file = {folder}/logins\nauth_file = {folder}/users\nadmin_users = {NAME}\n\
-             max_client_conn = 1000\nignore_startup_parameters = extra_float_digits\n{}",
-            self.config
+             {}{}",
+            self.concessions, self.config
         )
     }
 }
