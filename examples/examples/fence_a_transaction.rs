@@ -41,8 +41,9 @@ impl Instance {
         let guard = self.locks.lock(format!("orders/{order}"))?.acquire_within(Duration::from_secs(2)).await?;
         self.provider.acquire().await?.forget();
 
-        let mut transaction = self.db.begin().await?;
-        guard.fenced(&mut transaction).await?;
+        // The server drops this future if the customer leaves. Unlike `self.db.begin()`, this begin survives that.
+        let mut connection = self.db.acquire().await?;
+        let mut transaction = guard.begin_fenced(&mut connection).await?;
         let write = sqlx::query("UPDATE orders SET paid_through = $2 WHERE id = $1").bind(order).bind(self.name);
         write.execute(&mut *transaction).await?;
         transaction.commit().await?;

@@ -9,10 +9,12 @@ use lock_core::backend::{
 };
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
 use sqlx::postgres::PgRow;
-use sqlx::{ConnectOptions as _, Executor as _, PgPool, Row as _};
+use sqlx::{Executor as _, PgPool, Row as _};
 use tokio::sync::Mutex;
 
+use crate::LeaseOptions;
 use crate::error::{self, Failure, explain};
+use crate::login::{Limits, log_in};
 use crate::row::id;
 use crate::server::Server;
 use crate::sessions::{IdleSessions, Session};
@@ -21,7 +23,7 @@ use crate::value::literal;
 
 const NAME: &str = "postgres-advisory";
 
-/// The longest time that one request may take, including a new connection.
+/// The longest time that the answer to one request may take.
 const REQUEST_LIMIT: Duration = Duration::from_secs(1);
 
 /// How often a waiter tries again.
@@ -138,9 +140,8 @@ impl Advisory {
     }
 
     async fn open(&self) -> Result<Session, Failure> {
-        let server = self.server.options().disable_statement_logging().application_name("hasp");
-        let opened = timeout(REQUEST_LIMIT, server.connect()).await;
-        opened.map_err(|_elapsed| Failure::Limit(REQUEST_LIMIT))?.map(Session::new).map_err(Failure::Connect)
+        let limits = Limits { request: REQUEST_LIMIT, connect: LeaseOptions::CONNECT_LIMIT };
+        log_in(self.server.options().application_name("hasp"), limits).await.map(Session::new)
     }
 
     async fn attempt(&self, claim: &Claim) -> Result<Option<Grant>> {

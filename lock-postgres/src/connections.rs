@@ -1,17 +1,16 @@
-use lock_core::backend::timeout;
 use std::fmt;
-use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_core::backend::timeout;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
-use sqlx::{ConnectOptions as _, Executor as _, Row as _};
-use tokio::runtime::{Handle, Id};
-use tokio::sync::Semaphore;
-use tokio::task::AbortHandle;
+use sqlx::{Executor as _, Row as _};
+use tokio::runtime::Handle;
 
 use crate::error::Failure;
+use crate::login::Limits;
+use crate::pool::{Lent, NextLogin, Pool, Purpose};
 use crate::server::Server;
 use crate::statement::{LOCK_LIMIT, Statement};
 use crate::value::Value;
@@ -19,26 +18,22 @@ use crate::value::Value;
 /// How often one call sends a statement that the server undid because of a conflict.
 const TRIES: u32 = 4;
 
-/// How long a request waits for a free connection, in request limits. Each connection becomes free within one.
-const QUEUE: u32 = 10;
+/// How long a migration may take, in request limits.
+const MIGRATION: u32 = 10;
+
+/// Begins the text of a transaction. After a wait, its statements see what others have committed, and they do not
+/// conflict with those of other locks. The default of the database or the role may be another level.
+const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 
 /// Connections that only we use. A pool of the client crate sends a further request whenever a connection is taken.
 /// And if a program waited for locks with all connections of its own pool, the holders of the locks could not renew them.
 pub(crate) struct Connections {
-    server: Server,
+    next_login: NextLogin,
     has_pooler: bool,
-    limit: Duration,
+    limits: Limits,
     count: usize,
-    runtimes: Mutex<Vec<Arc<OfRuntime>>>,
-}
-
-/// The connections of one runtime. Another runtime cannot use them, because this one drives their sockets.
-struct OfRuntime {
-    runtime: Id,
-    /// A task that ends with the runtime.
-    life: AbortHandle,
-    free: Semaphore,
-    idle: Mutex<Vec<PgConnection>>,
+    /// One for each runtime.
+    pools: Mutex<Vec<Arc<Pool>>>,
 }
 
 /// The answer to a request.
@@ -51,9 +46,14 @@ pub(crate) struct Answer {
 }
 
 impl Connections {
-    /// At most `count` requests run at the same time on one runtime.
-    pub(crate) const fn new(server: Server, has_pooler: bool, count: usize, limit: Duration) -> Self {
-        Self { server, has_pooler, limit, count, runtimes: Mutex::new(Vec::new()) }
+    /// At most `count` requests and a renewal run at the same time on one runtime.
+    pub(crate) fn new(server: Server, has_pooler: bool, count: usize, limits: Limits) -> Self {
+        let next_login = Arc::new(move || match has_pooler {
+            // A pooler refuses `extra_float_digits`, which the client crate sends otherwise.
+            true => server.options().extra_float_digits(None),
+            false => with_settings(server.options(), limits.request),
+        });
+        Self { next_login, has_pooler, limits, count, pools: Mutex::default() }
     }
 
     pub(crate) fn has_pooler(&self) -> bool {
@@ -61,160 +61,132 @@ impl Connections {
     }
 
     pub(crate) fn limit(&self) -> Duration {
-        self.limit
+        self.limits.request
     }
 
-    /// Runs one statement. If the server had closed the connection while it was idle, the statement is sent again over a
-    /// new one, so it must be one that may be repeated.
+    /// Runs one statement. If the server had closed the connection while it was idle, the statement is sent again over
+    /// another one, so it must be one that may be repeated.
     ///
     /// If the future is dropped, its connection is closed, because a reply may still arrive on it.
     pub(crate) async fn run(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Answer, Failure> {
-        let own = self.of_this_runtime();
-        let permit = timeout(self.limit * QUEUE, own.free.acquire()).await;
-        let Ok(_permit) = permit else { return Err(Failure::AllInUse(self.count)) };
-        timeout(self.limit, self.run_without_limit(&own, statement, values)).await.unwrap_or_else(|_elapsed| {
-            // The others may be as dead as this one.
-            own.idle().clear();
-            Err(Failure::Limit(self.limit))
-        })
+        self.request(Purpose::Other, Sql::Statement(statement, values), self.limit()).await
     }
 
-    /// Runs SQL text of several statements in one transaction. After a wait, it sees what others have committed.
+    /// As [`run`](Self::run), but ahead of all other requests.
+    pub(crate) async fn renew(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Answer, Failure> {
+        self.request(Purpose::Renewal, Sql::Statement(statement, values), self.limit()).await
+    }
+
+    /// Runs SQL text of several statements in one transaction.
     pub(crate) async fn execute(&self, sql: &str) -> Result<(), Failure> {
-        let sql = format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {sql}");
-        let run = async {
-            let mut connection = self.connect().await?;
-            connection.execute(sql.as_str()).await.map_err(Failure::Request)?;
-            Ok(())
-        };
-        timeout(self.limit * 10, run).await.unwrap_or(Err(Failure::Limit(self.limit * 10)))
+        let sql = format!("{READ_COMMITTED}; {sql}");
+        self.request(Purpose::Other, Sql::Text(&sql), self.limit().saturating_mul(MIGRATION)).await.map(drop)
     }
 
     /// Connects, and checks that this is the primary server and not a pooler (unless the options name one).
     pub(crate) async fn check(&self) -> Result<(), Failure> {
-        let check = async {
-            let mut connection = self.connect().await?;
-            // Another session than the one that we have configured can only come from a pooler.
-            let sql = "SELECT coalesce(current_setting('hasp.direct', true), '') = 'yes', pg_is_in_recovery()";
-            let row = connection.fetch_one(sql).await.map_err(Failure::Request)?;
-            let read = || Ok((row.try_get(0)?, row.try_get(1)?));
-            match read().map_err(Failure::Request)? {
-                (_, true) => Err(Failure::Replica),
-                (false, _) if !self.has_pooler => Err(Failure::Pooler),
-                _ => {
-                    self.of_this_runtime().idle().push(connection);
-                    Ok(())
-                }
-            }
+        // Another session than the one that we have configured can only come from a pooler.
+        let sql = format!(
+            "{READ_COMMITTED}; SELECT coalesce(current_setting('hasp.direct', true), '') = 'yes', pg_is_in_recovery()"
+        );
+        // A pooler logs in to the server only now.
+        let limit = if self.has_pooler { self.limits.connect } else { self.limit() };
+        let Answer { rows, .. } = self.request(Purpose::Other, Sql::Text(&sql), limit).await?;
+        let read = || {
+            let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+            Ok((row.try_get(0)?, row.try_get(1)?))
         };
-        timeout(self.limit, check).await.unwrap_or(Err(Failure::Limit(self.limit)))
+        match read().map_err(Failure::Request)? {
+            (_, true) => Err(Failure::Replica),
+            (false, _) if !self.has_pooler => Err(Failure::Pooler),
+            _ => Ok(()),
+        }
     }
 
-    async fn run_without_limit(
-        &self,
-        own: &OfRuntime,
-        statement: &Statement,
-        values: &[Value<'_>],
-    ) -> Result<Answer, Failure> {
-        let mut is_repeated = false;
-        let answer = self.run_with_repetitions(own, statement, values, &mut is_repeated).await;
-        answer.map_err(|failure| if is_repeated { failure.of_repetition() } else { failure })
-    }
-
-    async fn run_with_repetitions(
-        &self,
-        own: &OfRuntime,
-        statement: &Statement,
-        values: &[Value<'_>],
-        is_repeated: &mut bool,
-    ) -> Result<Answer, Failure> {
-        let mut tries = 1;
-        loop {
-            let idle = own.idle().pop();
-            let was_idle = idle.is_some();
-            let mut connection = match idle {
-                Some(connection) => connection,
-                None => self.connect().await?,
+    async fn request(&self, purpose: Purpose, sql: Sql<'_>, limit: Duration) -> Result<Answer, Failure> {
+        let (pool, began) = (self.pool(), Moment::now());
+        let (mut tries, mut is_repeated) = (1, false);
+        let failure = loop {
+            let mut lent = match pool.take(purpose).await {
+                Ok(lent) => lent,
+                Err(failure) => break failure,
             };
             let sent_at = Moment::now();
-            let failure = match self.send(&mut connection, statement, values).await {
-                Ok(rows) => {
-                    own.idle().push(connection);
-                    return Ok(Answer { sent_at, rows, is_repeated: *is_repeated });
-                }
-                Err(error) => Failure::Request(error),
+            let failure = match self.send_within(limit, &pool, &mut lent, sql).await {
+                Ok(rows) => return Ok(Answer { sent_at, rows, is_repeated }),
+                Err(failure) => failure,
             };
-            if failure.keeps_connection() {
-                own.idle().push(connection);
-            } else if failure.is_closed() {
-                // The server has probably closed all of them.
-                own.idle().clear();
-            }
-            *is_repeated |= failure.is_closed();
-            let may_repeat = failure.may_be_repeated() || was_idle && failure.is_closed();
+            is_repeated |= failure.is_closed();
+            let may_repeat = failure.may_be_repeated() || failure.is_closed() && lent.was_open_before(began);
             if !may_repeat || tries == TRIES {
-                return Err(failure);
+                break failure;
             }
             tries += 1;
-        }
+        };
+        Err(if is_repeated { Failure::Repeated(Some(failure.into())) } else { failure })
     }
 
-    async fn connect(&self) -> Result<PgConnection, Failure> {
-        let options = self.server.options().disable_statement_logging();
-        // A pooler refuses `extra_float_digits`, which the client crate sends otherwise.
-        let options =
-            if self.has_pooler { options.extra_float_digits(None) } else { with_settings(options, self.limit) };
-        options.connect().await.map_err(Failure::Connect)
-    }
-
-    async fn send(
+    /// Sends a request once, and decides which connections are used further.
+    async fn send_within(
         &self,
-        connection: &mut PgConnection,
-        statement: &Statement,
-        values: &[Value<'_>],
-    ) -> Result<Vec<PgRow>, sqlx::Error> {
-        if self.has_pooler {
-            return connection.fetch_all(statement.for_pooler(values).as_str()).await;
+        limit: Duration,
+        pool: &Pool,
+        lent: &mut Lent,
+        sql: Sql<'_>,
+    ) -> Result<Vec<PgRow>, Failure> {
+        let answer = match timeout(limit, self.send(lent.for_request(), sql)).await {
+            Ok(answer) => answer.map_err(Failure::Request),
+            Err(_elapsed) if self.has_pooler => Err(Failure::PoolerLimit(limit)),
+            Err(_elapsed) => Err(Failure::Limit(limit)),
+        };
+        match &answer {
+            Err(failure) if !failure.keeps_connection() => pool.doubt_the_idle(),
+            _ => lent.keep(),
         }
-        let query = values.iter().fold(sqlx::query(&statement.sql), |query, value| value.bind(query));
-        query.fetch_all(connection).await
+        answer
     }
 
-    fn of_this_runtime(&self) -> Arc<OfRuntime> {
+    async fn send(&self, connection: &mut PgConnection, sql: Sql<'_>) -> Result<Vec<PgRow>, sqlx::Error> {
+        match sql {
+            Sql::Text(text) => connection.fetch_all(text).await,
+            Sql::Statement(statement, values) if self.has_pooler => {
+                let (limit, statement) = (millis(self.limit()), statement.for_pooler(values));
+                let text = format!("{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; {statement}");
+                connection.fetch_all(text.as_str()).await
+            }
+            Sql::Statement(statement, values) => {
+                let query = values.iter().fold(sqlx::query(&statement.sql), |query, value| value.bind(query));
+                query.fetch_all(connection).await
+            }
+        }
+    }
+
+    /// The pool of the current runtime.
+    fn pool(&self) -> Arc<Pool> {
         let runtime = Handle::current().id();
-        let mut runtimes = self.runtimes.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(own) = runtimes.iter().find(|own| own.runtime == runtime) {
+        let mut pools = self.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(own) = pools.iter().find(|pool| pool.runtime() == runtime) {
             return Arc::clone(own);
         }
-        runtimes.retain(|other| !other.life.is_finished());
-        let own = Arc::new(OfRuntime::new(runtime, self.count));
-        runtimes.push(Arc::clone(&own));
+        pools.retain(|other| !other.has_ended());
+        let own = Arc::new(Pool::new(Arc::clone(&self.next_login), self.limits, self.count));
+        pools.push(Arc::clone(&own));
         own
-    }
-}
-
-impl OfRuntime {
-    fn new(runtime: Id, count: usize) -> Self {
-        let life = tokio::spawn(pending::<()>()).abort_handle();
-        Self { runtime, life, free: Semaphore::new(count), idle: Mutex::default() }
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<PgConnection>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for OfRuntime {
-    fn drop(&mut self) {
-        self.life.abort();
     }
 }
 
 impl fmt::Debug for Connections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The options contain a password.
-        f.debug_struct("Connections").field("host", &self.server.options().get_host()).finish_non_exhaustive()
+        f.debug_struct("Connections").field("host", &(self.next_login)().get_host()).finish_non_exhaustive()
     }
+}
+
+/// What a request sends.
+#[derive(Clone, Copy)]
+enum Sql<'a> {
+    Statement(&'a Statement, &'a [Value<'a>]),
+    Text(&'a str),
 }
 
 /// The settings of our sessions. A pooler refuses them, or forgets them.
@@ -224,8 +196,13 @@ fn with_settings(options: PgConnectOptions, limit: Duration) -> PgConnectOptions
         // A grant must be on disk, and on the synchronous replicas, before the client acts on it.
         ("synchronous_commit", "on".to_owned()),
         ("default_transaction_isolation", r"read\ committed".to_owned()),
-        ("lock_timeout", LOCK_LIMIT.min(limit / 2).as_millis().max(1).to_string()),
-        ("statement_timeout", limit.as_millis().max(1).to_string()),
+        ("lock_timeout", millis(LOCK_LIMIT.min(limit / 2)).to_string()),
+        ("statement_timeout", millis(limit).to_string()),
         ("hasp.direct", "yes".to_owned()),
     ])
+}
+
+/// A limit in the range of the server's settings, where 0 means none.
+fn millis(limit: Duration) -> i32 {
+    i32::try_from(limit.as_millis()).unwrap_or(i32::MAX).max(1)
 }

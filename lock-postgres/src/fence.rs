@@ -1,7 +1,8 @@
 use lock_core::{Effect, Error, ErrorKind, LockGuard, Result};
 use sqlx::postgres::PgTransactionManager;
-use sqlx::{Connection as _, Executor as _, PgConnection, Postgres, Transaction, TransactionManager as _};
+use sqlx::{Executor as _, PgConnection, Postgres, Transaction, TransactionManager as _};
 
+use crate::begin::begin;
 use crate::error::{Failure, explain};
 use crate::fence_statement::{FenceStatement, NAME};
 
@@ -31,7 +32,9 @@ const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction 
 /// `transaction_timeout` (PostgreSQL 17). Shorter limits of the program stay. After such a limit the next statement, also
 /// the commit, fails, and nothing was written: see [`was_idle_too_long`].
 ///
-/// `PREPARE TRANSACTION` keeps the fence until `COMMIT PREPARED`, without a limit.
+/// If the client stops inside a statement, such as a COPY, a client that wants the lock ends the transaction a second
+/// after the lease, if its user may. Otherwise `inspect` and the waiter's error name the transaction, and
+/// `force_release` ends it. `PREPARE TRANSACTION` keeps the fence until `COMMIT PREPARED`, without a limit.
 ///
 /// # Examples
 ///
@@ -43,8 +46,8 @@ const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction 
 /// let locks = Locks::new(Lease::from_pool(&pool, LeaseOptions::new()).await?);
 /// let guard = locks.lock("orders/42")?.acquire().await?;
 ///
-/// let mut transaction = pool.begin().await?;
-/// guard.fenced(&mut transaction).await?;
+/// let mut connection = pool.acquire().await?;
+/// let mut transaction = guard.begin_fenced(&mut connection).await?;
 /// sqlx::query("UPDATE orders SET state = 'paid' WHERE id = 42").execute(&mut *transaction).await?;
 /// transaction.commit().await?;
 /// guard.release().await?;
@@ -71,7 +74,9 @@ pub trait FenceTransaction {
     /// If the future is dropped, roll the transaction back: it may not be fenced.
     fn fenced(&self, transaction: &mut Transaction<'_, Postgres>) -> impl Future<Output = Result<()>> + Send;
 
-    /// Begins a fenced transaction. The fence travels with the BEGIN, so it costs no further request.
+    /// Begins a fenced transaction. Use it wherever the future may be dropped, as in the handler of a web service: a
+    /// dropped `begin` of the client crate leaves its connection inside the transaction. This takes three round trips,
+    /// one more than `begin` and [`fenced`](FenceTransaction::fenced).
     ///
     /// To use a connection of a pool, take it with `pool.acquire()`. For another isolation level than the default, use
     /// `begin_with` of the client crate and [`fenced`](FenceTransaction::fenced).
@@ -82,8 +87,8 @@ pub trait FenceTransaction {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, close the connection: it may be inside the transaction. This is so for every `begin` of
-    /// the client crate.
+    /// Cancel safe: the transaction is rolled back. If the server has refused the fence meanwhile, the next statement on
+    /// the connection returns that error instead of running; a pool replaces the connection.
     fn begin_fenced<'c>(
         &self,
         connection: &'c mut PgConnection,
@@ -123,8 +128,7 @@ impl FenceTransaction for LockGuard {
             return Err(error(self, ErrorKind::InvalidInput, says));
         }
         // The server runs both in one transaction. If the fence fails, BEGIN does not run, and no transaction is left open.
-        let begin = format!("{}; BEGIN", fence(self)?);
-        connection.begin_with(begin).await.map_err(|failure| refused(self, failure))
+        begin(connection, format!("{}; BEGIN", fence(self)?)).await.map_err(|failure| refused(self, failure))
     }
 }
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind, LockGuard, Result};
 
-use crate::error::FENCE_LOST;
 use crate::fence_function::FenceFunction;
+use crate::meaning::FENCE_LOST;
 use crate::row::id;
 use crate::value::literal;
 

@@ -1,7 +1,7 @@
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lock_core::backend::wait::{self, Attempt};
@@ -9,21 +9,23 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
 use sqlx::postgres::PgRow;
 use sqlx::{PgPool, Row as _};
 use tokio::time::sleep;
 
+use crate::blockers::Blockers;
 use crate::connections::{Answer, Connections};
-use crate::error::{self, Failure, TOO_MANY_CONNECTIONS, explain, invalid};
+use crate::error::{self, Failure, explain, invalid};
 use crate::fence_function::FenceFunction;
+use crate::login::Limits;
 use crate::names::Names;
 use crate::row::{Reply, duration, id, token};
 use crate::server::Server;
 use crate::statement::Statement;
 use crate::statements::Statements;
 use crate::ttl::{self, micros};
-use crate::upkeep::Upkeep;
+use crate::upkeep::{RETENTIONS, Upkeep};
 use crate::value::Value;
 use crate::wake_ups::{Waiter, WakeUps};
 use crate::{LeaseOptions, migration};
@@ -37,6 +39,9 @@ const LOOKS: u32 = 5;
 /// waiter when that transaction ends.
 const LOCKED: Duration = Duration::from_millis(250);
 
+/// How often a waiter asks which transaction blocks the lock. That reads all locks of the server.
+const BLOCKERS: Duration = Duration::from_secs(1);
+
 /// How many leases one statement renews, so that it ends well before its limit.
 const BATCH: usize = 1_000;
 
@@ -47,8 +52,8 @@ const BATCH: usize = 1_000;
 ///
 /// # Tables
 ///
-/// - `hasp_lease` has one row for each lock that was used within the last day: its name, the claim that holds it, the
-///   fencing token, the end of the lease and the label.
+/// - `hasp_lease` has one row for each lock that was used within the [retention](field@LeaseOptions::retention): its
+///   name, the claim that holds it, the fencing token, the end of the lease and the label.
 /// - `hasp_waiter` has one row for each waiter, so that a release wakes only the next one.
 ///
 /// [`migrate`](Lease::migrate) creates them, with functions for fenced transactions and for clients behind a pooler.
@@ -57,14 +62,15 @@ const BATCH: usize = 1_000;
 /// # Rights
 ///
 /// A user of locks needs SELECT, INSERT, UPDATE and DELETE on both tables. A user that only fences transactions needs
-/// SELECT and UPDATE on `hasp_lease`. The user that calls `migrate` needs CREATE on the schema. Since PostgreSQL 15,
+/// SELECT and UPDATE on `hasp_lease`. The user that creates the tables needs CREATE on the schema. Since PostgreSQL 15,
 /// only the owner of the database has it on the schema `public`.
 ///
 /// # Connections
 ///
 /// Locks have their own connections: up to four for acquisitions and releases
-/// ([`LeaseOptions::connections`](field@LeaseOptions::connections)), one for renewals, and one for the messages that
-/// wake waiters. A program with several tokio runtimes has them for each of these.
+/// ([`LeaseOptions::connections`](field@LeaseOptions::connections)), one more for renewals, and one for the messages
+/// that wake waiters. A renewal takes any of the first five that works, so it needs no new login. A program with several
+/// tokio runtimes has them for each of these.
 ///
 /// # Examples
 ///
@@ -85,10 +91,7 @@ const BATCH: usize = 1_000;
 pub struct Lease {
     names: Names,
     statements: Arc<Statements>,
-    /// For acquisitions and releases.
     connections: Arc<Connections>,
-    /// For renewals, so that they never wait for the others.
-    renewals: Connections,
     /// `None` through a pooler, which delivers no messages.
     wake_ups: Option<WakeUps>,
     poll_interval: Duration,
@@ -173,20 +176,35 @@ impl Lease {
     }
 
     async fn new(server: Server, options: LeaseOptions) -> Result<Self> {
-        let LeaseOptions { prefix, schema, request_limit, connections, pooler, poll_interval } = options;
-        if request_limit.is_zero() || connections == 0 {
-            return Err(invalid("connect", "`request_limit` or `connections` is zero; leave it out or set it higher"));
+        let LeaseOptions {
+            prefix,
+            schema,
+            request_limit,
+            connect_limit,
+            connections,
+            pooler,
+            poll_interval,
+            retention,
+        } = options;
+        if request_limit.is_zero() || connect_limit.is_zero() || connections == 0 {
+            let says = "`request_limit`, `connect_limit` or `connections` is zero; leave it out or set it higher";
+            return Err(invalid("connect", says));
         }
+        if !RETENTIONS.contains(&retention) {
+            let says = format!("a retention of {retention:?} is not valid; use one from a minute to a year");
+            return Err(invalid("connect", says));
+        }
+        let limits = Limits { request: request_limit, connect: connect_limit.max(request_limit) };
         let names = Names::new(&prefix, schema.as_deref())?;
         let statements = Arc::new(Statements::new(&names, str::to_owned));
         let fence = Arc::new(FenceFunction::new(&names));
-        let wake_ups = (!pooler).then(|| WakeUps::new(server.clone(), names.channel(), request_limit));
-        let open = |count| Connections::new(server.clone(), pooler, count, request_limit);
-        let (connections, renewals) = (Arc::new(open(connections)), open(1));
+        let wake_ups = (!pooler).then(|| WakeUps::new(server.clone(), names.channel(), limits));
+        let connections = Arc::new(Connections::new(server.clone(), pooler, connections, limits));
         connections.check().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
-        let upkeep = Upkeep::new(Arc::clone(&connections), Arc::clone(&statements));
-        let lease = Self { names, statements, connections, renewals, wake_ups, poll_interval, fence, upkeep };
+        let upkeep = Upkeep::new(Arc::clone(&connections), Arc::clone(&statements), retention);
+        let lease = Self { names, statements, connections, wake_ups, poll_interval, fence, upkeep };
         lease.find_function().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
+        lease.upkeep.run_at_start().await;
         Ok(lease)
     }
 
@@ -201,7 +219,8 @@ impl Lease {
     }
 
     /// Creates the tables and functions, if they are missing. It may be called each time the program starts, also by
-    /// several clients at once. The user needs the right to create tables in the schema.
+    /// several clients at once. If there is nothing to do, it needs no right. Otherwise the user needs the right to
+    /// create tables in the schema, and must own those that exist.
     ///
     /// To create them with other tools, use the SQL of [`migration`](Lease::migration).
     ///
@@ -227,7 +246,7 @@ impl Lease {
         migration::sql(&self.statements, &self.names, self.connections.has_pooler())
     }
 
-    /// Deletes the rows of locks that nobody has held for a day, as this client does once a minute.
+    /// Deletes the rows of locks that nobody has held within the retention, as this client does once a minute.
     #[doc(hidden)]
     pub async fn sweep(&self) -> Result<()> {
         self.upkeep.run().await.map_err(|failure| explain(failure, NAME, "sweep"))
@@ -240,11 +259,33 @@ impl Lease {
         let changed = Statements::new(&self.names, change);
         changed.acquire.set_callable(self.statements.acquire.is_callable());
         self.statements = Arc::new(changed);
-        self.upkeep = Upkeep::new(Arc::clone(&self.connections), Arc::clone(&self.statements));
+        self.upkeep = self.upkeep.with_statements(Arc::clone(&self.statements));
         self
     }
 
-    async fn attempt(&self, claim: &Claim, id: &str, waiting: Option<&Waiting>) -> Result<Attempt> {
+    /// Tries once. If the lease has ended but a transaction blocks the lock, ends that one if its client has stopped,
+    /// or else names it.
+    async fn attempt(&self, caller: &Caller<'_>, waiting: Option<&Waiting>) -> Result<Attempt> {
+        let Caller { claim, id, stop, .. } = caller;
+        let mut attempt = self.take(claim, id, waiting).await?;
+        // The answer "locked" stands even if this search fails.
+        if attempt.is_none()
+            && caller.may_ask_for_blockers()
+            && let Ok((has_ended_one, blocker)) = self.blockers().end_stalled(&claim.key).await
+        {
+            stop.report_blocker(blocker.as_ref().map(ToString::to_string));
+            if has_ended_one {
+                attempt = self.take(claim, id, waiting).await?;
+            }
+        }
+        if attempt.is_some() {
+            stop.report_blocker(None);
+        }
+        Ok(attempt.unwrap_or(Attempt::Busy { remaining: Some(LOCKED) }))
+    }
+
+    /// Returns `None` if the lock is free, but another transaction has locked its row.
+    async fn take(&self, claim: &Claim, id: &str, waiting: Option<&Waiting>) -> Result<Option<Attempt>> {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = micros(claim.lease.ttl(), NAME, "acquire").map_err(|error| error.with_key(&claim.key))?;
         let (mut looks, mut is_repeated) = (0, false);
@@ -264,7 +305,7 @@ impl Lease {
                 // arrive after this claim has been granted the lock.
                 Err(failure @ Failure::Request(_)) if failure.sqlstate().as_deref() == Some("55P03") => {
                     self.free(&claim.key, &format!("not {id}"), "acquire").await?;
-                    return Ok(Attempt::Busy { remaining: Some(LOCKED) });
+                    return Ok(None);
                 }
                 answer => answer.map_err(explain)?,
             };
@@ -276,7 +317,7 @@ impl Lease {
                     let grant = Grant::new(claim.clone(), sent_at, Duration::from_micros(ttl.unsigned_abs()))
                         .with_fencing_token(token)
                         .with_state(Arc::clone(&self.fence) as _);
-                    return Ok(Attempt::Granted(grant));
+                    return Ok(Some(Attempt::Granted(grant)));
                 }
                 Some(Reply::Held { remaining, entered }) => {
                     let must_look = entered.is_some_and(|(ticket, is_first)| {
@@ -288,16 +329,14 @@ impl Lease {
                     // A release at the same moment did not see the new entry, and woke nobody if the queue was empty. So
                     // look once more. If messages do not arrive yet, the waiter is woken when they do.
                     if !must_look {
-                        return Ok(Attempt::Busy { remaining: Some(remaining) });
+                        return Ok(Some(Attempt::Busy { remaining: Some(remaining) }));
                     }
                 }
                 // The other transaction may be the first request of this claim, which may still be granted.
                 Some(Reply::Locked) | None if looks == LOOKS && is_repeated => {
                     return Err(explain(Failure::Repeated(None)));
                 }
-                Some(Reply::Locked) | None if looks == LOOKS => {
-                    return Ok(Attempt::Busy { remaining: Some(LOCKED) });
-                }
+                Some(Reply::Locked) | None if looks == LOOKS => return Ok(None),
                 Some(Reply::Locked) => sleep(Duration::from_millis(u64::from(looks))).await,
                 None => {}
             }
@@ -306,9 +345,10 @@ impl Lease {
     }
 
     /// Waits in the queue. A free lock costs one request.
-    async fn wait(&self, wake_ups: &WakeUps, claim: &Claim, id: &str, stop: &Stop) -> Result<Option<Grant>> {
+    async fn wait(&self, wake_ups: &WakeUps, caller: &Caller<'_>) -> Result<Option<Grant>> {
+        let Caller { claim, id, stop, .. } = caller;
         let waiting = Waiting { waiter: wake_ups.wait_for(&claim.key, id), ticket: AtomicI64::new(0) };
-        let granted = wait::subscribed(stop, || self.attempt(claim, id, Some(&waiting)), &waiting.waiter).await;
+        let granted = wait::subscribed(stop, || self.attempt(caller, Some(&waiting)), &waiting.waiter).await;
         if let Ok(Some(_)) = granted {
             return granted;
         }
@@ -318,6 +358,10 @@ impl Lease {
             // The entry that is left is only a hint, and ends by itself.
             granted => granted,
         }
+    }
+
+    fn blockers(&self) -> Blockers<'_> {
+        Blockers { connections: &self.connections, statements: &self.statements }
     }
 
     async fn leave(&self, key: &LockKey, id: &str, operation: &'static str) -> Result<()> {
@@ -340,7 +384,7 @@ impl Lease {
             return if answer.is_repeated { Err(Failure::Repeated(None)) } else { Ok(Release::NotHeld) };
         };
         let was_held = row.try_get("was_held").map_err(Failure::Request)?;
-        self.upkeep.run_if_due();
+        self.upkeep.run_if_due(1);
         Ok(if was_held { Release::Released } else { Release::NotHeld })
     }
 
@@ -354,13 +398,7 @@ impl Lease {
         let claims: Vec<_> = ids.iter().map(String::as_str).collect();
         let values =
             [Value::Texts(&names), Value::Texts(&claims), Value::Integers(&wanted), Value::Booleans(&are_last)];
-        let answer = match self.renewals.run(&self.statements.renew, &values).await {
-            // Other clients may have used up the connections of the server after this one acquired its locks.
-            Err(failure) if failure.sqlstate().as_deref() == Some(TOO_MANY_CONNECTIONS) => {
-                self.connections.run(&self.statements.renew, &values).await
-            }
-            answer => answer,
-        };
+        let answer = self.connections.renew(&self.statements.renew, &values).await;
         let answer = answer.and_then(|Answer { sent_at, rows, .. }| {
             let read = |row: &PgRow| Ok((row.try_get("claim")?, row.try_get("answer")?));
             let answers: HashMap<String, String> =
@@ -368,7 +406,7 @@ impl Lease {
             Ok((sent_at, answers))
         });
         let answer = answer.map_err(|failure| explain(failure, NAME, "renew"));
-        self.upkeep.run_if_due();
+        self.upkeep.run_if_due(0);
         let renewals = batch.iter().zip(&ids).zip(ttls).map(|((renew, id), ttl)| {
             let renewal = || {
                 let (ttl, (sent_at, answers)) = (ttl?, answer.as_ref().map_err(Clone::clone)?);
@@ -396,17 +434,17 @@ impl Backend for Lease {
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        match self.attempt(claim, &id(claim), None).await? {
+        match self.attempt(&Caller::new(claim, &Stop::new()), None).await? {
             Attempt::Granted(grant) => Ok(Some(grant)),
             Attempt::Busy { .. } => Ok(None),
         }
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        let id = id(claim);
+        let caller = Caller::new(claim, stop);
         match &self.wake_ups {
-            Some(wake_ups) => self.wait(wake_ups, claim, &id, stop).await,
-            None => wait::poll(stop, self.poll_interval, || self.attempt(claim, &id, None)).await,
+            Some(wake_ups) => self.wait(wake_ups, &caller).await,
+            None => wait::poll(stop, self.poll_interval, || self.attempt(&caller, None)).await,
         }
     }
 
@@ -434,7 +472,7 @@ impl Backend for Lease {
         let explain = |failure| explain(failure, NAME, "inspect").with_key(key);
         let values = [Value::Text(key.as_str())];
         let Answer { rows, .. } = self.connections.run(&self.statements.inspect, &values).await.map_err(explain)?;
-        let read = || -> Result<Inspection, sqlx::Error> {
+        let read = || -> Result<(Inspection, bool), sqlx::Error> {
             let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
             let mut inspection = Inspection::default();
             inspection.holder = row.try_get("claim")?;
@@ -446,32 +484,37 @@ impl Backend for Lease {
             if self.wake_ups.is_some() {
                 inspection.waiters = Some(row.try_get::<i64, _>("waiters")?.unsigned_abs());
             }
-            Ok(inspection)
+            Ok((inspection, row.try_get("may_be_blocked")?))
         };
-        read().map_err(Failure::Request).map_err(explain)
+        let (mut inspection, may_be_blocked) = read().map_err(Failure::Request).map_err(explain)?;
+        if may_be_blocked && let Some(blocker) = self.blockers().of(key).await.map_err(explain)?.into_iter().next() {
+            blocker.show_in(&mut inspection);
+        }
+        Ok(inspection)
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
         let explain = |failure| explain(failure, NAME, "list");
         let Answer { rows, .. } =
             self.connections.run(&self.statements.list, &[Value::Text(prefix)]).await.map_err(explain)?;
-        let names = rows.iter().map(|row| row.try_get::<String, _>("name")).collect::<Result<Vec<_>, _>>();
+        let names = rows.iter().map(|row| row.try_get::<String, _>("name")).collect::<Result<BTreeSet<_>, _>>();
+        let mut names = names.map_err(Failure::Request).map_err(explain)?;
+        names.extend(self.blockers().with_prefix(prefix).await.map_err(explain)?.into_iter().map(|found| found.name));
         // A row that another program has written may have an invalid name.
-        Ok(names
-            .map_err(Failure::Request)
-            .map_err(explain)?
-            .iter()
-            .filter_map(|name| LockKey::new(name).ok())
-            .collect())
+        Ok(names.iter().filter_map(|name| LockKey::new(name).ok()).collect())
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
+        let explain = |failure| explain(failure, NAME, "force_release").with_key(key);
+        let Inspection { holder, fencing_token, blocked_by, .. } = self.inspect(key).await?;
+        if blocked_by.is_some() {
+            let was_blocked = self.blockers().end_all(key).await.map_err(explain)?;
+            return Ok(if was_blocked { Release::Released } else { Release::NotHeld });
+        }
         // The request names the grant, because it may arrive after the next one, which may even be of the same claim.
-        let Inspection { holder, fencing_token, .. } = self.inspect(key).await?;
         let Some((holder, token)) = holder.zip(fencing_token) else { return Ok(Release::NotHeld) };
         let values = [Value::Text(key.as_str()), Value::Text(&holder), Value::Integer(token.value().cast_signed())];
-        let released = self.run_release(&self.statements.force_release, &values).await;
-        released.map_err(|failure| explain(failure, NAME, "force_release").with_key(key))
+        self.run_release(&self.statements.force_release, &values).await.map_err(explain)
     }
 
     async fn close(&self) -> Result<()> {
@@ -488,6 +531,29 @@ impl fmt::Debug for Lease {
             .field("connections", &self.connections)
             .field("names", &self.names)
             .finish_non_exhaustive()
+    }
+}
+
+/// One call that acquires a lock, in one attempt or in many.
+struct Caller<'a> {
+    claim: &'a Claim,
+    id: String,
+    stop: &'a Stop,
+    asked_for_blockers_at: Mutex<Option<Moment>>,
+}
+
+impl<'a> Caller<'a> {
+    fn new(claim: &'a Claim, stop: &'a Stop) -> Self {
+        Self { claim, id: id(claim), stop, asked_for_blockers_at: Mutex::new(None) }
+    }
+
+    fn may_ask_for_blockers(&self) -> bool {
+        let mut asked_at = self.asked_for_blockers_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = asked_at.is_none_or(|asked_at| Moment::now().saturating_duration_since(asked_at) >= BLOCKERS);
+        if is_due {
+            *asked_at = Some(Moment::now());
+        }
+        is_due
     }
 }
 

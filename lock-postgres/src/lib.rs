@@ -10,8 +10,8 @@
 //! let locks = Locks::new(lease);
 //!
 //! let guard = locks.lock("orders/42")?.acquire().await?;
-//! let mut transaction = pool.begin().await?;
-//! guard.fenced(&mut transaction).await?; // fails if the lock is lost
+//! let mut connection = pool.acquire().await?;
+//! let mut transaction = guard.begin_fenced(&mut connection).await?; // fails if the lock is lost
 //! sqlx::query("UPDATE orders SET state = 'paid' WHERE id = 42").execute(&mut *transaction).await?;
 //! transaction.commit().await?;
 //! guard.release().await?;
@@ -48,15 +48,20 @@
 //! to the URL.
 
 mod advisory;
+mod begin;
+mod blockers;
 mod connections;
 mod error;
 mod fence;
 mod fence_function;
 mod fence_statement;
 mod lease;
+mod login;
+mod meaning;
 mod migration;
 mod names;
 mod options;
+mod pool;
 mod row;
 mod server;
 mod sessions;

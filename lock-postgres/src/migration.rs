@@ -1,12 +1,13 @@
 //! The SQL that creates the tables and functions.
 
 use crate::names::Names;
-use crate::statement::{LOCK_LIMIT, Statement};
+use crate::statement::LOCK_LIMIT;
 use crate::statements::{ACQUIRE_FUNCTION, Statements};
 use crate::value::Value;
 
-/// Returns the migration. It may be run again, also by several clients at once. It is one block, so that a tool that
-/// commits each statement, or continues after an error, cannot separate the choice of the schema from the rest.
+/// Returns the migration. It may be run again, also by several clients at once, and changes only what is missing or
+/// differs. It is one block, so that a tool that commits each statement, or continues after an error, cannot separate
+/// the choice of the schema from the rest.
 pub(crate) fn sql(statements: &Statements, names: &Names, has_pooler: bool) -> String {
     format!(
         "SELECT set_config('lock_timeout', '0', true), set_config('statement_timeout', '0', true);
@@ -20,7 +21,13 @@ BEGIN
 PERFORM pg_advisory_xact_lock(hashtextextended('hasp', 1));
 
 {schema}
-{tables}
+-- CREATE TABLE IF NOT EXISTS needs the right to create one, even if it exists.
+IF (
+    SELECT count(*) FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+    WHERE nspname = current_schema() AND relname IN ({relations})
+) < 3 THEN
+{tables}END IF;
+
 {functions}
 PERFORM set_config('search_path', former_path, true);
 END
@@ -28,6 +35,7 @@ $migration$;
 ",
         named_schema = Value::Optional(names.schema()).typed_literal(),
         schema = names.apply(include_str!("sql/schema.sql")),
+        relations = names.apply("'hasp_lease', 'hasp_lease_released', 'hasp_waiter'"),
         tables = names.apply(include_str!("sql/table.sql")),
         // The functions are the same, whether or not this client has named the schema.
         functions = names.without_schema().apply(&functions(statements)),
@@ -39,40 +47,44 @@ fn functions(statements: &Statements) -> String {
     let parameters = "text, text, bigint, text, boolean, bigint";
     let reply = "answer text, token bigint, remaining bigint, ticket bigint, is_first boolean";
     let inspection = "claim text, label text, token bigint, remaining bigint, waiters bigint";
-    [
-        include_str!("sql/fence.sql").to_owned(),
-        function(ACQUIRE_FUNCTION, parameters, reply, acquire),
+    let inspect = format!("SELECT claim, label, token, remaining, waiters FROM ({}) AS found", inspect.template);
+    let functions = [
+        function("hasp_fence", "(text, text, bigint, bigint, bigint) RETURNS boolean", include_str!("sql/fence.sql")),
+        query(ACQUIRE_FUNCTION, parameters, reply, &acquire.template),
+        query("hasp_renew", "text[], text[], bigint[], boolean[]", "claim text, answer text", &renew.template),
+        query("hasp_release", "text, text", "was_held boolean, woken bigint", &release.template),
+        query("hasp_leave", "text, text", "woken bigint", &leave.template),
+        query("hasp_list", "text", "name text", &list.template),
+        query("hasp_oldest", "", "pid int, client text, age text, megabytes bigint", &oldest.template),
         // For clients of version 0.1.0.
-        function("hasp_acquire", parameters, reply, acquire),
-        function("hasp_renew", "text[], text[], bigint[], boolean[]", "claim text, answer text", renew),
-        function("hasp_release", "text, text", "was_held boolean, woken bigint", release),
-        function("hasp_leave", "text, text", "woken bigint", leave),
-        function("hasp_inspect", "text", inspection, inspect),
-        function("hasp_list", "text", "name text", list),
-        function("hasp_sweep", "", "swept bigint", sweep),
-        function("hasp_oldest", "", "pid int, client text, age text, megabytes bigint", oldest),
-    ]
-    .join("\n")
+        query("hasp_acquire", parameters, reply, &acquire.template),
+        query("hasp_inspect", "text", inspection, &inspect),
+        query("hasp_sweep", "", "swept bigint", &sweep.template.replace("$1", "86400")),
+    ];
+    include_str!("sql/functions.sql").replace("{functions}", &functions.join(",\n"))
 }
 
 /// A function in PL/pgSQL keeps the plan of its statement; one in SQL would be planned for each call.
-fn function(name: &str, parameters: &str, columns: &str, statement: &Statement) -> String {
-    // A function uses the tables of its own schema. But tables of version 0.1.0 have no `ACQUIRE_FUNCTION` beside them,
-    // and their client may find that of a later schema in its `search_path`. So this one uses the caller's tables.
-    let path = if name == ACQUIRE_FUNCTION { "" } else { "SET search_path FROM CURRENT " };
-    format!(
-        "CREATE OR REPLACE FUNCTION {name}({parameters}) RETURNS TABLE ({columns}) LANGUAGE plpgsql
-{path}AS $function$
-#variable_conflict use_column
+fn query(name: &str, parameters: &str, columns: &str, statement: &str) -> String {
+    let body = format!(
+        "#variable_conflict use_column
 BEGIN
 PERFORM set_config('synchronous_commit', 'on', true), set_config('lock_timeout', '{}', true);
 RETURN QUERY
 {}
 ;
 END
-$function$;
 ",
         LOCK_LIMIT.as_millis(),
-        statement.template.trim_end(),
-    )
+        statement.trim_end(),
+    );
+    function(name, &format!("({parameters}) RETURNS TABLE ({columns})"), &body)
+}
+
+/// A row of the list in `functions.sql`.
+fn function(name: &str, signature: &str, body: &str) -> String {
+    // A function uses the tables of its own schema. But tables of version 0.1.0 have no `ACQUIRE_FUNCTION` beside them,
+    // and their client may find that of a later schema in its `search_path`. So this one uses the caller's tables.
+    let keeps_path = name != ACQUIRE_FUNCTION;
+    format!("('{name}', '{signature}', {keeps_path}, $function$\n{body}$function$)")
 }

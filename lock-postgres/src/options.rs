@@ -24,11 +24,14 @@ pub struct LeaseOptions {
     /// The schema of our tables and functions. Unless set, it is the first schema of the `search_path` in which they are
     /// found. Set it if the clients of a lock log in as different users.
     pub schema: Option<String>,
-    /// The longest time that one request may take, including a new connection; 1 s unless set. After that the request
-    /// has failed, with unknown effect. Keep the limit well below a third of the shortest ttl in use.
+    /// The longest time that the answer to one request may take; 1 s unless set. After that the request has failed,
+    /// with unknown effect. Keep the limit well below a third of the shortest ttl in use.
     pub request_limit: Duration,
+    /// The longest time that a new connection and its login may take; 10 s unless set, and never less than the request
+    /// limit. A hosted database may need seconds to wake up. Meanwhile, requests use the connections that exist.
+    pub connect_limit: Duration,
     /// How many connections may acquire and release locks at the same time; 4 unless set. They are opened when they are
-    /// needed. Renewals have one more connection, and so have the messages that wake waiters.
+    /// needed. A renewal may open one more, and the messages that wake waiters have their own.
     pub connections: usize,
     /// Whether a pooler such as PgBouncer is between this program and the server, and gives a server connection to a
     /// client for one transaction only; no unless set. Then there are no messages that wake waiters, and a waiter tries
@@ -36,10 +39,15 @@ pub struct LeaseOptions {
     pub pooler: bool,
     /// How often a waiter tries again if no message can wake it; 100 ms unless set, jittered by a quarter either way.
     pub poll_interval: Duration,
+    /// How long the row of a free lock stays; a day unless set, and from a minute to a year. So the table has a row for
+    /// each name that was used within this time. A fencing token can go back only if the server's clock is set back by
+    /// more than this. Each client deletes the old rows of all, so the shortest value counts.
+    pub retention: Duration,
 }
 
 impl LeaseOptions {
     pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(1);
+    pub(crate) const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
     /// Returns the default options.
     #[must_use]
@@ -48,9 +56,11 @@ impl LeaseOptions {
             prefix: "hasp".to_owned(),
             schema: None,
             request_limit: Self::REQUEST_LIMIT,
+            connect_limit: Self::CONNECT_LIMIT,
             connections: 4,
             pooler: false,
             poll_interval: Duration::from_millis(100),
+            retention: Duration::from_secs(24 * 60 * 60),
         }
     }
 
@@ -75,6 +85,13 @@ impl LeaseOptions {
         self
     }
 
+    /// Sets [`connect_limit`](field@Self::connect_limit).
+    #[must_use]
+    pub const fn with_connect_limit(mut self, limit: Duration) -> Self {
+        self.connect_limit = limit;
+        self
+    }
+
     /// Sets [`connections`](field@Self::connections).
     #[must_use]
     pub const fn with_connections(mut self, connections: usize) -> Self {
@@ -93,6 +110,13 @@ impl LeaseOptions {
     #[must_use]
     pub const fn with_poll_interval(mut self, interval: Duration) -> Self {
         self.poll_interval = interval;
+        self
+    }
+
+    /// Sets [`retention`](field@Self::retention).
+    #[must_use]
+    pub const fn with_retention(mut self, retention: Duration) -> Self {
+        self.retention = retention;
         self
     }
 }

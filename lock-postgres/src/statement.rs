@@ -46,7 +46,9 @@ impl Statement {
         match &self.function {
             Some(function) if self.is_callable() => {
                 let enter = self.names.enter_schema().unwrap_or_default();
-                format!("{enter}SELECT * FROM {}", value::call(function, values))
+                // The comment names the statement in logs.
+                let comment = self.template.split_inclusive("*/").next().unwrap_or_default();
+                format!("{enter}{comment} SELECT * FROM {}", value::call(function, values))
             }
             _ => format!(
                 "SET LOCAL synchronous_commit = on; SET LOCAL lock_timeout = {}; {}",

@@ -16,6 +16,10 @@ pub(crate) struct Statements {
     pub(crate) leave: Statement,
     pub(crate) inspect: Statement,
     pub(crate) list: Statement,
+    pub(crate) blockers: Statement,
+    /// As `blockers`, for all locks whose names begin with `$1`.
+    pub(crate) blockers_with_prefix: Statement,
+    pub(crate) end: Statement,
     pub(crate) sweep: Statement,
     pub(crate) oldest: Statement,
     pub(crate) callable: Statement,
@@ -31,15 +35,20 @@ impl Statements {
             Statement::new(names, template, function)
         };
         let release = include_str!("sql/release.sql");
+        let blockers = include_str!("sql/blockers.sql");
+        let with_prefix = blockers.replace("l.name = $1", "l.name >= $1 AND starts_with(l.name, $1)");
         Self {
             acquire: statement("acquire", Some(ACQUIRE_FUNCTION), include_str!("sql/acquire.sql")),
             renew: statement("renew", Some("hasp_renew"), include_str!("sql/renew.sql")),
             release: statement("release", Some("hasp_release"), release),
             force_release: statement("release", None, &release.replace("claim = $2", "claim = $2 AND token = $3")),
             leave: statement("leave", Some("hasp_leave"), include_str!("sql/leave.sql")),
-            inspect: statement("inspect", Some("hasp_inspect"), include_str!("sql/inspect.sql")),
+            inspect: statement("inspect", None, include_str!("sql/inspect.sql")),
             list: statement("list", Some("hasp_list"), include_str!("sql/list.sql")),
-            sweep: statement("sweep", Some("hasp_sweep"), include_str!("sql/sweep.sql")),
+            blockers: statement("blockers", None, blockers),
+            blockers_with_prefix: statement("blockers", None, &with_prefix),
+            end: statement("end", None, include_str!("sql/end.sql")),
+            sweep: statement("sweep", None, include_str!("sql/sweep.sql")),
             oldest: statement("oldest", Some("hasp_oldest"), include_str!("sql/oldest.sql")),
             callable: statement("callable", None, include_str!("sql/callable.sql")),
         }

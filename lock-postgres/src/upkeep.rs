@@ -1,5 +1,6 @@
 //! Keeps the table small: deletes old rows, and reports what keeps the server from doing its part.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -9,35 +10,58 @@ use sqlx::Row as _;
 use crate::connections::{Answer, Connections};
 use crate::error::Failure;
 use crate::statements::Statements;
+use crate::value::Value;
 
 /// How often one client looks after the table.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// If `sweep.sql` deletes as many rows as this, more may be left.
+/// If `sweep.sql` deletes as many rows as this, more may be left. A client also sweeps after half as many releases,
+/// because it may end before the interval has passed.
 const BATCH: i64 = 1_000;
+
+/// The valid retentions.
+pub(crate) const RETENTIONS: RangeInclusive<Duration> = Duration::from_secs(60)..=Duration::from_secs(366 * 86_400);
 
 #[derive(Debug)]
 pub(crate) struct Upkeep {
     connections: Arc<Connections>,
     statements: Arc<Statements>,
-    last: Mutex<Moment>,
+    retention: Duration,
+    /// When the last whole run began, and how many locks were released since the last sweep.
+    last: Mutex<(Moment, i64)>,
 }
 
 impl Upkeep {
-    pub(crate) fn new(connections: Arc<Connections>, statements: Arc<Statements>) -> Arc<Self> {
-        Arc::new(Self { connections, statements, last: Mutex::new(Moment::now()) })
+    pub(crate) fn new(connections: Arc<Connections>, statements: Arc<Statements>, retention: Duration) -> Arc<Self> {
+        Arc::new(Self { connections, statements, retention, last: Mutex::new((Moment::now(), 0)) })
+    }
+
+    /// The same with other statements.
+    pub(crate) fn with_statements(&self, statements: Arc<Statements>) -> Arc<Self> {
+        Self::new(Arc::clone(&self.connections), statements, self.retention)
+    }
+
+    /// Deletes one batch of old rows when a client connects, because a short program ends before any later run.
+    pub(crate) async fn run_at_start(&self) {
+        if let Err(failure) = self.sweep().await {
+            tracing::debug!(error = ?failure, "old rows stay until the next minute");
+        }
     }
 
     /// Starts a run in the background if one is due, so that no lock waits for it.
-    pub(crate) fn run_if_due(self: &Arc<Self>) {
+    pub(crate) fn run_if_due(self: &Arc<Self>, released: i64) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if Moment::now().saturating_duration_since(*last) < INTERVAL {
+        let (began, releases) = &mut *last;
+        *releases += released;
+        let is_time = Moment::now().saturating_duration_since(*began) >= INTERVAL;
+        if !is_time && *releases < BATCH / 2 {
             return;
         }
-        *last = Moment::now();
+        *last = (if is_time { Moment::now() } else { *began }, 0);
         let upkeep = Arc::clone(self);
         tokio::spawn(async move {
-            if let Err(failure) = upkeep.run().await {
+            let ran = if is_time { upkeep.run().await } else { upkeep.sweep().await.map(drop) };
+            if let Err(failure) = ran {
                 tracing::debug!(error = ?failure, "old rows stay until the next minute");
             }
         });
@@ -64,7 +88,8 @@ impl Upkeep {
     }
 
     async fn sweep(&self) -> Result<i64, Failure> {
-        let Answer { rows, .. } = self.connections.run(&self.statements.sweep, &[]).await?;
+        let retention = [Value::Integer(self.retention.as_secs().cast_signed())];
+        let Answer { rows, .. } = self.connections.run(&self.statements.sweep, &retention).await?;
         rows.first().map_or(Ok(0), |row| row.try_get("swept")).map_err(Failure::Request)
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
+use crate::login::Limits;
 use crate::server::Server;
 
 /// How long the connection is kept without a waiter, because a client that competes for a lock soon waits again.
@@ -28,7 +29,7 @@ pub(crate) struct WakeUps(Arc<Shared>);
 struct Shared {
     server: Server,
     channel: String,
-    limit: Duration,
+    limits: Limits,
     /// Reports whether the connection is alive, and wakes all waiters when it is lost and restored.
     connection: Signal,
     state: Mutex<State>,
@@ -63,9 +64,9 @@ pub(crate) struct Waiter {
 }
 
 impl WakeUps {
-    pub(crate) fn new(server: Server, channel: String, limit: Duration) -> Self {
+    pub(crate) fn new(server: Server, channel: String, limits: Limits) -> Self {
         let connection = Signal::new();
-        Self(Arc::new(Shared { server, channel, limit, connection, state: Mutex::default() }))
+        Self(Arc::new(Shared { server, channel, limits, connection, state: Mutex::default() }))
     }
 
     pub(crate) fn wait_for(&self, key: &LockKey, claim: &str) -> Waiter {
@@ -88,8 +89,8 @@ impl WakeUps {
     fn keep_listening(&self) {
         let mut state = self.0.state();
         let is_alive = |listener: &Listener| {
-            let is_new =
-                Moment::now().saturating_duration_since(listener.seen_at) < wait::PROOF_INTERVAL + self.0.limit;
+            let age = Moment::now().saturating_duration_since(listener.seen_at);
+            let is_new = age < wait::PROOF_INTERVAL.saturating_add(self.0.limits.connect);
             !listener.task.is_finished() && (is_new || self.0.connection.is_proven())
         };
         if state.listener.as_ref().is_some_and(is_alive) {
@@ -172,7 +173,7 @@ impl Shared {
         // The listener of the client crate needs a pool.
         let pool = PgPoolOptions::new()
             .max_connections(1)
-            .acquire_timeout(self.limit)
+            .acquire_timeout(self.limits.connect)
             .idle_timeout(None)
             .max_lifetime(None)
             .connect_lazy_with(self.server.options());
@@ -180,7 +181,7 @@ impl Shared {
         listener.eager_reconnect(false);
         let mut sent_at = Moment::now();
         self.within_limit(listener.listen(&self.channel)).await?;
-        self.connection.prove(sent_at, self.limit);
+        self.connection.prove(sent_at, self.limits.request);
         self.connection.wake();
 
         let mut unused_since = Moment::now();
@@ -193,7 +194,7 @@ impl Shared {
                 Err(_elapsed) => {
                     sent_at = Moment::now();
                     self.within_limit((&mut listener).execute("")).await?;
-                    self.connection.prove(sent_at, self.limit);
+                    self.connection.prove(sent_at, self.limits.request);
                 }
             }
             let mut state = self.state();
@@ -224,7 +225,7 @@ impl Shared {
         &self,
         request: impl Future<Output = Result<T, sqlx::Error>> + Send,
     ) -> Result<T, sqlx::Error> {
-        lock_core::backend::timeout(self.limit, request).await.unwrap_or(Err(sqlx::Error::PoolTimedOut))
+        lock_core::backend::timeout(self.limits.request, request).await.unwrap_or(Err(sqlx::Error::PoolTimedOut))
     }
 
     /// Delivers a message: the claim of the first waiter, that of the second one if there is one, and the name of the

@@ -1,19 +1,20 @@
-//! Runs the conformance suite on a real server, in both ways in which statements are sent.
+//! Runs the conformance suite on a real server, directly and through PgBouncer.
 
 use lock_core::Result;
 use lock_postgres::{Advisory, Lease, LeaseOptions};
-use lock_testkit::PostgresServer;
 use lock_testkit::suite::{self, on_servers};
+use lock_testkit::{PgBouncer, PostgresServer};
 
 fn main() {
     let server = PostgresServer::builder().config("max_connections", "500").start().expect("postgres starts");
+    let pooler = PgBouncer::builder(&server).default_settings().start().expect("pgbouncer starts");
     let functions = LeaseOptions::new().with_prefix("functions").with_pooler(true);
     let conclusion = suite::run([
         on_servers("postgres-lease", server.url(), |url| migrated(url, LeaseOptions::new())),
-        on_servers("postgres-lease, by functions", server.url(), move |url| migrated(url, functions.clone())),
+        on_servers("postgres-lease, by functions", pooler.url(), move |url| migrated(url, functions.clone())),
         on_servers("postgres-advisory", server.url(), |url| async move { Advisory::connect(&url).await }),
     ]);
-    drop(server); // `exit` runs no destructors
+    drop((pooler, server)); // `exit` runs no destructors
     conclusion.exit();
 }
 

@@ -6,7 +6,6 @@ use lock_postgres::{Lease, LeaseOptions};
 use lock_testkit::PostgresServer;
 use lock_testkit::support::{acquire, acquire_with_retries, eventually, renewed_claim as claim, soon};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
-use sqlx::{Connection as _, PgConnection};
 
 use crate::fixture::Fixture;
 
@@ -31,11 +30,8 @@ async fn the_programs_pool_may_be_empty() {
 async fn a_new_connection_logs_in_as_the_pool_does_now() {
     let fixture = Fixture::start().await;
     let options = |role| fixture.server.url_as(role).parse::<PgConnectOptions>().unwrap();
-    let rights = "GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter";
-    for role in ["first", "second"] {
-        fixture.server.query(&format!("CREATE ROLE {role} LOGIN")).unwrap();
-        fixture.server.query(&format!("{rights} TO {role}")).unwrap();
-    }
+    fixture.add_user("first");
+    fixture.add_user("second");
     let pool = PgPoolOptions::new().connect_with(options("first")).await.unwrap();
     let lease = Lease::from_pool(&pool, LeaseOptions::new()).await.unwrap();
     let held = acquire(&lease, &claim("a", LONG)).await;
@@ -47,23 +43,6 @@ async fn a_new_connection_logs_in_as_the_pool_does_now() {
         .unwrap();
     lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap();
     assert_eq!(lease.release(&held).await.unwrap(), Release::Released);
-}
-
-/// The connection for renewals is opened later than the one that acquires the lock.
-#[tokio::test]
-async fn a_lease_is_renewed_although_the_server_accepts_no_further_connection() {
-    let server = PostgresServer::builder().config("max_connections", "10").start().unwrap();
-    let fixture = Fixture::over(server).await;
-    let locks = fixture.locks().await;
-    let mut others = Vec::new();
-    while let Ok(other) = PgConnection::connect(&fixture.server.url()).await {
-        others.push(other);
-    }
-    let lock = locks.lock("a").unwrap().with_lease(Term::renewed(Duration::from_millis(900)));
-    let guard = lock.acquire().await.unwrap();
-    let first = guard.deadline();
-    eventually("the lease is renewed", async || guard.deadline() > first || !guard.is_held()).await;
-    assert_eq!(guard.release().await.unwrap(), Release::Released);
 }
 
 #[tokio::test]
@@ -133,11 +112,11 @@ fn each_runtime_keeps_its_connection_until_it_ends() {
     assert!(use_all());
     let first = sessions();
     assert!(use_all());
-    assert_eq!((sessions(), first.len()), (first, 8));
+    assert_eq!((sessions(), first.len()), (first, 9), "one for each runtime, and for the main one");
     drop(runtimes);
     runtime().block_on(async {
         use_lock().await;
-        eventually("the sessions of the others end", async || sessions().len() == 1).await;
+        eventually("the sessions of the others end", async || sessions().len() == 2).await;
     });
 }
 

@@ -23,12 +23,15 @@ async fn a_wrong_address_is_an_error_of_the_constructor() {
     let fixture = Fixture::start().await;
     let (url, addr) = (fixture.server.url(), fixture.server.addr());
     fixture.server.query("CREATE ROLE someone").unwrap();
+    fixture.server.query("CREATE DATABASE closed ALLOW_CONNECTIONS false").unwrap();
     for (url, kind, says) in [
         ("redis://127.0.0.1".to_owned(), InvalidInput, "use one such as postgres://"),
         ("postgres://host:port/hasp".to_owned(), InvalidInput, "use a URL such as postgres://"),
         ("postgres://hasp@127.0.0.1:1/hasp".to_owned(), Unavailable, "check that the server is up"),
         ("postgres://hasp@no.such.host.invalid/hasp".to_owned(), Unavailable, "check the spelling of the host"),
         (format!("postgres://hasp@{addr}/other"), Rejected, "check the name of the database"),
+        (format!("postgres://hasp@{addr}/closed"), Unavailable, "try again later"),
+        (format!("{url}?options=-c%20unknown=1"), InvalidInput, "correct the `options`"),
         (format!("postgres://someone@{addr}/hasp"), Rejected, "check user and password"),
         (format!("postgres://nobody@{addr}/hasp"), Rejected, "check user and password"),
     ] {
@@ -39,6 +42,9 @@ async fn a_wrong_address_is_an_error_of_the_constructor() {
         LeaseOptions::new().with_prefix("no prefix"),
         LeaseOptions::new().with_connections(0),
         LeaseOptions::new().with_request_limit(Duration::ZERO),
+        LeaseOptions::new().with_connect_limit(Duration::ZERO),
+        LeaseOptions::new().with_retention(Duration::from_secs(59)),
+        LeaseOptions::new().with_retention(Duration::MAX),
     ] {
         assert_says(&Lease::connect_with(&url, options).await.unwrap_err(), InvalidInput, "");
     }
@@ -57,12 +63,16 @@ async fn missing_tables_and_rights_are_named() {
     // Before PostgreSQL 15, every user had this right.
     server.query("REVOKE CREATE ON SCHEMA public FROM PUBLIC").unwrap();
     let theirs = Lease::connect(&format!("postgres://someone@{}/hasp", server.addr())).await.unwrap();
+    theirs.migrate().await.expect("there is nothing to do");
+    server.query("ALTER FUNCTION hasp_renew RESET search_path").unwrap();
     assert_says(&theirs.migrate().await.unwrap_err(), Rejected, "grant the user this right");
     let refused = theirs.try_acquire(&claim("b", LONG)).await.unwrap_err();
     assert_says(&refused, Rejected, "permission denied for table hasp_");
     server.query("GRANT CREATE ON SCHEMA public TO someone").unwrap();
     let not_owned = theirs.migrate().await.unwrap_err();
     assert_says(&not_owned, Rejected, "run `Lease::migrate` as the user that created the tables");
+    lease.migrate().await.unwrap();
+    theirs.migrate().await.expect("there is nothing to do");
     // As the docs say.
     server.query("GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO someone").unwrap();
     let held = theirs.try_acquire(&claim("b", LONG)).await.unwrap().expect("the lock is free");

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use lock_core::{ErrorKind, Lease, Locks};
 use lock_postgres::{FenceStatement, LeaseOptions};
-use lock_testkit::PgBouncer;
 use lock_testkit::support::soon;
 use tokio_postgres::{Client, Error, IsolationLevel, NoTls, Transaction};
 
@@ -27,7 +26,7 @@ async fn run(fence: &FenceStatement, transaction: &Transaction<'_>) -> Result<()
 #[tokio::test]
 async fn a_statement_keeps_the_lock_until_the_commit_and_is_refused_after_the_next_grant() {
     for (fixture, has_pooler) in [(Fixture::start().await, false), (Fixture::of_0_1_0(), true)] {
-        let pooler = PgBouncer::start(&fixture.server).unwrap();
+        let pooler = fixture.pooler().start().unwrap();
         let mut client = connect(&if has_pooler { pooler.url() } else { fixture.server.url() }).await;
         let guard = fixture.locks().await.lock(KEY).unwrap().acquire().await.unwrap();
         let next = fixture.locks().await.lock(KEY).unwrap();

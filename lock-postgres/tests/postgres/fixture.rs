@@ -1,7 +1,8 @@
 use lock_core::Locks;
 use lock_postgres::{Lease, LeaseOptions};
-use lock_testkit::PostgresServer;
-use sqlx::{Connection as _, PgConnection};
+use lock_testkit::{PgBouncer, PgBouncerBuilder, PostgresServer};
+use sqlx::postgres::PgConnectOptions;
+use sqlx::{ConnectOptions as _, PgConnection};
 
 pub(crate) const MIGRATION_0_1_0: &str = include_str!("migration-0.1.0.sql");
 
@@ -42,11 +43,27 @@ impl Fixture {
 
     /// A connection of the program's own.
     pub(crate) async fn connection(&self) -> PgConnection {
-        PgConnection::connect(&self.server.url()).await.unwrap()
+        connect(&self.server.url()).await
+    }
+
+    /// A pooler as a new installation has it.
+    pub(crate) fn pooler(&self) -> PgBouncerBuilder<'_> {
+        PgBouncer::builder(&self.server).default_settings()
+    }
+
+    /// Lets `role` log in and use locks.
+    pub(crate) fn add_user(&self, role: &str) {
+        let rights = "SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter";
+        self.server.query(&format!("CREATE ROLE {role} LOGIN; GRANT {rights} TO {role}")).unwrap();
     }
 
     /// The first column of the first row.
     pub(crate) fn value(&self, sql: &str) -> Option<String> {
         self.server.query(sql).unwrap().first()?.first()?.clone()
     }
+}
+
+/// A connection of the program's own, to a server or a pooler.
+pub(crate) async fn connect(url: &str) -> PgConnection {
+    url.parse::<PgConnectOptions>().unwrap().extra_float_digits(None).connect().await.unwrap()
 }

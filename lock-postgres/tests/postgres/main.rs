@@ -5,6 +5,8 @@
 
 mod acquire;
 mod advisory;
+mod blockers;
+mod cancel;
 mod connections;
 mod errors;
 mod fence;
@@ -12,6 +14,7 @@ mod fence_statement;
 mod fixture;
 mod isolation;
 mod late;
+mod logins;
 mod names;
 mod pooler;
 mod release;

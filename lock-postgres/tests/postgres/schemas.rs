@@ -2,10 +2,10 @@
 
 use lock_core::ErrorKind;
 use lock_postgres::{Lease, LeaseOptions};
-use lock_testkit::{PgBouncer, PostgresServer};
-use sqlx::{Connection as _, Executor as _, PgConnection};
+use lock_testkit::PostgresServer;
+use sqlx::Executor as _;
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, connect};
 
 const SETS: &str = "SELECT count(*) FROM pg_tables WHERE tablename = 'hasp_lease'";
 
@@ -48,8 +48,8 @@ async fn a_search_path_chooses_a_schema_only_by_its_name() {
 #[tokio::test]
 async fn the_search_path_of_another_client_of_the_pooler_is_no_choice() {
     let fixture = Fixture::start().await;
-    let pooler = PgBouncer::builder(&fixture.server).pool_size(1).start().unwrap();
-    let mut other = PgConnection::connect(&pooler.url()).await.unwrap();
+    let pooler = fixture.pooler().pool_size(1).start().unwrap();
+    let mut other = connect(&pooler.url()).await;
     other.execute("CREATE SCHEMA tenant; SET search_path = tenant").await.unwrap();
     let lease = Lease::connect_with(&pooler.url(), LeaseOptions::new().with_pooler(true)).await.unwrap();
     let error = lease.migrate().await.unwrap_err();

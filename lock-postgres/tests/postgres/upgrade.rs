@@ -5,12 +5,11 @@ use std::time::Duration;
 use lock_core::backend::{Backend as _, Renew};
 use lock_core::{Locks, Release};
 use lock_postgres::{FenceTransaction, Lease, LeaseOptions};
-use lock_testkit::PgBouncer;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, renewed_claim as claim, soon};
-use sqlx::{Connection as _, Executor as _, PgConnection, Row as _};
+use sqlx::{Executor as _, Row as _};
 
-use crate::fixture::{Fixture, MIGRATION_0_1_0};
+use crate::fixture::{Fixture, MIGRATION_0_1_0, connect};
 
 const LONG: Duration = Duration::from_secs(30);
 
@@ -32,7 +31,7 @@ fn pooled() -> LeaseOptions {
 #[tokio::test]
 async fn a_late_acquire_shortens_no_lease_whichever_version_has_migrated_last() {
     let fixture = Fixture::of_0_1_0();
-    let pooler = PgBouncer::start(&fixture.server).unwrap();
+    let pooler = fixture.pooler().start().unwrap();
     let mut clients = vec![fixture.lease().await];
     for migration in [MIGRATION_0_1_0, &clients[0].migration(), MIGRATION_0_1_0] {
         fixture.server.query(migration).unwrap();
@@ -52,8 +51,8 @@ async fn a_named_schema_counts_whichever_version_has_migrated_last() {
     let fixture = Fixture::of_0_1_0();
     fixture.server.query("CREATE SCHEMA tenant").unwrap();
     fixture.lease_with(LeaseOptions::new().with_schema("tenant")).await.migrate().await.unwrap();
-    let pooler = PgBouncer::builder(&fixture.server).pool_size(1).start().unwrap();
-    let mut tenant = PgConnection::connect(&pooler.url()).await.unwrap();
+    let pooler = fixture.pooler().pool_size(1).start().unwrap();
+    let mut tenant = connect(&pooler.url()).await;
     tenant.execute("SET search_path = tenant, public").await.unwrap();
     let direct = fixture.lease().await;
     for migration in [MIGRATION_0_1_0, &direct.migration(), MIGRATION_0_1_0] {

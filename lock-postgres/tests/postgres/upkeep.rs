@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use lock_core::backend::Backend as _;
-use lock_testkit::support::{acquire, renewed_claim as claim, soon};
+use lock_postgres::LeaseOptions;
+use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
 use sqlx::{Connection as _, Executor as _};
 
 use crate::fixture::Fixture;
@@ -71,4 +72,25 @@ async fn tokens_grow_although_the_clock_goes_back_and_the_row_is_swept() {
     lease.release(&held).await.unwrap();
     fixture.server.query("DELETE FROM hasp_lease").unwrap();
     assert!(acquire(&lease, &claim("a", LONG)).await.fencing_token > held.fencing_token);
+}
+
+#[tokio::test]
+async fn a_short_program_sweeps_what_is_older_than_its_retention() {
+    let fixture = Fixture::start().await;
+    let rows = "INSERT INTO hasp_lease (name, token, expires_at, released_at)
+        SELECT age, 1, now(), now() - age::interval FROM unnest('{1min,2h,2d}'::text[]) AS age ON CONFLICT DO NOTHING";
+    let names =
+        || fixture.value("SELECT string_agg(name, ' ' ORDER BY name) FROM hasp_lease WHERE name <> 'a'").unwrap();
+    fixture.server.query(rows).unwrap();
+    fixture.lease_with(LeaseOptions::new().with_pooler(true)).await;
+    assert_eq!(names(), "1min 2h");
+    let lease = fixture.lease_with(LeaseOptions::new().with_retention(Duration::from_secs(3600))).await;
+    assert_eq!(names(), "1min");
+
+    // It may use more names than its start has swept.
+    fixture.server.query(rows).unwrap();
+    for _ in 0..500 {
+        lease.release(&acquire(&lease, &claim("a", LONG)).await).await.unwrap();
+    }
+    eventually("it sweeps again", async || names() == "1min").await;
 }

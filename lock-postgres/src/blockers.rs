@@ -1,0 +1,166 @@
+//! Transactions that keep a lock from being granted although its lease has ended: finds, names and ends them.
+//!
+//! To end one is safe: it can then commit nothing, and only then does the server unlock the row.
+
+use std::fmt;
+use std::time::Duration;
+
+use lock_core::backend::Inspection;
+use lock_core::{LockKey, Moment};
+use sqlx::Row as _;
+use sqlx::postgres::PgRow;
+use tokio::time::sleep;
+
+use crate::connections::{Answer, Connections};
+use crate::error::Failure;
+use crate::row::token;
+use crate::statement::Statement;
+use crate::statements::Statements;
+use crate::value::{Value, literal};
+
+/// How often a client looks whether a transaction that it has ended is gone.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// The SQLSTATE of a missing right.
+const NOT_ALLOWED: &str = "42501";
+
+/// The requests about blockers.
+pub(crate) struct Blockers<'a> {
+    pub(crate) connections: &'a Connections,
+    pub(crate) statements: &'a Statements,
+}
+
+/// A row of `blockers.sql`.
+#[derive(Debug)]
+pub(crate) struct Blocker {
+    pub(crate) name: String,
+    claim: Option<String>,
+    label: Option<String>,
+    token: i64,
+    xid: String,
+    /// A prepared transaction has a name instead of a process.
+    pid: Option<i32>,
+    gid: Option<String>,
+    user: Option<String>,
+    application: Option<String>,
+    since: Option<String>,
+    is_stalled: bool,
+}
+
+impl Blockers<'_> {
+    pub(crate) async fn of(&self, key: &LockKey) -> Result<Vec<Blocker>, Failure> {
+        self.find(&self.statements.blockers, key.as_str()).await
+    }
+
+    pub(crate) async fn with_prefix(&self, prefix: &str) -> Result<Vec<Blocker>, Failure> {
+        self.find(&self.statements.blockers_with_prefix, prefix).await
+    }
+
+    /// Ends the transactions whose clients have stopped, if this user may. Returns whether there was one, and a
+    /// transaction that still blocks the lock.
+    pub(crate) async fn end_stalled(&self, key: &LockKey) -> Result<(bool, Option<Blocker>), Failure> {
+        let blockers = self.of(key).await?;
+        let ended = self.end(key, blockers.iter().filter(|blocker| blocker.is_stalled)).await?;
+        Ok((!ended.is_empty(), blockers.into_iter().find(|blocker| !ended.contains(&blocker.xid))))
+    }
+
+    /// Ends all of them. Returns whether there was one.
+    pub(crate) async fn end_all(&self, key: &LockKey) -> Result<bool, Failure> {
+        let blockers = self.of(key).await?;
+        let ended = self.end(key, blockers.iter()).await?;
+        match blockers.iter().find(|blocker| !ended.contains(&blocker.xid)) {
+            Some(left) => Err(Failure::Blocked { by: left.to_string(), remedy: left.remedy() }),
+            None => Ok(!blockers.is_empty()),
+        }
+    }
+
+    /// Ends these transactions, and waits for that. Returns the ids of those that are gone.
+    async fn end(
+        &self,
+        key: &LockKey,
+        blockers: impl Iterator<Item = &Blocker> + Send,
+    ) -> Result<Vec<String>, Failure> {
+        let mut ending = Vec::new();
+        for blocker in blockers {
+            match self.connections.run(&self.statements.end, &[Value::Text(&blocker.xid)]).await {
+                Err(failure) if failure.sqlstate().as_deref() == Some(NOT_ALLOWED) => {}
+                Err(failure) => return Err(failure),
+                Ok(_) if blocker.pid.is_none() => {}
+                Ok(_) => {
+                    tracing::warn!(transaction = %blocker, "a transaction that has outlived its lease is ended");
+                    ending.push(blocker.xid.clone());
+                }
+            }
+        }
+        let give_up_at = Moment::now().saturating_add(self.connections.limit());
+        while !ending.is_empty() {
+            let left = self.of(key).await?;
+            let is_left = |xid: &String| left.iter().any(|blocker| blocker.xid == *xid);
+            if !ending.iter().any(is_left) || give_up_at.remaining().is_zero() {
+                ending.retain(|xid| !is_left(xid));
+                break;
+            }
+            sleep(LOOK).await;
+        }
+        Ok(ending)
+    }
+
+    async fn find(&self, statement: &Statement, name: &str) -> Result<Vec<Blocker>, Failure> {
+        let Answer { rows, .. } = self.connections.run(statement, &[Value::Text(name)]).await?;
+        rows.iter().map(Blocker::read).collect::<Result<_, _>>().map_err(Failure::Request)
+    }
+}
+
+impl Blocker {
+    fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
+        Ok(Self {
+            name: row.try_get("name")?,
+            claim: row.try_get("claim")?,
+            label: row.try_get("label")?,
+            token: row.try_get("token")?,
+            xid: row.try_get("xid")?,
+            pid: row.try_get("pid")?,
+            gid: row.try_get("gid")?,
+            user: row.try_get("usename")?,
+            application: row.try_get("application_name")?,
+            since: row.try_get("since")?,
+            is_stalled: row.try_get("is_stalled")?,
+        })
+    }
+
+    /// Reports the lock as held by its last holder, whose transaction can still commit.
+    pub(crate) fn show_in(self, inspection: &mut Inspection) {
+        inspection.held = true;
+        inspection.blocked_by = Some(self.to_string());
+        inspection.holder = self.claim;
+        inspection.label = self.label;
+        inspection.fencing_token = Some(token(self.token));
+        inspection.remaining = Some(Duration::ZERO);
+    }
+
+    /// How an operator ends it.
+    fn remedy(&self) -> String {
+        match self.pid {
+            Some(pid) => {
+                format!("run SELECT pg_terminate_backend({pid}) as its user, or as a member of pg_signal_backend")
+            }
+            None => format!("run ROLLBACK PREPARED or COMMIT PREPARED {}", literal(self.gid.as_deref().unwrap_or(""))),
+        }
+    }
+}
+
+impl fmt::Display for Blocker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Some(pid) = self.pid else {
+            return write!(f, "the prepared transaction {:?}", self.gid.as_deref().unwrap_or(&self.xid));
+        };
+        write!(f, "the transaction of server process {pid} (user {:?}", self.user.as_deref().unwrap_or("?"))?;
+        if let Some(application) = self.application.as_ref().filter(|name| !name.is_empty()) {
+            write!(f, ", application {application:?}")?;
+        }
+        if let Some(since) = &self.since {
+            write!(f, ", open since {since} UTC")?;
+        }
+        f.write_str(")")
+    }
+}

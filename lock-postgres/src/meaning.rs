@@ -1,0 +1,190 @@
+//! What the errors of the client, the server and a pooler mean for a lock.
+
+use std::borrow::Cow;
+use std::io;
+
+use lock_core::{Effect, ErrorKind};
+use sqlx::Error as SqlError;
+
+/// The SQLSTATE that `hasp_fence` raises if the lock is lost. Codes of the class HL belong to nobody else.
+pub(crate) const FENCE_LOST: &str = "HL001";
+
+/// The SQLSTATE of a migration that refuses to create a second set of tables.
+const SECOND_SET: &str = "HL002";
+
+/// The SQLSTATE of a broken protocol. PgBouncer also gives it to all errors of its own.
+pub(crate) const PROTOCOL: &str = "08P01";
+
+/// The server's answer to SQL text with a zero byte in it.
+const ZERO_BYTE: &str = "invalid message format";
+
+/// What to do if a request waits in a pooler.
+pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's server connections are in use, perhaps by \
+    transactions that wait for a lock, so give the locks another URL: of the server itself, or of a pool of their own";
+
+const WRONG_LOGIN: &str = "check user and password in the URL, and the server's pg_hba.conf";
+const WRONG_DATABASE: &str = "check the name of the database in the URL";
+
+/// The kind and the effect of an error, what has happened, and what to do.
+#[derive(Clone, Debug)]
+pub(crate) struct Meaning {
+    pub(crate) kind: ErrorKind,
+    pub(crate) effect: Effect,
+    pub(crate) problem: String,
+    pub(crate) remedy: Cow<'static, str>,
+}
+
+impl Meaning {
+    pub(crate) const fn new(kind: ErrorKind, effect: Effect, problem: String, remedy: &'static str) -> Self {
+        Self { kind, effect, problem, remedy: Cow::Borrowed(remedy) }
+    }
+
+    pub(crate) const fn outage(effect: Effect, problem: String, remedy: &'static str) -> Self {
+        Self::new(ErrorKind::Unavailable, effect, problem, remedy)
+    }
+}
+
+pub(crate) fn meaning(error: &SqlError) -> Meaning {
+    match error {
+        SqlError::Database(refusal) => {
+            let code = refusal.code().unwrap_or_default();
+            let (kind, effect, remedy) = code_meaning(&code, refusal.message());
+            let problem = format!("the server refused: {} ({code})", refusal.message());
+            Meaning::new(kind, effect, problem, remedy)
+        }
+        SqlError::Io(error) => io_meaning(error),
+        SqlError::Tls(error) => Meaning::new(
+            ErrorKind::Rejected,
+            Effect::None,
+            format!("there is no TLS connection to the server ({error})"),
+            "enable the feature `tls` of this crate, and check `sslmode` in the URL and the server's certificate",
+        ),
+        SqlError::Configuration(error) => Meaning::new(
+            ErrorKind::InvalidInput,
+            Effect::None,
+            format!("the URL is not valid ({error})"),
+            "use a URL such as postgres://user:password@host:5432/database",
+        ),
+        SqlError::Protocol(says) if says.contains("unsupported") && says.contains("authentication") => Meaning::new(
+            ErrorKind::Rejected,
+            Effect::None,
+            format!("the server asks for a login that this client does not have ({says})"),
+            "allow this user a password or a certificate in pg_hba.conf",
+        ),
+        _ => Meaning::new(
+            ErrorKind::Backend,
+            Effect::Unknown,
+            format!("the server's answer was not understood ({error})"),
+            "check that it is PostgreSQL 14 or newer, or report it as a bug",
+        ),
+    }
+}
+
+fn io_meaning(error: &io::Error) -> Meaning {
+    match error.kind() {
+        io::ErrorKind::ConnectionRefused => Meaning::outage(
+            Effect::None,
+            "the server refused the connection".to_owned(),
+            "check that the server is up and the address is right",
+        ),
+        io::ErrorKind::NotFound => Meaning::outage(
+            Effect::None,
+            "there is no such socket".to_owned(),
+            "check that the server is up and the path is right",
+        ),
+        _ if error.to_string().contains("failed to lookup address") => Meaning::outage(
+            Effect::None,
+            format!("the host name cannot be resolved ({error})"),
+            "check the spelling of the host, and the name server",
+        ),
+        _ => Meaning::outage(
+            Effect::Unknown,
+            format!("the connection to the server was lost ({error})"),
+            "check the network and the server's log",
+        ),
+    }
+}
+
+/// The kind, the effect and the advice for an error of the server, by its SQLSTATE. A statement that fails has changed
+/// nothing. Only when the server ends the connection, it may have committed before that.
+fn code_meaning(code: &str, says: &str) -> (ErrorKind, Effect, &'static str) {
+    use ErrorKind::{Backend, InvalidInput, Lost, Rejected, Unavailable, Unsupported};
+    let (kind, remedy) = match code {
+        FENCE_LOST => (Lost, "roll the transaction back, and start again under a new guard"),
+        SECOND_SET => {
+            let remedy = "name that schema to share the locks, or another one to keep them apart \
+                          (`LeaseOptions::with_schema`, or ?schema=NAME for `hasp`)";
+            (Rejected, remedy)
+        }
+        "25P03" | "25P04" => {
+            return (Lost, Effect::None, "the transaction was idle for longer than the lease, and nothing was written");
+        }
+        "25006" => (Unavailable, "it is a replica or read-only, so connect to the primary"),
+        "57P01" | "57P02" | "57P04" | "57P05" => {
+            return (Unavailable, Effect::Unknown, "the server or an operator ended the connection, so try again");
+        }
+        "57P03" => (Unavailable, "it is starting or stopping, so try again later"),
+        "57014" => (Unavailable, "the statement took too long or was cancelled, so check the server's load"),
+        "55P03" => (Unavailable, "another transaction has locked our tables (see pg_locks)"),
+        "40001" | "40P01" => (Unavailable, "another transaction was in the way, so try again"),
+        "53300" => (Unavailable, "raise max_connections, or use fewer connections (`LeaseOptions::with_connections`)"),
+        "55000" if says.contains("accepting connections") => {
+            (Unavailable, "the database is closed, so try again later")
+        }
+        "54000" if says.contains("wraparound") => (Rejected, "run VACUUM in the database that the message names"),
+        "42704" | "22023" if says.contains("parameter") => (InvalidInput, "correct the `options` in the URL"),
+        "53100" | "53200" | "53400" => (Rejected, "free disk space or memory on the server"),
+        "3F000" => (Rejected, "create this schema, or correct its name in the options"),
+        "42P01" | "42883" | "42703" => {
+            (Rejected, "create or update the tables and functions with `Lease::migrate`, and check prefix and schema")
+        }
+        "42501" if says.contains("must be owner") => {
+            (Rejected, "run `Lease::migrate` as the user that created the tables")
+        }
+        "42501" if says.contains("for database") => (Rejected, "grant the user CONNECT on the database"),
+        "42501" => (Rejected, "grant the user this right (locks need SELECT, INSERT, UPDATE and DELETE on the tables)"),
+        "28P01" | "28000" => (Rejected, WRONG_LOGIN),
+        "3D000" => (Rejected, WRONG_DATABASE),
+        "25P02" => (InvalidInput, "an earlier statement of this transaction has failed, so roll it back"),
+        "22P05" | "22021" => (InvalidInput, "use a database in UTF-8, or names and labels that its encoding has"),
+        PROTOCOL if says.contains(ZERO_BYTE) => (InvalidInput, "use a label without zero bytes"),
+        PROTOCOL => return pooler_meaning(says),
+        "26000" | "42P05" => {
+            (Unsupported, "a pooler is in front of the server, so use `LeaseOptions::with_pooler(true)`")
+        }
+        _ => match code.get(..2).unwrap_or_default() {
+            "08" | "57" | "58" => return (Unavailable, Effect::Unknown, "check the server's log"),
+            "53" => (Unavailable, "the server lacks a resource, so see its log"),
+            _ => (Backend, "this answer is unexpected, so look up the code, or report it as a bug"),
+        },
+    };
+    (kind, Effect::None, remedy)
+}
+
+/// The meaning of PgBouncer's words. It also passes on those with which the server has refused the pooler's own login.
+fn pooler_meaning(says: &str) -> (ErrorKind, Effect, &'static str) {
+    use ErrorKind::{InvalidInput, Rejected, Unavailable};
+    let has = |parts: &[&str]| parts.iter().any(|part| says.contains(part));
+    let (kind, remedy) = if has(&["startup parameter"]) {
+        let remedy = "this is a pooler, so connect to the server itself, or use `LeaseOptions::with_pooler(true)` and \
+                      no `options` in the URL";
+        (InvalidInput, remedy)
+    } else if has(&["no such database"]) || has(&["database \""]) && has(&["does not exist"]) {
+        (Rejected, WRONG_DATABASE)
+    } else if has(&["authentication failed", "no such user", "login rejected", "no authentication method", "role \""])
+        || has(&["pg_hba.conf", "wrong password type", "name too long", "password too long", "permission denied"])
+    {
+        (Rejected, "check user and password in the URL, and the logins of the pooler and of its server")
+    } else if has(&["SSL required"]) {
+        (Rejected, "enable the feature `tls` of this crate, and set `sslmode` in the URL")
+    } else if has(&["statement pooling mode"]) {
+        (Rejected, "set the pooler's pool_mode to transaction")
+    } else if has(&["no more connections", "client connections exceeded"]) {
+        (Unavailable, "raise the pooler's max_client_conn, or use fewer connections (`LeaseOptions::with_connections`)")
+    } else if has(&["query_wait_timeout"]) {
+        (Unavailable, FULL_POOLER)
+    } else {
+        return (Unavailable, Effect::Unknown, "check the logs of the server and of the pooler, if there is one");
+    };
+    (kind, Effect::None, remedy)
+}

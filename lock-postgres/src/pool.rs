@@ -1,0 +1,258 @@
+//! The connections of one runtime, and who gets the next one.
+//!
+//! A request that finds no idle connection takes whichever comes first: a new one, or one that another request returns.
+//! So while logins are slow or refused, the connections that work serve all requests, and renewals first.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use lock_core::Moment;
+use lock_core::backend::timeout;
+use sqlx::postgres::{PgConnectOptions, PgConnection};
+use tokio::runtime::{Handle, Id};
+use tokio::sync::oneshot;
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
+
+use crate::error::Failure;
+use crate::login::{Limits, log_in};
+
+/// How long a request waits for a connection that is in use, in request limits. Each becomes free within one.
+const QUEUE: u32 = 10;
+
+/// The pause after a refused login while other connections work.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns the options for the next login.
+pub(crate) type NextLogin = Arc<dyn Fn() -> PgConnectOptions + Send + Sync>;
+
+/// What a connection is wanted for, in the order of priority.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    Renewal,
+    Other,
+}
+
+/// Connections that only one runtime can use, because it drives their sockets.
+pub(crate) struct Pool {
+    next_login: NextLogin,
+    limits: Limits,
+    runtime: Handle,
+    /// A task that ends with the runtime.
+    life: AbortHandle,
+    state: Mutex<State>,
+}
+
+struct State {
+    idle: Vec<Open>,
+    /// They were idle when another connection failed, and may be as dead. They are used only if a login fails, too.
+    doubted: Vec<Open>,
+    /// One for each purpose.
+    queues: [Queue; 2],
+    /// The task that opens a connection. It outlives the request that needed it.
+    login: Option<AbortHandle>,
+}
+
+struct Open {
+    connection: PgConnection,
+    since: Moment,
+}
+
+struct Queue {
+    waiting: VecDeque<oneshot::Sender<Result<Lent, Failure>>>,
+    /// How many connections are in use for this purpose, and how many may be.
+    lent: usize,
+    most: usize,
+}
+
+/// A connection in use. Dropping it returns it to the pool, or closes it if a reply may still arrive on it.
+pub(crate) struct Lent {
+    open: Option<Open>,
+    is_reusable: bool,
+    purpose: Purpose,
+    pool: Arc<Pool>,
+}
+
+impl Pool {
+    /// A pool for the current runtime, with up to `count` connections, and one more while a renewal runs.
+    pub(crate) fn new(next_login: NextLogin, limits: Limits, count: usize) -> Self {
+        let queues = [1, count].map(|most| Queue { waiting: VecDeque::new(), lent: 0, most });
+        let state = Mutex::new(State { idle: Vec::new(), doubted: Vec::new(), queues, login: None });
+        Self {
+            next_login,
+            limits,
+            runtime: Handle::current(),
+            life: tokio::spawn(pending::<()>()).abort_handle(),
+            state,
+        }
+    }
+
+    pub(crate) fn runtime(&self) -> Id {
+        self.runtime.id()
+    }
+
+    pub(crate) fn has_ended(&self) -> bool {
+        self.life.is_finished()
+    }
+
+    /// Waits for a connection. A renewal waits only one request limit for a login, so that its holder learns why the
+    /// lease is running out. Its repetition gets the connection.
+    pub(crate) async fn take(self: &Arc<Self>, purpose: Purpose) -> Result<Lent, Failure> {
+        let (sender, mut receiver) = oneshot::channel();
+        self.state().queue(purpose).waiting.push_back(sender);
+        self.serve();
+        if let Ok(Ok(answer)) = timeout(self.limits.request, &mut receiver).await {
+            return answer;
+        }
+        self.state().trust_the_doubted();
+        self.serve();
+        let rest = match purpose {
+            Purpose::Renewal if !self.state().queue(purpose).is_full() => Duration::ZERO,
+            _ => self.limits.request.saturating_mul(QUEUE).max(self.limits.connect),
+        };
+        if let Ok(Ok(answer)) = timeout(rest, receiver).await {
+            return answer;
+        }
+        let mut state = self.state();
+        let queue = state.queue(purpose);
+        Err(if queue.is_full() {
+            Failure::AllInUse(queue.most)
+        } else {
+            Failure::SlowLogin(self.limits.request.max(rest))
+        })
+    }
+
+    /// Prefers new connections to those that are idle now, because another one has failed.
+    pub(crate) fn doubt_the_idle(&self) {
+        let mut state = self.state();
+        let idle = mem::take(&mut state.idle);
+        state.doubted.extend(idle);
+    }
+
+    /// Gives the idle connections to those who wait, and starts a login if that is not enough.
+    fn serve(self: &Arc<Self>) {
+        loop {
+            let mut state = self.state();
+            let mut purposes = [Purpose::Renewal, Purpose::Other].into_iter();
+            let Some(purpose) = purposes.find(|purpose| state.queue(*purpose).wants_one()) else { return };
+            let Some(open) = state.idle.pop() else {
+                if state.login.as_ref().is_none_or(AbortHandle::is_finished) {
+                    let login = add_connection(Arc::downgrade(self), Arc::clone(&self.next_login), self.limits);
+                    state.login = Some(self.runtime.spawn(login).abort_handle());
+                }
+                return;
+            };
+            let queue = state.queue(purpose);
+            let waiter = queue.waiting.pop_front().expect("it wants a connection");
+            queue.lent += 1;
+            drop(state);
+            // If the waiter has just gone, the connection returns.
+            drop(waiter.send(Ok(Lent { open: Some(open), is_reusable: true, purpose, pool: Arc::clone(self) })));
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        self.life.abort();
+        if let Some(login) = &self.state().login {
+            login.abort();
+        }
+    }
+}
+
+async fn add_connection(pool: Weak<Pool>, next_login: NextLogin, limits: Limits) {
+    let login = log_in(next_login(), limits).await;
+    let Some(alive) = pool.upgrade() else { return };
+    let must_pause = alive.state().note_login(login);
+    if must_pause {
+        alive.serve();
+        drop(alive);
+        sleep(PAUSE).await;
+    }
+    let Some(pool) = pool.upgrade() else { return };
+    pool.state().login = None;
+    pool.serve();
+}
+
+impl State {
+    fn queue(&mut self, purpose: Purpose) -> &mut Queue {
+        &mut self.queues[purpose as usize]
+    }
+
+    fn trust_the_doubted(&mut self) {
+        self.idle.append(&mut self.doubted);
+    }
+
+    /// Returns whether the login has failed, and other connections will serve those who wait.
+    fn note_login(&mut self, login: Result<PgConnection, Failure>) -> bool {
+        let failure = match login {
+            Ok(connection) => {
+                self.doubted.clear();
+                self.idle.push(Open { connection, since: Moment::now() });
+                return false;
+            }
+            Err(failure) => failure,
+        };
+        self.trust_the_doubted();
+        if !self.idle.is_empty() || self.queues.iter().any(|queue| queue.lent > 0) {
+            return true;
+        }
+        let waiting = self.queues.iter_mut().flat_map(|queue| queue.waiting.drain(..));
+        let mut waiting = waiting.filter(|waiter| !waiter.is_closed());
+        if let Some(first) = waiting.next() {
+            waiting.for_each(|other| drop(other.send(Err(failure.without_source()))));
+            drop(first.send(Err(failure)));
+        }
+        false
+    }
+}
+
+impl Queue {
+    fn is_full(&self) -> bool {
+        self.lent >= self.most
+    }
+
+    /// Whether the first waiter may have a connection now.
+    fn wants_one(&mut self) -> bool {
+        while self.waiting.front().is_some_and(oneshot::Sender::is_closed) {
+            self.waiting.pop_front();
+        }
+        !self.waiting.is_empty() && !self.is_full()
+    }
+}
+
+impl Lent {
+    /// The connection, for a request. It is closed afterwards, unless [`keep`](Self::keep) is called.
+    pub(crate) fn for_request(&mut self) -> &mut PgConnection {
+        self.is_reusable = false;
+        &mut self.open.as_mut().expect("only `drop` takes it").connection
+    }
+
+    /// The request has been answered, and the connection can serve the next one.
+    pub(crate) const fn keep(&mut self) {
+        self.is_reusable = true;
+    }
+
+    pub(crate) fn was_open_before(&self, moment: Moment) -> bool {
+        self.open.as_ref().is_some_and(|open| open.since <= moment)
+    }
+}
+
+impl Drop for Lent {
+    fn drop(&mut self) {
+        let open = self.open.take().filter(|_| self.is_reusable);
+        let mut state = self.pool.state();
+        state.queue(self.purpose).lent -= 1;
+        state.idle.extend(open);
+        drop(state);
+        self.pool.serve();
+    }
+}

@@ -1,0 +1,85 @@
+//! Logins that are refused, slow or lost.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lock_core::backend::{Backend as _, Renew};
+use lock_core::{Effect, ErrorKind};
+use lock_postgres::{Advisory, Lease, LeaseOptions};
+use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
+
+use crate::fixture::Fixture;
+
+const LONG: Duration = Duration::from_secs(30);
+
+/// Longer than the default request limit.
+const SLOW: Duration = Duration::from_millis(1500);
+
+#[tokio::test]
+async fn one_connection_serves_renewals_and_many_requests_while_logins_are_refused() {
+    let fixture = Fixture::start().await;
+    fixture.add_user("app");
+    let lease = Lease::connect(&fixture.server.url_as("app")).await.unwrap();
+    let held = acquire(&lease, &claim("held", LONG)).await;
+    fixture.server.query("ALTER ROLE app NOLOGIN").unwrap();
+    let others = join_all((0..20).map(async |number| acquire(&lease, &claim(&format!("{number}"), LONG)).await));
+    let batch = [Renew::new(&held, LONG)];
+    let (_, mut renewed) = tokio::join!(others, lease.renew(&batch));
+    renewed.remove(0).unwrap();
+
+    fixture.server.query("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'app'").unwrap();
+    for refused in join_all((0..3).map(|_| lease.inspect(&held.claim.key))).await {
+        assert_eq!(refused.unwrap_err().kind(), ErrorKind::Rejected);
+    }
+}
+
+#[tokio::test]
+async fn a_connection_that_works_renews_after_another_one_has_failed() {
+    let fixture = Fixture::start().await;
+    fixture.add_user("app");
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let lease = Lease::connect(&format!("postgres://app@{}/hasp", proxy.addr())).await.unwrap();
+    let held = acquire(&lease, &claim("a", LONG)).await;
+    let sessions = "SELECT count(*) > 1 FROM pg_stat_activity WHERE usename = 'app' AND query LIKE '%hasp inspect%'";
+    eventually("a second connection is in use", async || {
+        join_all((0..4).map(|_| lease.inspect(&held.claim.key))).await;
+        fixture.value(sessions).unwrap() == "t"
+    })
+    .await;
+    fixture.server.query("ALTER ROLE app NOLOGIN").unwrap();
+    let _silence = proxy.when(Request::command("hasp inspect")).hold_reply();
+    lease.inspect(&held.claim.key).await.unwrap_err();
+    lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap();
+}
+
+#[tokio::test]
+async fn a_login_may_take_longer_than_a_request() {
+    let fixture = Fixture::start().await;
+    // The server waits after each login, in whole seconds.
+    let url = fixture.server.url() + "?options=-c%20post_auth_delay=2";
+    let (lease, advisory) = tokio::join!(Lease::connect(&url), Advisory::connect(&url));
+    let (lease, _advisory) = (lease.unwrap(), advisory.unwrap());
+    let held = acquire(&lease, &claim("a", LONG)).await;
+
+    let end = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE query LIKE '/* hasp%'";
+    fixture.server.query(end).unwrap();
+    let renew = async || lease.renew(&[Renew::new(&held, LONG)]).await.remove(0);
+    let error = renew().await.unwrap_err();
+    assert!(error.to_string().contains("did not answer a new connection"), "{error}");
+    eventually("the login serves a later renewal", async || renew().await.is_ok()).await;
+
+    let error = Lease::connect_with(&url, LeaseOptions::new().with_connect_limit(SLOW)).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
+    assert!(error.to_string().contains("within 1.5s") && error.to_string().contains("connect limit"), "{error}");
+}
+
+#[tokio::test]
+async fn a_lost_login_does_not_cost_the_connect_limit() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let lost = proxy.when(Request::command("connect")).hold_request();
+    let options = LeaseOptions::new().with_connect_limit(Duration::from_secs(3600));
+    soon(Lease::connect_with(&fixture.server.url_at(proxy.addr()), options)).await.unwrap();
+    assert_eq!(lost.times_seen(), 1);
+}
