@@ -1,3 +1,5 @@
+mod reply;
+
 use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
@@ -5,6 +7,9 @@ use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind};
 use redis::RedisError;
+
+pub(crate) use self::reply::{blames_server, is_about_key, is_in_script, server_code};
+use self::reply::{code_meaning, is_unknown_command};
 
 /// Why a request failed, and at which server. The operation that sent the request is added later, by [`explain`].
 #[derive(Clone, Debug)]
@@ -26,6 +31,8 @@ pub(crate) enum Cause {
     Redis(RedisError),
     /// No reply came within the limit.
     Limit(Duration),
+    /// No connection was open within the connect limit.
+    Login(Duration),
     /// The pool had no free connection; the text says why.
     Pool(String),
     /// The master has applied the write, but too few replicas have; the text says how many.
@@ -73,7 +80,9 @@ impl Failure {
     /// because the provider may return newer credentials.
     pub(crate) fn in_login(self) -> Self {
         let says = match &self.cause {
-            Cause::Redis(error) if error.kind() == redis::ErrorKind::AuthenticationFailed => error.to_string(),
+            Cause::Redis(error) if error.kind() == redis::ErrorKind::AuthenticationFailed && !self.is_refusal() => {
+                error.to_string()
+            }
             _ if self.is_server_code("WRONGPASS") => self.refusal().unwrap_or_default().to_owned(),
             _ => return self,
         };
@@ -138,13 +147,9 @@ impl Failure {
     /// Whether the server may no longer be the master.
     pub(crate) fn suggests_failover(&self) -> bool {
         match &self.cause {
-            Cause::Limit(_) => true,
+            Cause::Limit(_) | Cause::Login(_) => true,
             Cause::Redis(error) => {
-                let code = server_code(error);
-                self.unsent
-                    || error.is_io_error()
-                    || error.redirect_node().is_some()
-                    || matches!(code, Some("READONLY" | "MASTERDOWN" | "CLUSTERDOWN"))
+                self.unsent || error.is_io_error() || error.redirect_node().is_some() || blames_server(error)
             }
             _ => false,
         }
@@ -163,7 +168,7 @@ impl Failure {
             if self.is_closed() {
                 // The server's reason was lost with the connection.
                 meaning.remedy = "check that a Redis server listens on this port (without TLS), and that it accepts \
-                                  more connections (see maxclients and its log)";
+                                  this client (see maxclients, protected-mode and its log)";
             }
         }
         if let Some(step) = &self.forbidden {
@@ -246,6 +251,12 @@ impl Cause {
             Self::Limit(limit) => {
                 Meaning::outage(Effect::Unknown, format!("{server} did not answer within {limit:?}"), NO_ANSWER)
             }
+            Self::Login(limit) => Meaning::outage(
+                Effect::None,
+                format!("{server} did not answer within {limit:?}"),
+                "check that the server is up and reachable, and that a Redis server listens on this port (with TLS for \
+                 rediss://), or raise the connect limit",
+            ),
             Self::Pool(says) => Meaning::outage(
                 Effect::None,
                 format!("the pool gave no connection to {server} ({says})"),
@@ -283,6 +294,8 @@ fn meaning(error: &RedisError, server: &str) -> Meaning {
     if let Some(code) = server_code(error) {
         let detail = error.detail().unwrap_or_default();
         let (kind, remedy) = code_meaning(code, detail);
+        // The rest is a page of advice.
+        let detail = if code == "DENIED" { detail.split(" because ").next().unwrap_or(detail) } else { detail };
         // Our scripts check before they write, so a refused request has changed nothing.
         let problem = format!("{server} refused: {code} {}", detail.trim_end_matches('.'));
         return Meaning::new(kind, Effect::None, problem, remedy);
@@ -383,79 +396,6 @@ fn unknown_host(error: &RedisError, server: &str) -> Meaning {
 fn io_kind(error: &RedisError) -> Option<io::ErrorKind> {
     let source = std::error::Error::source(error)?.downcast_ref::<Arc<dyn std::error::Error + Send + Sync>>()?;
     source.downcast_ref::<io::Error>().map(io::Error::kind)
-}
-
-/// The kind and the advice for an error reply, by its first word.
-fn code_meaning(code: &str, detail: &str) -> (ErrorKind, &'static str) {
-    match code {
-        "LOADING" => (ErrorKind::Unavailable, "it is still loading its data, so try again later"),
-        "READONLY" => (ErrorKind::Unavailable, "it is a replica, so connect to the master"),
-        "MASTERDOWN" => (ErrorKind::Unavailable, "it is a replica without its master, so connect to the master"),
-        "BUSY" | "UNKILLABLE" => (ErrorKind::Unavailable, "a long script blocks it, see SCRIPT KILL"),
-        "TRYAGAIN" | "CLUSTERDOWN" => {
-            (ErrorKind::Unavailable, "the cluster is down or being reconfigured, so try again")
-        }
-        "NOREPLICAS" => (ErrorKind::Unavailable, "too few replicas are connected to it, see min-replicas-to-write"),
-        "ERR" if detail.contains("max number of clients") => {
-            (ErrorKind::Unavailable, "it accepts no more connections, so raise maxclients or use fewer connections")
-        }
-        "OOM" => (ErrorKind::Rejected, "its memory is full, so raise maxmemory or free memory"),
-        "MISCONF" => (ErrorKind::Rejected, "it cannot save to its disk and refuses writes, see its log"),
-        "NOPERM" => (ErrorKind::Rejected, "grant the user the missing right (the crate's docs list them all)"),
-        "NOAUTH" | "WRONGPASS" => (ErrorKind::Rejected, "check user and password in the URL"),
-        "WRONGTYPE" => (
-            ErrorKind::Rejected,
-            "the key holds data of another program, so use another name or prefix, or delete that key",
-        ),
-        "MOVED" | "ASK" | "CROSSSLOT" => {
-            (ErrorKind::Unsupported, "it is a node of a Redis Cluster, so use `Connection::connect_cluster`")
-        }
-        "ERR" if is_unknown_command(detail) => {
-            (ErrorKind::Unsupported, "the server or a proxy in front of it lacks this command, so use one that has it")
-        }
-        "ERR" if detail.contains("cluster support disabled") => {
-            (ErrorKind::Unsupported, "it is not a node of a Redis Cluster, so use `Connection::connect`")
-        }
-        _ => (ErrorKind::Backend, "this reply is unexpected, so look it up, or report it as a bug"),
-    }
-}
-
-/// Whether the text says that the user has no right to a key or a channel. It covers the wording of every Redis
-/// version. The text may begin with the user's name.
-pub(crate) fn is_about_key(says: &str) -> bool {
-    ["to access ", "can't access "].iter().any(|words| says.contains(words))
-}
-
-/// Whether the server refused a command inside a script, and not the script itself.
-pub(crate) fn is_in_script(says: &str) -> bool {
-    ["executing the script", "in script", "from script", "from Lua script"].iter().any(|words| says.contains(words))
-}
-
-/// Whether the text says that a command is unknown, in the wording of Redis, of its scripts, or of proxies.
-fn is_unknown_command(says: &str) -> bool {
-    ["nknown command", "nknown Redis command", "nsupported command"].iter().any(|words| says.contains(words))
-}
-
-/// The first word of an error reply. If a command inside a script failed, Redis 6.2 wraps its error in an `ERR`, and
-/// this is the first word of the inner error.
-pub(crate) fn server_code(error: &RedisError) -> Option<&str> {
-    // Since redis 1.8.4 a refused AUTH has a code too, but it does not answer one of our requests.
-    if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return None;
-    }
-    // In Redis 6.2, an error that a script returns from `redis.pcall` begins with the line number.
-    let has_line = error.code() == Some("@user_script:");
-    let code = if has_line { "ERR" } else { error.code()? };
-    let Some(detail) = error.detail().filter(|_| code == "ERR") else { return Some(code) };
-    // The user has no right to a command inside the script: the wording up to Redis 7.0, and from 7.2 on.
-    if detail.contains("The user executing the script can't") || detail.contains("ACL failure in script") {
-        return Some("NOPERM");
-    }
-    if !has_line && !detail.starts_with("Error running script") {
-        return Some(code);
-    }
-    let mut words = detail.split_ascii_whitespace().map(|word| word.trim_start_matches('-'));
-    Some(words.find(|word| word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase())).unwrap_or(code))
 }
 
 #[cfg(test)]

@@ -15,8 +15,9 @@ use crate::connection::handle::Connection;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::Subscriptions;
 use crate::connection::transport::cluster::Cluster;
+use crate::connection::transport::connector::Server;
 use crate::connection::transport::manager::Managed;
-use crate::connection::transport::multiplexed::{Multiplexed, Server};
+use crate::connection::transport::multiplexed::Multiplexed;
 #[cfg(feature = "deadpool")]
 use crate::connection::transport::pool::NamedPool;
 use crate::connection::transport::pubsub::PubSub;
@@ -297,7 +298,9 @@ impl Connection {
     /// adds a connection for them. RESP2 is enough. Needs the feature `deadpool`.
     ///
     /// The connections of the pool have their own response limit, 500 ms in redis 1.8. The shorter of that limit and
-    /// [`ConnectionOptions::request_limit`] applies.
+    /// [`ConnectionOptions::request_limit`] applies. They also have their own limit to connect, 1 s unless the pool's
+    /// manager is made with `new_with_config`. The pool closes a connection that does not answer in time, so a lock
+    /// then depends on a new login.
     ///
     /// # Errors
     ///
@@ -325,7 +328,7 @@ impl Connection {
     #[cfg(feature = "deadpool")]
     pub async fn from_pool(pool: Pool, options: ConnectionOptions) -> Result<Self> {
         options.check()?;
-        let pool = NamedPool::new(pool);
+        let pool = NamedPool::new(pool, &options);
         let pinned = Some(pool.clone());
         Ok(Self { pinned, ..Self::new(ConnectionKind::Pool(pool), None, options).await? })
     }
@@ -351,7 +354,7 @@ impl Connection {
     #[cfg(feature = "deadpool")]
     #[must_use]
     pub fn with_pool(mut self, pool: Pool) -> Self {
-        self.pinned = Some(NamedPool::new(pool));
+        self.pinned = Some(NamedPool::new(pool, &self.options));
         self
     }
 
@@ -406,9 +409,9 @@ impl Connection {
     ) -> Result<Self> {
         let transport = Arc::new(Transport::new(kind, options.request_limit));
         let connection = Self { transport, subscriptions, pinned: None, options };
-        if connection.checks_later() {
-            connection.transport.open().await.map_err(|failure| explain(&failure, "redis", CONNECT))?;
-        } else {
+        let opened = connection.transport.open(connection.options.login_limit()).await;
+        opened.map_err(|failure| explain(&failure, "redis", CONNECT))?;
+        if !connection.checks_later() {
             connection.check_server().await?;
         }
         Ok(connection)

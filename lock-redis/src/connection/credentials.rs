@@ -122,6 +122,12 @@ impl Source {
         subscription.latest.clone()
     }
 
+    /// Whether the provider has been asked, and has returned nothing yet.
+    pub(crate) fn is_pending(&self) -> bool {
+        let subscription = self.lock();
+        subscription.latest.has_changed().is_ok() && subscription.latest.borrow().is_none()
+    }
+
     /// Discards this subscription, so that the next connection starts a new one. Its last value was useless: the
     /// provider may have ended, or its runtime may have stopped.
     fn discard(&self, latest: &watch::Receiver<Latest>) {

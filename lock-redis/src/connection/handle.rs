@@ -7,7 +7,7 @@ use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{Subscription, Subscriptions};
 use crate::connection::transport::Transport;
 use crate::connection::transport::cluster::Cluster;
-use crate::connection::transport::multiplexed::Purpose;
+use crate::connection::transport::dedicated::Purpose;
 use crate::connection::transport::pinned::Pinned;
 use crate::connection::transport::pool::NamedPool;
 use crate::error::Failure;

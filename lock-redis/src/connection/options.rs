@@ -13,9 +13,13 @@ use crate::wire::address::Address;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConnectionOptions {
-    /// The longest time that one request may take, including a reconnect; 1 s unless set. After that the request has
-    /// failed, with unknown effect. Keep the limit well below a third of the shortest ttl in use.
+    /// The longest time that one request may take, including its wait for a connection; 1 s unless set. After that the
+    /// request has failed, with unknown effect. Keep the limit well below a third of the shortest ttl in use.
     pub request_limit: Duration,
+    /// The longest time that connecting and logging in may take; 10 s unless set. If the request limit is longer, that
+    /// applies. A constructor waits for so long. A request waits only for its own limit, and the login continues for
+    /// the next one.
+    pub connect_limit: Duration,
     /// How often a waiter tries again if no message can wake it: over a pool or a manager without pub/sub, or without
     /// rights on the channels. 100 ms unless set, jittered by a quarter either way.
     pub poll_interval: Duration,
@@ -44,6 +48,7 @@ impl ConnectionOptions {
     pub fn new() -> Self {
         Self {
             request_limit: Self::REQUEST_LIMIT,
+            connect_limit: Duration::from_secs(10),
             poll_interval: Duration::from_millis(100),
             client_name: "hasp".to_owned(),
             pinned_connections: 32,
@@ -57,6 +62,13 @@ impl ConnectionOptions {
     #[must_use]
     pub const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
+        self
+    }
+
+    /// Sets [`connect_limit`](field@Self::connect_limit).
+    #[must_use]
+    pub const fn with_connect_limit(mut self, limit: Duration) -> Self {
+        self.connect_limit = limit;
         self
     }
 
@@ -105,9 +117,8 @@ impl ConnectionOptions {
     /// # Errors
     ///
     /// Connecting fails with `Unavailable` if the provider returns an error, if it returns nothing within half of the
-    /// request limit (a quarter for a cluster), or if the server refuses the credentials. Acquisitions and renewals
-    /// then try again, because newer credentials may follow. Errors contain the text of the provider's error, so that
-    /// text must not contain a secret.
+    /// connect limit, or if the server refuses the credentials. Acquisitions and renewals then try again, because newer
+    /// credentials may follow. Errors contain the text of the provider's error, so that text must not contain a secret.
     #[must_use]
     pub fn with_credentials(mut self, provider: impl StreamingCredentialsProvider + 'static) -> Self {
         self.credentials = Some(Arc::new(Source::new(provider)));
@@ -144,6 +155,11 @@ impl ConnectionOptions {
         self
     }
 
+    /// How long a login may take.
+    pub(crate) fn login_limit(&self) -> Duration {
+        self.connect_limit.max(self.request_limit)
+    }
+
     /// The address at which this program reaches the server that is announced as `address`.
     pub(crate) fn reachable(&self, address: Address) -> Address {
         let Some(AddressMap(map)) = &self.address_map else { return address };
@@ -154,6 +170,8 @@ impl ConnectionOptions {
     pub(crate) fn check(&self) -> Result<()> {
         let problem = if self.request_limit.is_zero() {
             "`request_limit` is zero; set it to at least a few milliseconds"
+        } else if self.connect_limit.is_zero() {
+            "`connect_limit` is zero; set it to at least a few milliseconds"
         } else if self.poll_interval.is_zero() {
             "`poll_interval` is zero; set it to at least a few milliseconds"
         } else if !self.client_name.bytes().all(|byte| byte.is_ascii_graphic()) {

@@ -1,6 +1,11 @@
 //! Sends requests to the server, each within a limit.
 
+mod attempts;
 pub(crate) mod cluster;
+pub(crate) mod connector;
+pub(crate) mod dedicated;
+mod greeting;
+mod link;
 pub(crate) mod manager;
 pub(crate) mod multiplexed;
 pub(crate) mod pinned;
@@ -10,6 +15,7 @@ pub(crate) mod pool;
 #[path = "transport/no_pool.rs"]
 pub(crate) mod pool;
 pub(crate) mod pubsub;
+mod refusals;
 pub(crate) mod sentinel;
 mod session;
 mod shared;
@@ -25,8 +31,9 @@ use crate::compiled_once::CompiledOnce;
 use crate::connection::identity::Identity;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply};
 use crate::connection::transport::cluster::Cluster;
+use crate::connection::transport::dedicated::{Dedicated, Purpose};
 use crate::connection::transport::manager::Managed;
-use crate::connection::transport::multiplexed::{Multiplexed, Purpose};
+use crate::connection::transport::multiplexed::Multiplexed;
 use crate::connection::transport::pinned::Pinned;
 use crate::connection::transport::pool::NamedPool;
 use crate::connection::transport::pubsub::PubSub;
@@ -77,12 +84,21 @@ impl Transport {
         self.pubsub.is_some()
     }
 
-    /// Opens the connection, if this crate opens it. Otherwise the first request would.
-    pub(crate) async fn open(&self) -> Result<(), Failure> {
-        match &*self.connection {
-            ConnectionKind::Own(multiplexed) => multiplexed.ensure_open(self.limit).await,
-            ConnectionKind::Manager(_) | ConnectionKind::Pool(_) | ConnectionKind::Cluster(_) => Ok(()),
-        }
+    /// Connects for a constructor, which waits for a slow login as long as `limit`. A manager connects by itself.
+    pub(crate) fn open(&self, limit: Duration) -> CompiledOnce<'_, Result<(), Failure>> {
+        Box::pin(async move {
+            match &*self.connection {
+                ConnectionKind::Own(multiplexed) => multiplexed.ensure_open().await,
+                ConnectionKind::Cluster(cluster) => cluster.open().await,
+                ConnectionKind::Pool(pool) => pool.take(limit).await.map(drop),
+                ConnectionKind::Manager(_) => Ok(()),
+            }
+        })
+    }
+
+    /// Does the same for the separate connection for subscriptions, if there is one.
+    pub(crate) fn open_pubsub(&self) -> CompiledOnce<'_, Result<(), Failure>> {
+        Box::pin(async move { if let Some(pubsub) = &self.pubsub { pubsub.ensure_open().await } else { Ok(()) } })
     }
 
     /// Returns the reply as the server sent it. The callers convert it, so that this is compiled only once.
@@ -111,7 +127,7 @@ impl Transport {
     /// The name of the server in errors.
     pub(crate) fn server(&self) -> Arc<str> {
         match &*self.connection {
-            ConnectionKind::Own(multiplexed) => multiplexed.server.name(),
+            ConnectionKind::Own(multiplexed) => multiplexed.server().name(),
             ConnectionKind::Manager(managed) => Arc::clone(&managed.server),
             ConnectionKind::Pool(pool) => pool.server(),
             ConnectionKind::Cluster(cluster) => cluster.names().into(),
@@ -169,7 +185,7 @@ impl Transport {
     pub(crate) async fn pin(&self, key: &str, purpose: Purpose) -> Result<Option<Pinned>, Failure> {
         match &*self.connection {
             ConnectionKind::Own(multiplexed) => {
-                multiplexed.pin(purpose, self.limit).await.map(|own| Some(Pinned::Own(own)))
+                Dedicated::take(multiplexed, purpose, self.limit).await.map(|own| Some(Pinned::Own(own)))
             }
             ConnectionKind::Pool(pool) => Pinned::from_pool(pool, self.limit).await.map(Some),
             ConnectionKind::Manager(_) => Ok(None),
@@ -228,7 +244,7 @@ impl Transport {
 impl fmt::Debug for Transport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.connection {
-            ConnectionKind::Own(multiplexed) => f.debug_tuple("Own").field(&multiplexed.server).finish(),
+            ConnectionKind::Own(multiplexed) => f.debug_tuple("Own").field(multiplexed.server()).finish(),
             ConnectionKind::Manager(managed) => f.debug_tuple("Manager").field(&managed.server).finish(),
             ConnectionKind::Pool(pool) => fmt::Debug::fmt(pool, f),
             ConnectionKind::Cluster(cluster) => fmt::Debug::fmt(cluster, f),

@@ -7,7 +7,7 @@ use lock_core::backend::{Claim, Renew, Renewal};
 use lock_core::{Moment, Result};
 
 use crate::connection::Connection;
-use crate::connection::transport::multiplexed::Purpose;
+use crate::connection::transport::dedicated::Purpose;
 use crate::error::explain;
 use crate::strategy::answer;
 use crate::strategy::replication::MinReplicas;

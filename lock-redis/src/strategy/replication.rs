@@ -8,7 +8,7 @@ use lock_core::{Effect, Error, ErrorKind, Lease, Release, Result};
 
 use crate::compiled_once::CompiledOnce;
 use crate::connection::Connection;
-use crate::connection::transport::multiplexed::Purpose;
+use crate::connection::transport::dedicated::Purpose;
 use crate::connection::transport::pinned::Pinned;
 use crate::error::{CONNECT, Cause, Failure, explain};
 use crate::strategy::script::{Call, Script};
@@ -38,7 +38,7 @@ impl MinReplicas {
                     "`min_replicas` needs a count of at least 1, and a limit from 1 ms to 365 days; correct the value";
                 return refused(ErrorKind::InvalidInput, says);
             }
-            let pinned = match connection.pin("", Purpose::Grant).await {
+            let pinned = match connection.pin("", Purpose::Test).await {
                 Ok(Some(pinned)) => pinned,
                 Ok(None) => {
                     let says = "`min_replicas` needs a dedicated connection; add a pool (`Connection::with_pool`)";

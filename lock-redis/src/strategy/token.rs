@@ -105,7 +105,8 @@ pub struct TokenOptions {
     /// Whether each grant has a fencing token; yes unless set.
     pub fencing: bool,
     /// How long the last fencing token outlives its lock; a day unless set, and at most 365 days. It takes about 150
-    /// bytes per name. After it has expired, tokens still grow with the server's clock, unless that clock steps back.
+    /// bytes per name, so 1,000 new names a second take about 13 GB. After it has expired, tokens still grow with the
+    /// server's clock, unless that clock steps back by more than this time.
     pub fence_outlives: Duration,
 }
 

@@ -51,13 +51,17 @@ pub(crate) fn typed<T: FromRedisValue>(answer: Result<Value, Failure>) -> Result
 
 /// Whether the server refused the request, or one command of a pipeline, because it is a replica.
 pub(crate) fn from_replica(answer: &Result<Value, Failure>) -> bool {
-    let is_replica = |error: &RedisError| matches!(server_code(error), Some("READONLY" | "MASTERDOWN"));
+    is_refused(answer, |error| matches!(server_code(error), Some("READONLY" | "MASTERDOWN" | "REDIRECT")))
+}
+
+/// Whether the request, or one command of a pipeline, has failed with an error that `is_meant` accepts.
+pub(crate) fn is_refused(answer: &Result<Value, Failure>, is_meant: impl Fn(&RedisError) -> bool) -> bool {
     match answer {
         Ok(Value::Array(answers)) => answers.iter().any(|answer| match answer {
-            Value::ServerError(error) => is_replica(&error.clone().into()),
+            Value::ServerError(error) => is_meant(&error.clone().into()),
             _ => false,
         }),
-        Err(Failure { cause: Cause::Redis(error), .. }) => is_replica(error),
+        Err(Failure { cause: Cause::Redis(error), .. }) => is_meant(error),
         _ => false,
     }
 }

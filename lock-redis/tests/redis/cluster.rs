@@ -159,8 +159,9 @@ async fn subscriptions_on_a_full_node_end_when_it_has_memory_again() {
     limit_memory("1");
     stop.fire();
     assert!(soon(waiter).await.unwrap().unwrap().is_none());
-    eventually("the server has refused to unsubscribe", async || {
-        node.command::<String>(&["INFO", "errorstats"]).unwrap().contains("OOM")
+    // Valkey 9.1 accepts the transaction.
+    eventually("the server has answered the request to unsubscribe", async || {
+        node.command::<String>(&["INFO", "errorstats"]).unwrap().contains("OOM") || subscribers(node, "a") == 0
     })
     .await;
     limit_memory("0");

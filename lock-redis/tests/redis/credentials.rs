@@ -247,7 +247,7 @@ impl StreamingCredentialsProvider for Provider {
 async fn a_provider_that_fails_is_named_and_no_password_is_shown() {
     let server = RedisServer::start().unwrap();
     let table = [
-        (vec![], "the credentials provider returned none within 500ms"),
+        (vec![], "the credentials provider returned none within 1s"),
         (
             vec![Err((redis::ErrorKind::AuthenticationFailed, "no identity here").into())],
             "the credentials provider failed: no identity here",
@@ -258,7 +258,7 @@ async fn a_provider_that_fails_is_named_and_no_password_is_shown() {
         ),
     ];
     for (values, says) in table {
-        let options = ConnectionOptions::new().with_credentials(Provider(values));
+        let options = ConnectionOptions::new().with_connect_limit(millis(2_000)).with_credentials(Provider(values));
         let shown = format!("{options:?}");
         let error = Connection::connect_with(&server.url(), options).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");

@@ -15,9 +15,9 @@ use crate::fixture::millis;
 /// The password in every URL. No error may contain it.
 const PASSWORD: &str = "hunter2";
 
-/// A short request limit, for servers that do not answer.
+/// Short limits, for servers that do not answer.
 fn short_limit() -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(millis(300))
+    ConnectionOptions::new().with_request_limit(millis(300)).with_connect_limit(millis(400))
 }
 
 /// A request limit that is long enough for a busy machine.
@@ -43,9 +43,11 @@ fn lazy_manager(url: &str) -> redis::aio::ConnectionManager {
 async fn every_constructor(url: &str, config: &ConnectionOptions) -> Vec<Error> {
     let client = || redis::Client::open(url).unwrap();
     let (_sender, receiver) = tokio::sync::mpsc::unbounded_channel();
+    let mut with_defaults = Vec::new();
+    if config.connect_limit == ConnectionOptions::new().connect_limit {
+        with_defaults = vec![Token::connect(url).await.map(drop), Reentrant::connect(url).await.map(drop)];
+    }
     [
-        Token::connect(url).await.map(drop),
-        Reentrant::connect(url).await.map(drop),
         Connection::connect_with(url, config.clone()).await.map(drop),
         Connection::from_client(client(), config.clone()).await.map(drop),
         Connection::connect_cluster(&[url], config.clone()).await.map(drop),
@@ -56,6 +58,7 @@ async fn every_constructor(url: &str, config: &ConnectionOptions) -> Vec<Error> 
         Connection::from_pool(pool(url), config.clone()).await.map(drop),
     ]
     .into_iter()
+    .chain(with_defaults)
     .map(Result::unwrap_err)
     .collect()
 }

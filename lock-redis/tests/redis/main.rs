@@ -17,6 +17,7 @@ mod fixture;
 mod idle;
 mod input;
 mod log;
+mod logins;
 mod monitoring;
 mod outages;
 mod pubsub;

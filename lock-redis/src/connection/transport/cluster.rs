@@ -19,15 +19,14 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::wait::Turn;
-use redis::{
-    Arg, AsyncConnectionConfig, Client, Cmd, ConnectionInfo, FromRedisValue, Pipeline, RedisResult, ServerError, Value,
-};
+use redis::{Arg, Client, Cmd, ConnectionInfo, FromRedisValue, Pipeline, RedisResult, ServerError, Value};
 
 use crate::compiled_once::CompiledOnce;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply, Subscriptions};
-use crate::connection::transport::multiplexed::{Dedicated, Multiplexed, Purpose, Server};
-use crate::connection::transport::session::Session;
+use crate::connection::transport::connector::Server;
+use crate::connection::transport::dedicated::{Dedicated, Purpose};
+use crate::connection::transport::multiplexed::Multiplexed;
 use crate::error::{Cause, Failure, server_code};
 use crate::wire::address::{Address, client_at};
 use crate::wire::pubsub_command::PubSubCommand;
@@ -95,6 +94,19 @@ impl Cluster {
             topology: Mutex::default(),
             learning: Turn::default(),
         })
+    }
+
+    /// Reads the slots within the connect limit. If that is slow, it also connects to the masters, because the tests of
+    /// the constructors would not have the time.
+    pub(crate) async fn open(&self) -> Result<(), Failure> {
+        let slow_after = Moment::now().saturating_add(self.options.request_limit / 4);
+        self.learn(self.options.login_limit()).await?;
+        if Moment::now() > slow_after {
+            let nodes = self.known_masters().iter().map(|master| self.node(master)).collect::<Result<Vec<_>, _>>()?;
+            let connections = nodes.iter().flat_map(|node| [&*node.requests, &node.pushes]);
+            let _reported_by_the_first_request = join_all(connections.map(Multiplexed::ensure_open)).await;
+        }
+        Ok(())
     }
 
     pub(crate) fn is_sharded(&self) -> bool {
@@ -176,11 +188,13 @@ impl Cluster {
     /// A dedicated connection to the node that has `key`.
     pub(crate) async fn pin(&self, key: &str, purpose: Purpose) -> Result<Dedicated, Failure> {
         let address = self.master_of(Some(slot(key))).await?;
-        self.node(&address)?.requests.pin(purpose, self.options.request_limit).await.inspect_err(|failure| {
-            if failure.suggests_failover() {
-                self.suspect(&address);
-            }
-        })
+        Dedicated::take(&self.node(&address)?.requests, purpose, self.options.request_limit).await.inspect_err(
+            |failure| {
+                if failure.suggests_failover() {
+                    self.suspect(&address);
+                }
+            },
+        )
     }
 
     /// Notes that the node of `key` may no longer be its master, if the failure suggests it.
@@ -194,9 +208,8 @@ impl Cluster {
 
     /// Reads the slots and returns all masters, for a command that every master must get.
     pub(crate) async fn masters(&self) -> Result<Vec<Address>, Failure> {
-        self.learn().await?;
-        let masters: HashSet<_> = self.topology().masters.iter().map(|slots| slots.master.clone()).collect();
-        Ok(masters.into_iter().collect())
+        self.learn(self.options.request_limit / 2).await?;
+        Ok(self.known_masters().into_iter().collect())
     }
 
     pub(crate) async fn send_to<T: FromRedisValue + Send>(
@@ -251,18 +264,14 @@ impl Cluster {
         }
         // Half of the request limit, so that time is left for the request itself.
         let limit = self.options.request_limit / 2;
-        let learning = async {
-            let _turn = self.learning.take(limit / 2).await;
-            // Another request may have read the slots meanwhile.
-            if self.known_master(slot).is_some() || self.has_just_learnt() { Ok(()) } else { self.learn().await }
+        let late_at = Moment::now().saturating_add(limit / 4);
+        let Ok(_turn) = timeout(limit, self.learning.take(limit / 2)).await else {
+            let says = format!("none of {} reported the slots within {limit:?}", self.names());
+            return Err(Cause::Master(says).into());
         };
-        // Boxed, so that the future of a request whose node is known does not have its size.
-        match timeout(limit, Box::pin(learning)).await {
-            Ok(learnt) => learnt?,
-            Err(_elapsed) => {
-                let says = format!("none of {} reported the slots within {limit:?}", self.names());
-                return Err(Cause::Master(says).into());
-            }
+        // Another request may have read the slots meanwhile.
+        if self.known_master(slot).is_none() && !self.has_just_learnt() {
+            self.learn(if Moment::now() < late_at { limit } else { limit / 2 }).await?;
         }
         self.known_master(slot)
             .ok_or_else(|| Cause::Master(format!("according to {}, no node has this slot", self.names())).into())
@@ -279,6 +288,10 @@ impl Cluster {
         is_new
     }
 
+    fn known_masters(&self) -> HashSet<Address> {
+        self.topology().masters.iter().map(|slots| slots.master.clone()).collect()
+    }
+
     fn known_master(&self, slot: Option<u16>) -> Option<Address> {
         let topology = self.topology();
         let master = match slot {
@@ -292,14 +305,19 @@ impl Cluster {
 
     /// Asks all nodes for the slots at once, so that a silent node delays nothing. Uses the first answer from a node
     /// that is not suspected.
-    async fn learn(&self) -> Result<(), Failure> {
+    fn learn(&self, limit: Duration) -> CompiledOnce<'_, Result<(), Failure>> {
+        Box::pin(self.ask_all(limit))
+    }
+
+    async fn ask_all(&self, limit: Duration) -> Result<(), Failure> {
         let (mut known, suspected) = {
             let topology = self.topology();
             let masters = topology.masters.iter().map(|slots| &slots.master);
             (topology.nodes.keys().chain(masters).cloned().collect::<HashSet<_>>(), topology.suspected.clone())
         };
         known.extend(self.seeds.iter().cloned());
-        let mut asked: FuturesUnordered<_> = known.iter().map(|address| self.ask_for_slots(address)).collect();
+        let mut asked: FuturesUnordered<_> =
+            known.iter().map(|address| async move { (address, self.ask_for_slots(address, limit).await) }).collect();
         let (mut from_suspect, mut failed) = (None, Vec::new());
         while let Some((address, answer)) = asked.next().await {
             match answer {
@@ -323,19 +341,13 @@ impl Cluster {
         }
     }
 
-    /// Uses a separate connection. This future is dropped when another node has answered, and a half-open connection
-    /// for requests would then never be finished.
-    async fn ask_for_slots<'a>(&self, address: &'a Address) -> (&'a Address, Result<Vec<Slots>, Failure>) {
-        let asking = async {
-            let limit = self.options.request_limit / 2;
-            let config = AsyncConnectionConfig::new().set_response_timeout(Some(limit));
-            let client = client_at(&self.settings, address)?;
-            let mut session = Session::open(&client, config, &self.options, limit).await?;
-            let answer: Vec<Value> = redis::cmd("CLUSTER").arg("SLOTS").query_async(&mut session.connection).await?;
-            let slots = answer.into_iter().filter_map(|range| slots(range, address));
-            Ok(slots.map(|slots| Slots { master: self.options.reachable(slots.master), ..slots }).collect())
-        };
-        (address, asking.await)
+    /// Uses the connection for requests, because the node may accept no other.
+    async fn ask_for_slots(&self, address: &Address, limit: Duration) -> Result<Vec<Slots>, Failure> {
+        let node = self.node(address)?;
+        let answer: Vec<Value> =
+            typed(node.requests.send(Request::One(redis::cmd("CLUSTER").arg("SLOTS")), limit).await)?;
+        let slots = answer.into_iter().filter_map(|range| slots(range, address));
+        Ok(slots.map(|slots| Slots { master: self.options.reachable(slots.master), ..slots }).collect())
     }
 
     /// The names in errors of the nodes that are asked for the slots.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use redis::FromRedisValue;
 
-use crate::connection::transport::multiplexed::Dedicated;
+use crate::connection::transport::dedicated::Dedicated;
 use crate::connection::transport::pool::{NamedPool, Pooled};
 use crate::error::Failure;
 use crate::wire::request::{Request, typed};

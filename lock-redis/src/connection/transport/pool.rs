@@ -6,12 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use deadpool_redis::{Connection, Pool, PoolError};
-use redis::Value;
+use redis::{RedisError, Value};
 
+use crate::connection::options::ConnectionOptions;
+use crate::connection::transport::attempts::Attempts;
 use crate::connection::transport::multiplexed::RECONNECT_AFTER;
-use crate::error::{Cause, Failure};
+use crate::connection::transport::refusals::Refusals;
+use crate::error::{Cause, Failure, blames_server, server_code};
 use crate::wire::address;
-use crate::wire::request::{Request, bounded, from_replica};
+use crate::wire::request::{Request, bounded, from_replica, is_refused};
 
 /// A pool, and the name of its server.
 #[derive(Clone)]
@@ -22,6 +25,9 @@ pub(crate) struct NamedPool {
     /// Limits how many waiters use the pool at once: one fewer than it has connections, so that renewals and releases
     /// find one.
     waiters: Arc<tokio::sync::Semaphore>,
+    /// The slow login of a connection for the pool.
+    growing: Arc<Attempts>,
+    refusals: Arc<Refusals>,
 }
 
 /// A connection that has been taken out of the pool.
@@ -31,10 +37,10 @@ pub(crate) struct Pooled {
 }
 
 impl NamedPool {
-    pub(crate) fn new(pool: Pool) -> Self {
+    pub(crate) fn new(pool: Pool, options: &ConnectionOptions) -> Self {
         let server = address::name_shown_by(pool.manager(), "the server of the pool");
         let waiters = Arc::new(tokio::sync::Semaphore::new(pool.status().max_size.saturating_sub(1).max(1)));
-        Self { pool, server, waiters }
+        Self { pool, server, waiters, growing: Arc::new(Attempts::new(options)), refusals: Arc::default() }
     }
 
     pub(crate) fn server(&self) -> Arc<str> {
@@ -47,12 +53,17 @@ impl NamedPool {
         Arc::clone(&self.waiters).acquire_owned().await.expect("the semaphore is never closed")
     }
 
-    /// Takes a connection out of the pool, within `limit`.
+    /// Takes a connection out of the pool, within `limit`. A login that takes longer continues for a later request.
     pub(crate) async fn take(&self, limit: Duration) -> Result<Pooled, Failure> {
-        let taken = match timeout(limit, self.pool.get()).await {
-            Ok(connection) => connection.map_err(Failure::from),
-            Err(_elapsed) => Err(Cause::Pool(format!("no connection became free within {limit:?}")).into()),
-        };
+        let pool = self.pool.clone();
+        let mut taking = Box::pin(async move { pool.get().await.map_err(Failure::from) });
+        let taken = timeout(limit, &mut taking).await.unwrap_or_else(|_elapsed| {
+            // The login occupies a place in the pool, and its address may be silent.
+            if self.pool.status().max_size > 1 {
+                self.growing.finish(Box::pin(async move { taking.await.map(drop) }));
+            }
+            Err(Cause::Pool(format!("no connection became free within {limit:?}")).into())
+        });
         let connection = taken.map_err(|failure| failure.at(&self.server))?;
         Ok(Pooled { connection, pool: self.clone() })
     }
@@ -65,10 +76,12 @@ impl NamedPool {
         self.check(answer)
     }
 
-    /// Closes the old idle connections if the server answers as a replica, because the pool's address may lead to the
-    /// master by now.
+    /// Closes the old idle connections if the server answers as a replica or keeps refusing requests, because the
+    /// pool's address may lead to another server by now.
     fn check(&self, answer: Result<Value, Failure>) -> Result<Value, Failure> {
-        if from_replica(&answer) {
+        // A full server still renews locks, and a pool cannot open a connection before it closes the old ones.
+        let is_useless = |error: &RedisError| blames_server(error) && server_code(error) != Some("OOM");
+        if from_replica(&answer) || (is_refused(&answer, is_useless) && self.refusals.count()) {
             self.close_old();
         }
         answer.map_err(|failure| failure.at(&self.server))

@@ -2,7 +2,7 @@
 //! so it works with every server that has pub/sub.
 
 use lock_core::backend::timeout;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -12,9 +12,11 @@ use redis::aio::{PubSubSink, PubSubStream};
 use redis::{AsyncConnectionConfig, Client, ConnectionInfo, PushInfo, PushKind, RedisResult, Value};
 use tokio::task::AbortHandle;
 
+use crate::compiled_once::CompiledOnce;
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubReply, Subscriptions};
+use crate::connection::transport::attempts::Attempts;
 use crate::connection::transport::multiplexed::RECONNECT_AFTER;
 use crate::connection::transport::session::Session;
 use crate::connection::transport::shared::{Pushes, Shared};
@@ -29,7 +31,8 @@ pub(crate) struct PubSub {
     options: ConnectionOptions,
     /// The name of the server in errors.
     server: Arc<str>,
-    shared: Shared<Link>,
+    shared: Arc<Shared<Link>>,
+    attempts: Attempts,
 }
 
 struct Link {
@@ -49,7 +52,15 @@ impl PubSub {
         subscriptions: Arc<Subscriptions>,
     ) -> Self {
         let server = address::name(settings.addr());
-        Self { settings, options: options.clone(), server, shared: Shared::new(subscriptions) }
+        let (shared, attempts) = (Arc::new(Shared::new(subscriptions)), Attempts::new(options));
+        Self { settings, options: options.clone(), server, shared, attempts }
+    }
+
+    /// Connects within the connect limit.
+    pub(crate) async fn ensure_open(&self) -> Result<(), Failure> {
+        let limit = self.options.login_limit();
+        let opened = timeout(limit, self.connect(limit)).await.unwrap_or_else(|_| Err(Cause::Login(limit).into()));
+        opened.map(drop).map_err(|failure| failure.at(&self.server))
     }
 
     /// Sends a pub/sub command. Connects only to subscribe: a lost connection has no subscriptions to end or to check.
@@ -96,22 +107,35 @@ impl PubSub {
     }
 
     async fn connect(&self, limit: Duration) -> Result<Arc<Link>, Failure> {
-        let client = Client::open(self.settings.clone())?;
-        // This one first: if the address moves between the two, it leads to the former master, and both are replaced.
-        let config = AsyncConnectionConfig::new().set_response_timeout(None);
-        let for_role = Session::open(&client, config, &self.options, limit).await?;
-        let connect = async |client: &Client| {
-            client.get_async_pubsub().await.map_err(|error| Failure::from(error).before_sending())
+        let connect = |limit| -> CompiledOnce<'static, _> {
+            Box::pin(open(self.settings.clone(), self.options.clone(), Arc::clone(&self.shared), limit))
         };
-        let connected = match &self.options.credentials {
-            Some(source) => source.connect(&client, limit, connect).await?.0,
-            None => connect(&client).await?,
-        };
-        let (sink, messages) = connected.split();
-        let liveness = Arc::new(Liveness::default());
-        let receiving = tokio::spawn(receive(messages, self.shared.pushes(&liveness))).abort_handle();
-        Ok(self.shared.put(Link { sink, for_role, since: Moment::now(), liveness, receiving }))
+        self.attempts.until_open(limit, || self.shared.alive(), &connect).await
     }
+}
+
+/// One attempt to connect.
+async fn open(
+    settings: ConnectionInfo,
+    options: ConnectionOptions,
+    shared: Arc<Shared<Link>>,
+    limit: Duration,
+) -> Result<(), Failure> {
+    let client = Client::open(settings)?;
+    // This one first: if the address moves between the two, it leads to the former master, and both are replaced.
+    let config = AsyncConnectionConfig::new().set_response_timeout(None);
+    let for_role = Session::open(&client, config, &options, limit).await?;
+    let connect =
+        async |client: &Client| client.get_async_pubsub().await.map_err(|error| Failure::from(error).before_sending());
+    let connected = match &options.credentials {
+        Some(source) => source.connect(&client, limit, connect).await?.0,
+        None => connect(&client).await?,
+    };
+    let (sink, messages) = connected.split();
+    let liveness = Arc::new(Liveness::default());
+    let receiving = tokio::spawn(receive(messages, shared.pushes(&liveness))).abort_handle();
+    shared.put(Link { sink, for_role, since: Moment::now(), liveness, receiving }, &Weak::new());
+    Ok(())
 }
 
 impl AsRef<Arc<Liveness>> for Link {

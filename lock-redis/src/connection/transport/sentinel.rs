@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use lock_core::Moment;
+use lock_core::backend::timeout;
 use redis::{AsyncConnectionConfig, Client, ConnectionInfo};
 
 use crate::connection::options::ConnectionOptions;
@@ -33,6 +35,9 @@ impl Sentinels {
     /// All sentinels are asked at once, so a silent one delays nothing. The answer of more than half of them counts. So
     /// a sentinel that is cut off together with an old master does not decide. Without such a majority, the most
     /// frequent answer counts.
+    ///
+    /// A sentinel has `limit` to log in and to answer. After the first one has named a master, the others are waited
+    /// for until half of the request limit has passed.
     pub(crate) async fn master(&self, options: &ConnectionOptions, limit: Duration) -> Result<Client, Failure> {
         let config = AsyncConnectionConfig::new().set_connection_timeout(Some(limit)).set_response_timeout(Some(limit));
         let mut answers: FuturesUnordered<_> =
@@ -40,9 +45,14 @@ impl Sentinels {
         let mut votes = HashMap::<Address, usize>::new();
         let mut unknown = false;
         let mut failed = Vec::new();
-        while let Some(answer) = answers.next().await {
+        let (patience, mut decide_at) = (options.request_limit / 2, None::<Moment>);
+        let usual_end = Moment::now().saturating_add(patience);
+        while let Ok(Some(answer)) = timeout(decide_at.map_or(Duration::MAX, Moment::remaining), answers.next()).await {
             match answer {
                 Ok(Some(address)) => {
+                    // If the first answer is late, logins are slow, and the others get the same time after it.
+                    let now = Moment::now();
+                    decide_at.get_or_insert(if now < usual_end { usual_end } else { now.saturating_add(patience) });
                     let votes = votes.entry(address.clone()).or_default();
                     *votes += 1;
                     if *votes > self.sentinels.len() / 2 {

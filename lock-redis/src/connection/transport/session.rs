@@ -17,7 +17,8 @@ use tokio::time::{sleep, timeout};
 use crate::compiled_once::CompiledOnce;
 use crate::connection::credentials::{Latest, Source};
 use crate::connection::options::ConnectionOptions;
-use crate::error::Failure;
+use crate::connection::transport::greeting::Greeting;
+use crate::error::{Cause, Failure};
 
 /// The first pause before refused credentials are sent again on an open connection. It doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -56,7 +57,7 @@ impl Session {
         let connect = async |client: &Client| {
             let connected = match timeout(limit, connect(client, config, &requests, &mut tasks)).await {
                 Ok(connected) => connected,
-                Err(_elapsed) => Err(io::Error::from(io::ErrorKind::TimedOut).into()),
+                Err(_elapsed) => return Err(Cause::Login(limit).into()),
             };
             connected.map_err(|error| Failure::from(error).before_sending().in_handshake())
         };
@@ -110,7 +111,10 @@ async fn start(
     tasks: &mut JoinSet<()>,
 ) -> RedisResult<MultiplexedConnection> {
     let settings = client.get_connection_info().redis_settings();
-    let (connection, io) = MultiplexedConnection::new_with_config(settings, stream, config).await?;
+    let greeting = Greeting::default();
+    let opened = MultiplexedConnection::new_with_config(settings, greeting.of(stream), config).await;
+    let (connection, io) =
+        opened.map_err(|error| greeting.refusal().filter(|_| error.is_io_error()).unwrap_or(error))?;
     let requests = Arc::downgrade(requests);
     tasks.spawn(yielding(io, move || requests.strong_count() > 2));
     Ok(connection)

@@ -1,6 +1,6 @@
 //! A connection that all requests or all subscriptions share. Its loss ends the subscriptions that it carries.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use redis::{PushInfo, PushKind};
 
@@ -23,11 +23,17 @@ impl<L: AsRef<Arc<Liveness>>> Shared<L> {
         alive(&self.lock())
     }
 
-    /// Uses `link` from now on, unless there is another live connection, which may already have subscriptions. Returns
-    /// the connection in use.
-    pub(crate) fn put(&self, link: L) -> Arc<L> {
+    /// Uses `link` from now on, unless there is a live connection other than `old`, which may already have
+    /// subscriptions.
+    pub(crate) fn put(&self, link: L, old: &Weak<L>) {
         let mut current = self.lock();
-        alive(&current).unwrap_or_else(|| Arc::clone(current.insert(Arc::new(link))))
+        if alive(&current).is_none_or(|current| Arc::as_ptr(&current) == old.as_ptr()) {
+            let replaced = current.replace(Arc::new(link));
+            drop(current);
+            if let Some(replaced) = replaced {
+                self.discard(&replaced);
+            }
+        }
     }
 
     /// Stops using `link`, and notifies its subscriptions.

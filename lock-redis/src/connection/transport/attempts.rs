@@ -1,0 +1,169 @@
+//! Attempts to connect. They run in their own tasks, so that a slow login outlasts the request that has started it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use lock_core::Moment;
+use lock_core::backend::timeout;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::compiled_once::CompiledOnce;
+use crate::connection::options::ConnectionOptions;
+use crate::error::{Cause, Failure};
+
+/// Connects within the given limit, and stores the connection where requests find it.
+pub(crate) type Connect<'a> = &'a (dyn Fn(Duration) -> CompiledOnce<'static, Result<(), Failure>> + Sync);
+
+/// The attempts to open one connection. The first that succeeds ends the others, and so does a drop of this value.
+///
+/// A slow server and a silent one look the same. So an attempt continues while newer ones start beside it, which may
+/// reach another server. The first has the connect limit, the second half of it, the third a quarter, and so on down to
+/// the request limit. Therefore only a few run at once.
+pub(crate) struct Attempts {
+    running: Arc<Mutex<Vec<Attempt>>>,
+    request_limit: Duration,
+    connect_limit: Duration,
+}
+
+struct Attempt {
+    /// How often the connect limit was halved for this attempt.
+    level: u32,
+    /// The end of its limit. The task may outlive it if its runtime has stopped.
+    until: Moment,
+    progress: Progress,
+    _task: JoinSet<()>,
+}
+
+#[derive(Clone)]
+struct Progress {
+    since: Moment,
+    /// Closed without a value if the attempt has succeeded or was ended.
+    failure: watch::Receiver<Option<Failure>>,
+}
+
+impl Attempts {
+    pub(crate) fn new(options: &ConnectionOptions) -> Self {
+        Self { running: Arc::default(), request_limit: options.request_limit, connect_limit: options.login_limit() }
+    }
+
+    /// Returns what `opened` finds once there is a connection, or the error of the newest attempt. The caller waits
+    /// for at most `limit`.
+    pub(crate) async fn until_open<T>(
+        &self,
+        limit: Duration,
+        opened: impl Fn() -> Option<T>,
+        connect: Connect<'_>,
+    ) -> Result<T, Failure> {
+        let patience = limit.max(self.request_limit) / 2;
+        loop {
+            let (Progress { since, mut failure }, is_own) = {
+                // An attempt that succeeds stores its connection before it takes this lock.
+                let mut running = self.running();
+                if let Some(opened) = opened() {
+                    return Ok(opened);
+                }
+                self.newest(&mut running, patience, connect)
+            };
+            let wait = if is_own { limit } else { since.saturating_add(patience).remaining() };
+            if let Ok(Ok(failure)) = timeout(wait, failure.wait_for(Option::is_some)).await {
+                return Err(failure.clone().expect("it was waited for"));
+            }
+        }
+    }
+
+    /// Starts an attempt, unless one that is younger than `patience` is running.
+    pub(crate) fn start(&self, patience: Duration, connect: Connect<'_>) {
+        self.newest(&mut self.running(), patience, connect);
+    }
+
+    /// Lets a login that a request has begun run to its end, unless another one is running.
+    pub(crate) fn finish(&self, login: CompiledOnce<'static, Result<(), Failure>>) {
+        let login = Mutex::new(Some(login));
+        let take = || login.lock().unwrap_or_else(PoisonError::into_inner).take().expect("one attempt is started");
+        self.start(self.connect_limit, &|_limit| take());
+    }
+
+    /// The newest attempt, and whether this call has started it.
+    fn newest(&self, running: &mut Vec<Attempt>, patience: Duration, connect: Connect<'_>) -> (Progress, bool) {
+        let now = Moment::now();
+        running.retain(|attempt| attempt.is_running(now, self.request_limit));
+        if let Some(newest) = running.last().filter(|newest| now < newest.progress.since.saturating_add(patience)) {
+            return (newest.progress.clone(), false);
+        }
+        let is_free = |level: &u32| running.iter().all(|attempt| attempt.level != *level);
+        let level = (0..u32::MAX).find(is_free).expect("few attempts run at once");
+        let limit = (self.connect_limit / 2_u32.saturating_pow(level)).max(self.request_limit);
+        let (failed, failure) = watch::channel(None);
+        let (connecting, all) = (connect(limit), Arc::downgrade(&self.running));
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            match timeout(limit, connecting).await {
+                Ok(Ok(())) => {
+                    if let Some(all) = all.upgrade() {
+                        all.lock().unwrap_or_else(PoisonError::into_inner).clear();
+                    }
+                }
+                Ok(Err(failure)) => drop(failed.send_replace(Some(failure))),
+                Err(_elapsed) => drop(failed.send_replace(Some(Cause::Login(limit).into()))),
+            }
+        });
+        let progress = Progress { since: now, failure };
+        running.push(Attempt { level, until: now.saturating_add(limit), progress: progress.clone(), _task: task });
+        (progress, true)
+    }
+
+    fn running(&self) -> MutexGuard<'_, Vec<Attempt>> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Attempt {
+    /// `grace` is the time that the task has after its limit to report its failure.
+    fn is_running(&self, now: Moment, grace: Duration) -> bool {
+        let failure = &self.progress.failure;
+        now < self.until.saturating_add(grace) && failure.has_changed().is_ok() && failure.borrow().is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// Sends requests until there is a connection. `login` says how long a login takes that begins at a given time.
+    /// Returns the time that has passed, and the most attempts that ran at once.
+    async fn connect(login: fn(Duration) -> Duration) -> (Duration, usize) {
+        let (attempts, is_open) = (Attempts::new(&ConnectionOptions::new()), Arc::new(AtomicBool::new(false)));
+        let (start, mut most) = (tokio::time::Instant::now(), 0);
+        let connect = |_limit| -> CompiledOnce<'static, _> {
+            let (is_open, login) = (Arc::clone(&is_open), login(start.elapsed()));
+            Box::pin(async move {
+                sleep(login).await;
+                is_open.store(true, Ordering::Relaxed);
+                Ok(())
+            })
+        };
+        let opened = || is_open.load(Ordering::Relaxed).then_some(());
+        while !matches!(timeout(SECOND, attempts.until_open(SECOND, opened, &connect)).await, Ok(Ok(()))) {
+            most = most.max(attempts.running().len());
+        }
+        (start.elapsed(), most)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_login_may_take_longer_than_a_request() {
+        assert_eq!(connect(|_| SECOND * 9).await.0.as_secs(), 9);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_address_delays_no_later_attempt_and_few_run_at_once() {
+        let (took, most) = connect(|at| if at < SECOND * 65 { SECOND * 1_000 } else { Duration::ZERO }).await;
+        assert!(took < SECOND * 66 && most <= 6, "{took:?}, {most}");
+    }
+}

@@ -1,0 +1,147 @@
+//! Finds the server of a multiplexed connection, and logs in.
+
+use std::fmt;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use lock_core::Moment;
+use redis::aio::{MultiplexedConnection, SendError};
+use redis::{AsyncConnectionConfig, Client, Role};
+
+use crate::compiled_once::CompiledOnce;
+use crate::connection::liveness::Liveness;
+use crate::connection::options::ConnectionOptions;
+use crate::connection::transport::link::Link;
+use crate::connection::transport::sentinel::Sentinels;
+use crate::connection::transport::session::Session;
+use crate::connection::transport::shared::Shared;
+use crate::error::{Cause, Failure, server_code};
+use crate::wire::address;
+
+/// How many requests may wait for the socket. With the client's default of 50, 256 tasks wait for each other.
+const QUEUE: usize = 1_024;
+
+/// The server of a multiplexed connection.
+pub(crate) enum Server {
+    /// A server with a fixed address.
+    At(Client),
+    /// The current master, which the sentinels name.
+    Under(Sentinels),
+}
+
+impl Server {
+    /// The name of the server in errors.
+    pub(crate) fn name(&self) -> Arc<str> {
+        match self {
+            Self::At(client) => address::name(client.get_connection_info().addr()),
+            Self::Under(sentinels) => sentinels.master_name().into(),
+        }
+    }
+}
+
+impl fmt::Debug for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::At(client) => fmt::Debug::fmt(client.get_connection_info().addr(), f),
+            Self::Under(sentinels) => fmt::Debug::fmt(sentinels, f),
+        }
+    }
+}
+
+/// What the attempts to connect share with the requests.
+pub(crate) struct Connector {
+    pub(crate) server: Server,
+    pub(crate) options: ConnectionOptions,
+    pub(crate) shared: Shared<Link>,
+}
+
+impl Connector {
+    /// One attempt to connect. The new connection replaces `old`.
+    pub(crate) fn attempt(
+        self: &Arc<Self>,
+        old: Option<&Arc<Link>>,
+        limit: Duration,
+    ) -> CompiledOnce<'static, Result<(), Failure>> {
+        let (connector, old) = (Arc::clone(self), old.map(Arc::downgrade).unwrap_or_default());
+        Box::pin(async move {
+            let link = match &connector.server {
+                Server::At(client) => connector.open(client.clone(), limit).await?,
+                Server::Under(sentinels) => connector.open_master(sentinels, &old, limit).await?,
+            };
+            connector.shared.put(link, &old);
+            Ok(())
+        })
+    }
+
+    async fn open_master(&self, sentinels: &Sentinels, old: &Weak<Link>, limit: Duration) -> Result<Link, Failure> {
+        // The sentinels get half of the limit, so that time is left to connect to the master.
+        let client = sentinels.master(&self.options, limit / 2).await?;
+        let is_at = |link: &Link, client: &Client| link.server == address::name(client.get_connection_info().addr());
+        // A former master must get no request, even if it answers again before the new one does.
+        if let Some(old) = old.upgrade().filter(|old| !is_at(old, &client)) {
+            self.shared.discard(&old);
+        }
+        let outdated_at = Moment::now().saturating_add(self.options.request_limit);
+        let mut link = self.open(client, limit).await?;
+        check_role(&mut link.session.connection, &link.server).await?;
+        // A master that was paused during the login may have been replaced, and not know it yet.
+        if Moment::now() > outdated_at && !is_at(&link, &sentinels.master(&self.options, limit / 2).await?) {
+            return Err(Cause::Master(format!("the sentinels no longer name {}", link.server)).into());
+        }
+        Ok(link)
+    }
+
+    async fn open(&self, client: Client, limit: Duration) -> Result<Link, Failure> {
+        let liveness = Arc::new(Liveness::default());
+        let pushes = self.shared.pushes(&liveness);
+        let config = AsyncConnectionConfig::new().set_pipeline_buffer_size(QUEUE).set_push_sender(move |push| {
+            pushes.take(push);
+            Ok::<_, SendError>(())
+        });
+        let session = self.log_in(&client, config, limit).await?;
+        Ok(Link::new(session, liveness, client, &self.options))
+    }
+
+    /// If this fails, no request for a lock has been sent.
+    pub(crate) async fn log_in(
+        &self,
+        client: &Client,
+        config: AsyncConnectionConfig,
+        limit: Duration,
+    ) -> Result<Session, Failure> {
+        let logging_in = async {
+            // Each request has its own limit.
+            let mut session = Session::open(client, config.set_response_timeout(None), &self.options, limit).await?;
+            let mut name = redis::cmd("CLIENT");
+            name.arg("SETNAME").arg(&self.options.client_name).set_no_response(true);
+            name.exec_async(&mut session.connection).await?;
+            Ok(session)
+        };
+        let at = |failure: Failure| failure.before_sending().at(&address::name(client.get_connection_info().addr()));
+        logging_in.await.map_err(at)
+    }
+
+    /// Why there is no connection when `limit` has passed.
+    pub(crate) fn not_within(&self, limit: Duration) -> Failure {
+        let cause = match &self.server {
+            _ if self.options.credentials.as_ref().is_some_and(|source| source.is_pending()) => {
+                Cause::Credentials(format!("the credentials provider returned none within {limit:?}"))
+            }
+            Server::At(_) if limit > self.options.request_limit => Cause::Login(limit),
+            Server::At(_) => Cause::Limit(limit),
+            Server::Under(sentinels) => Cause::Master(sentinels.not_within(limit)),
+        };
+        Failure::from(cause).before_sending().at(&self.server.name())
+    }
+}
+
+/// Refuses a server that is not a master. It may have been demoted before the sentinels report it.
+async fn check_role(connection: &mut MultiplexedConnection, server: &Arc<str>) -> Result<(), Failure> {
+    match redis::cmd("ROLE").query_async(connection).await {
+        Ok(Role::Primary { .. }) => Ok(()),
+        Ok(_) => Err(Cause::Master(format!("the sentinels name {server}, which is a replica")).into()),
+        // The user has no right to ROLE. If the server is a replica, it refuses each request.
+        Err(error) if server_code(&error) == Some("NOPERM") => Ok(()),
+        Err(error) => Err(Failure::from(error).before_sending().at(server)),
+    }
+}

@@ -1,0 +1,73 @@
+//! Keeps what a server says before it closes a new connection.
+//!
+//! A server in protected mode or at `maxclients` sends one error and closes the connection. The client library waits
+//! for the replies to all commands of its handshake, and reports only that the connection was closed.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
+
+use redis::{RedisError, Value};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// The error with which the server has begun, if it has.
+#[derive(Clone, Default)]
+pub(crate) struct Greeting(Arc<OnceLock<Option<RedisError>>>);
+
+/// A stream whose first bytes are examined.
+pub(crate) struct Greeted<S> {
+    stream: S,
+    greeting: Greeting,
+}
+
+impl Greeting {
+    pub(crate) fn of<S>(&self, stream: S) -> Greeted<S> {
+        Greeted { stream, greeting: self.clone() }
+    }
+
+    pub(crate) fn refusal(&self) -> Option<RedisError> {
+        self.0.get()?.clone()
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Greeted<S> {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buf))?;
+        self.greeting.0.get_or_init(|| refusal(&buf.filled()[before..]));
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// The error at the beginning of `bytes`, which may end before its line does.
+fn refusal(bytes: &[u8]) -> Option<RedisError> {
+    let line = bytes.split(|byte| *byte == b'\r').next().filter(|line| line.starts_with(b"-"))?;
+    redis::parse_redis_value(&[line, b"\r\n"].concat()).and_then(Value::extract_error).err()
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Greeted<S> {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, buf)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, bufs)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,118 @@
+//! One open multiplexed connection, and whether requests may use it.
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use lock_core::Moment;
+use redis::Client;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::connection::identity::Identity;
+use crate::connection::liveness::Liveness;
+use crate::connection::options::ConnectionOptions;
+use crate::connection::transport::attempts::Attempts;
+use crate::connection::transport::session::Session;
+use crate::error::Failure;
+use crate::wire::{address, role};
+
+pub(crate) struct Link {
+    pub(crate) session: Session,
+    pub(crate) liveness: Arc<Liveness>,
+    /// A client for the same server.
+    pub(crate) client: Client,
+    /// The name of the server in errors.
+    pub(crate) server: Arc<str>,
+    pub(crate) identity: OnceLock<Arc<Identity>>,
+    /// The slow login of a dedicated connection.
+    pub(crate) dedicating: Attempts,
+    /// Dedicated connections to the same server that are not in use.
+    idle: Mutex<Vec<Session>>,
+    health: watch::Sender<Health>,
+    /// The task that waits for a silent connection to answer.
+    probe: Mutex<JoinSet<()>>,
+}
+
+/// A silent connection stays open until another one replaces it, because the server may accept no other.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Health {
+    /// Requests have used the connection since this moment.
+    Trusted(Moment),
+    /// It has given no answer for a whole request limit.
+    Silent,
+    /// It was silent, and then its server has answered as a master.
+    Recovered,
+}
+
+impl Link {
+    pub(crate) fn new(session: Session, liveness: Arc<Liveness>, client: Client, options: &ConnectionOptions) -> Self {
+        Self {
+            session,
+            liveness,
+            server: address::name(client.get_connection_info().addr()),
+            client,
+            identity: OnceLock::new(),
+            dedicating: Attempts::new(options),
+            idle: Mutex::default(),
+            health: watch::Sender::new(Health::Trusted(Moment::now())),
+            probe: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn is_trusted(&self) -> bool {
+        matches!(*self.health.borrow(), Health::Trusted(_))
+    }
+
+    /// Whether the connection is neither new nor just trusted again.
+    pub(crate) fn is_older_than(&self, age: Duration) -> bool {
+        match *self.health.borrow() {
+            Health::Trusted(since) => Moment::now() >= since.saturating_add(age),
+            Health::Silent | Health::Recovered => true,
+        }
+    }
+
+    /// Keeps requests away from the connection, and asks its server for a sign of life.
+    pub(crate) fn distrust(&self) {
+        let mut probe = self.probe.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.health.send_replace(Health::Silent) == Health::Silent {
+            return;
+        }
+        tracing::warn!(server = &*self.server, "the connection to Redis does not answer; replacing it");
+        let (mut connection, health) = (self.session.connection.clone(), self.health.clone());
+        *probe = JoinSet::new();
+        probe.spawn(async move {
+            let answer = role::request(3).query_async(&mut connection).await;
+            if role::expect_master(answer.map_err(Failure::from)).is_ok() {
+                health.send_replace(Health::Recovered);
+            }
+        });
+    }
+
+    /// Lets requests use the connection again if it has recovered. Returns whether they may use it.
+    pub(crate) fn trust_again(&self) -> bool {
+        self.health.send_if_modified(|health| {
+            let has_recovered = *health == Health::Recovered;
+            if has_recovered {
+                *health = Health::Trusted(Moment::now());
+            }
+            has_recovered
+        });
+        self.is_trusted() && !self.liveness.has_ended()
+    }
+
+    /// Waits until the connection is no longer silent.
+    pub(crate) async fn answering(&self) {
+        let mut health = self.health.subscribe();
+        health.wait_for(|health| *health != Health::Silent).await.expect("this link has a sender");
+    }
+
+    pub(crate) fn idle(&self) -> MutexGuard<'_, Vec<Session>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl AsRef<Arc<Liveness>> for Link {
+    fn as_ref(&self) -> &Arc<Liveness> {
+        &self.liveness
+    }
+}

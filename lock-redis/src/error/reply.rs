@@ -1,0 +1,112 @@
+//! The error replies of Redis 6.2 to 8.8 and of Valkey up to 9.1.
+
+use lock_core::ErrorKind;
+use redis::RedisError;
+
+/// The kind and the advice for an error reply, by its first word.
+pub(super) fn code_meaning(code: &str, detail: &str) -> (ErrorKind, &'static str) {
+    const REPLICA: (ErrorKind, &str) = (ErrorKind::Unavailable, "it is a replica, so connect to the master");
+    const RECONFIGURED: (ErrorKind, &str) =
+        (ErrorKind::Unavailable, "the cluster is down or being reconfigured, so try again");
+    /// How a cluster refuses a command inside a script.
+    const NOT_SERVED: [&str; 5] =
+        ["non local key", "slot being trimmed", "slot not served", "the cluster is down", "rehashing of the slot"];
+
+    match code {
+        "LOADING" => (ErrorKind::Unavailable, "it is still loading its data, so try again later"),
+        "READONLY" | "REDIRECT" | "UNBLOCKED" => REPLICA,
+        "ERR" if detail.contains("cannot be used with replica") => REPLICA,
+        "MASTERDOWN" => (ErrorKind::Unavailable, "it is a replica without its master, so connect to the master"),
+        "BUSY" | "UNKILLABLE" => (ErrorKind::Unavailable, "a long script blocks it, see SCRIPT KILL"),
+        "TRYAGAIN" | "CLUSTERDOWN" => RECONFIGURED,
+        "ERR" if NOT_SERVED.iter().any(|words| detail.contains(words)) => RECONFIGURED,
+        "NOREPLICAS" => (ErrorKind::Unavailable, "too few replicas are connected to it, see min-replicas-to-write"),
+        "ERR" if detail.contains("max number of clients") => {
+            (ErrorKind::Unavailable, "it accepts no more connections, so raise maxclients or use fewer connections")
+        }
+        "DENIED" => (
+            ErrorKind::Rejected,
+            "it accepts only clients on its own machine, so give it a password, or set protected-mode no",
+        ),
+        "ERR"
+            if ["DB index is out of range", "SELECT is not allowed", "to access database"]
+                .iter()
+                .any(|words| detail.contains(words)) =>
+        {
+            (ErrorKind::Rejected, "check the number of the database in the URL, and the user's right to it")
+        }
+        "OOM" => (ErrorKind::Rejected, "its memory is full, so raise maxmemory or free memory"),
+        "MISCONF" => (ErrorKind::Rejected, "it cannot save to its disk and refuses writes, see its log"),
+        "NOPERM" => (ErrorKind::Rejected, "grant the user the missing right (the crate's docs list them all)"),
+        "NOAUTH" | "WRONGPASS" => (ErrorKind::Rejected, "check user and password in the URL"),
+        "WRONGTYPE" => (
+            ErrorKind::Rejected,
+            "the key holds data of another program, so use another name or prefix, or delete that key",
+        ),
+        "MOVED" | "ASK" | "CROSSSLOT" => {
+            (ErrorKind::Unsupported, "it is a node of a Redis Cluster, so use `Connection::connect_cluster`")
+        }
+        "ERR" if is_unknown_command(detail) => {
+            (ErrorKind::Unsupported, "the server or a proxy in front of it lacks this command, so use one that has it")
+        }
+        "ERR" if detail.contains("cluster support disabled") => {
+            (ErrorKind::Unsupported, "it is not a node of a Redis Cluster, so use `Connection::connect`")
+        }
+        _ => (ErrorKind::Backend, "this reply is unexpected, so look it up, or report it as a bug"),
+    }
+}
+
+/// Whether the server has refused a request for a reason that another server need not have. That is every reason except
+/// the user's rights, and the command, script or key of the request.
+pub(crate) fn blames_server(error: &RedisError) -> bool {
+    match server_code(error) {
+        None | Some("NOPERM" | "NOSCRIPT" | "WRONGTYPE" | "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT") => false,
+        Some(_) => !error.detail().is_some_and(is_unknown_command),
+    }
+}
+
+/// Whether the text says that the user has no right to a key or a channel. It covers the wording of every Redis
+/// version. The text may begin with the user's name.
+pub(crate) fn is_about_key(says: &str) -> bool {
+    ["to access ", "can't access "].iter().any(|words| says.contains(words))
+}
+
+/// Whether the server refused a command inside a script, and not the script itself.
+pub(crate) fn is_in_script(says: &str) -> bool {
+    ["executing the script", "in script", "from script", "from Lua script"].iter().any(|words| says.contains(words))
+}
+
+/// Whether the text says that a command is unknown, in the wording of Redis, of its scripts, or of proxies.
+pub(super) fn is_unknown_command(says: &str) -> bool {
+    ["nknown command", "nknown subcommand", "nknown Redis command", "nsupported command"]
+        .iter()
+        .any(|words| says.contains(words))
+}
+
+/// The first word of an error reply. If a command inside a script failed, Redis 6.2 wraps its error in an `ERR`, and
+/// this is the first word of the inner error.
+pub(crate) fn server_code(error: &RedisError) -> Option<&str> {
+    // Since redis 1.8.4 a refused AUTH has a code too, but it does not answer one of our requests.
+    if error.kind() == redis::ErrorKind::AuthenticationFailed {
+        // A server that is full or protected says so to the first command, whatever the password is.
+        let (code, detail) = (error.code()?, error.detail().unwrap_or_default());
+        return (code == "DENIED" || code_meaning(code, detail).0 == ErrorKind::Unavailable).then_some(code);
+    }
+    // The refusal of EXEC quotes its reason.
+    if let Some(reason) = error.detail().and_then(|says| says.strip_prefix("Transaction discarded because of: ")) {
+        return reason.split(' ').next();
+    }
+    // In Redis 6.2, an error that a script returns from `redis.pcall` begins with the line number.
+    let has_line = error.code() == Some("@user_script:");
+    let code = if has_line { "ERR" } else { error.code()? };
+    let Some(detail) = error.detail().filter(|_| code == "ERR") else { return Some(code) };
+    // The user has no right to a command inside the script: the wording up to Redis 7.0, and from 7.2 on.
+    if detail.contains("The user executing the script can't") || detail.contains("ACL failure in script") {
+        return Some("NOPERM");
+    }
+    if !has_line && !detail.starts_with("Error running script") {
+        return Some(code);
+    }
+    let mut words = detail.split_ascii_whitespace().map(|word| word.trim_start_matches('-'));
+    Some(words.find(|word| word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase())).unwrap_or(code))
+}
