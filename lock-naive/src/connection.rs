@@ -7,12 +7,11 @@ use lock_core::backend::{Claim, Inspection};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
 use redis::aio::ConnectionManager;
 use redis::{Client, Cmd, ConnectionAddr, FromRedisValue, cmd};
-use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::NaiveOptions;
 use crate::error::{foreign, from_redis, is_wrong_type, unanswered, wrong_url};
-use crate::link::Link;
+use crate::link::{Link, Own};
 
 /// One connection to one Redis, with what the three strategies share: key names, limits and errors.
 #[derive(Clone)]
@@ -31,7 +30,7 @@ impl Connection {
         }
         let client = Client::open(url).map_err(|error| from_redis(error, "the server", strategy, "connect"))?;
         let server = name(client.get_connection_info().addr()).into();
-        Self::new(Link::Own(Box::new(client), Mutex::default()), server, options, strategy).await
+        Self::new(Link::Own(Box::new(Own::new(client))), server, options, strategy).await
     }
 
     pub(crate) async fn from_manager(
@@ -46,6 +45,11 @@ impl Connection {
     /// Reads one key, to check whether the server answers.
     async fn new(link: Link, server: Arc<str>, options: NaiveOptions, strategy: &'static str) -> Result<Self> {
         let connection = Self { link: Arc::new(link), server, strategy, options };
+        connection.check_options("connect")?;
+        let (server, limit) = (&connection.server, connection.options.login_limit());
+        let opened = timeout(limit, connection.link.open(limit)).await;
+        let opened = opened.map_err(|_elapsed| unanswered(limit, server, strategy, "connect"))?;
+        opened.map_err(|error| from_redis(error, server, strategy, "connect"))?;
         let key = format!("{}connect", connection.namespace());
         let read = connection.send::<Option<Vec<u8>>>("connect", cmd("GET").arg(key)).await;
         read.map(|_| connection)
@@ -161,17 +165,20 @@ impl Connection {
         format!("{}{}:", self.options.prefix, self.strategy)
     }
 
+    fn check_options(&self, operation: &'static str) -> Result<()> {
+        let refused = |says| Error::new(ErrorKind::InvalidInput, Effect::None, self.strategy, operation, says);
+        self.options.problem().map(refused).map_or(Ok(()), Err)
+    }
+
     async fn send<T: FromRedisValue>(&self, operation: &'static str, command: &Cmd) -> Result<T> {
         // Checked for each request, because `with_config` replaces the options and cannot return an error.
-        if let Some(says) = self.options.problem() {
-            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, self.strategy, operation, says));
-        }
+        self.check_options(operation)?;
         let (limit, since, mut sent) = (self.options.request_limit, Moment::now(), false);
-        let answer = match timeout(limit, self.link.ask(command, &mut sent)).await {
+        let answer = match timeout(limit, self.link.ask(command, self.options.login_limit(), &mut sent)).await {
             Ok(answer) => answer.map_err(|error| from_redis(error, &self.server, self.strategy, operation)),
             Err(_elapsed) => {
                 // The connection may be dead although no error has shown it.
-                self.link.discard(since);
+                self.link.distrust(since);
                 Err(unanswered(limit, &self.server, self.strategy, operation))
             }
         };

@@ -43,6 +43,11 @@ pub(crate) fn is_wrong_type(error: &Error) -> bool {
     source.and_then(RedisError::code) == Some("WRONGTYPE")
 }
 
+/// Whether the server has refused a request for a reason that another server need not have.
+pub(crate) fn blames_server(error: &RedisError) -> bool {
+    !matches!(error.code(), None | Some("NOPERM" | "WRONGTYPE"))
+}
+
 /// The error of a request that had no answer within its limit.
 pub(crate) fn unanswered(limit: Duration, server: &str, strategy: &str, operation: &'static str) -> Error {
     let says = format!(
@@ -67,9 +72,12 @@ pub(crate) fn lost(key: &LockKey, strategy: &str) -> Error {
 
 /// The kind of an error, whether the request may have been applied, what went wrong, and what to do.
 fn classify(error: &RedisError, server: &str) -> (ErrorKind, Effect, String, &'static str) {
-    // Since version 1.8.4 of the redis crate, a refused AUTH has a code as well.
-    if let Some(code) = error.code().filter(|_| error.kind() != Kind::AuthenticationFailed) {
-        let (kind, advice) = refused(code);
+    // Since version 1.8.4 of the redis crate, a refused AUTH has a code as well. A server that is full or protected
+    // refuses AUTH whatever the password is.
+    if let Some(code) = error.code()
+        && let (kind, advice) = refused(code, error.detail().unwrap_or_default())
+        && (error.kind() != Kind::AuthenticationFailed || kind == ErrorKind::Unavailable || code == "DENIED")
+    {
         // Each request is one command, and a refused command has no effect.
         return (kind, Effect::None, format!("{server} refused: {error}"), advice);
     }
@@ -97,7 +105,7 @@ fn classify(error: &RedisError, server: &str) -> (ErrorKind, Effect, String, &'s
             ErrorKind::Unavailable,
             Effect::Unknown,
             format!("the connection to {server} was lost ({error})"),
-            "check the network, and that a Redis server listens on this port",
+            "check the network, that a Redis server listens on this port, and its `maxclients` and `protected-mode`",
         ),
         Kind::AuthenticationFailed => (
             ErrorKind::Rejected,
@@ -121,10 +129,21 @@ fn classify(error: &RedisError, server: &str) -> (ErrorKind, Effect, String, &'s
 }
 
 /// The kind and the advice for an error reply, by its first word.
-fn refused(code: &str) -> (ErrorKind, &'static str) {
+fn refused(code: &str, detail: &str) -> (ErrorKind, &'static str) {
     match code {
-        "LOADING" | "MASTERDOWN" | "READONLY" | "BUSY" | "TRYAGAIN" | "CLUSTERDOWN" | "NOREPLICAS" => {
+        "LOADING" | "MASTERDOWN" | "READONLY" | "REDIRECT" | "BUSY" | "TRYAGAIN" | "CLUSTERDOWN" | "NOREPLICAS" => {
             (ErrorKind::Unavailable, "it cannot serve the request now, so try again later")
+        }
+        "ERR" if detail.contains("max number of clients") => {
+            (ErrorKind::Unavailable, "it accepts no more connections, so raise `maxclients`")
+        }
+        "DENIED" => (ErrorKind::Rejected, "it is in protected mode, so give it a password, or set `protected-mode no`"),
+        "ERR"
+            if ["DB index is out of range", "SELECT is not allowed", "to access database"]
+                .iter()
+                .any(|words| detail.contains(words)) =>
+        {
+            (ErrorKind::Rejected, "check the number of the database in the URL, and the user's right to it")
         }
         "NOAUTH" | "WRONGPASS" => (ErrorKind::Rejected, "check the user and the password in the URL"),
         "NOPERM" => (ErrorKind::Rejected, "allow the user to run the strategy's commands on keys with the prefix"),
@@ -178,6 +197,10 @@ mod tests {
             (reply("MISCONF disk"), ErrorKind::Rejected, Effect::None, "in its log"),
             (reply("NOREPLICAS few"), ErrorKind::Unavailable, Effect::None, "try again"),
             (reply("MOVED 1 host:1"), ErrorKind::Unsupported, Effect::None, "single server"),
+            (reply("REDIRECT host:1"), ErrorKind::Unavailable, Effect::None, "try again"),
+            (reply("ERR max number of clients reached"), ErrorKind::Unavailable, Effect::None, "maxclients"),
+            (reply("DENIED Running in protected mode"), ErrorKind::Rejected, Effect::None, "protected-mode no"),
+            (reply("ERR DB index is out of range"), ErrorKind::Rejected, Effect::None, "number of the database"),
             (reply("ERR unknown command"), ErrorKind::Backend, Effect::None, "Redis 6.2"),
             (reply("SURPRISE what"), ErrorKind::Backend, Effect::None, "Redis 6.2"),
         ];

@@ -1,70 +1,171 @@
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lock_core::Moment;
 use redis::aio::{ConnectionManager, MultiplexedConnection};
-use redis::{Client, Cmd, FromRedisValue, RedisResult};
-use tokio::sync::Mutex;
+use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisError, RedisResult, cmd};
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
-/// How old a connection must be before it is discarded because its server has become a replica. After a failover the
-/// address may lead to the new master, so reconnecting can help. The minimum age prevents a reconnect for every request
-/// to a server that stays a replica.
-const DISCARD_REPLICA_AFTER: Duration = Duration::from_secs(1);
+use crate::error::blames_server;
+
+/// How old a connection must be before it is replaced because its server refuses requests. After a failover the address
+/// may lead to the new master, so reconnecting can help. The minimum age prevents a reconnect for every request to a
+/// server that stays as it is.
+const REPLACE_AFTER: Duration = Duration::from_secs(1);
 
 /// The connection that all requests share.
 pub(crate) enum Link {
     /// Our own connection, which reconnects after a loss. The redis crate's manager does not, once a server has refused
     /// it: it returns the same error for every later request.
-    Own(Box<Client>, Mutex<Option<(MultiplexedConnection, Moment)>>),
+    Own(Box<Own>),
     /// The caller's connection.
     Manager(ConnectionManager),
 }
 
 impl Link {
+    /// Connects if there is no connection.
+    pub(crate) async fn open(&self, connect_limit: Duration) -> RedisResult<()> {
+        if let Self::Own(own) = self { own.current(connect_limit).await.map(drop) } else { Ok(()) }
+    }
+
     /// Sends `command` and reads the reply. Sets `sent` before the command can have an effect.
-    pub(crate) async fn ask<T: FromRedisValue>(&self, command: &Cmd, sent: &mut bool) -> RedisResult<T> {
-        let (client, current) = match self {
-            Self::Own(client, current) => (client, current),
+    pub(crate) async fn ask<T: FromRedisValue>(
+        &self,
+        command: &Cmd,
+        connect_limit: Duration,
+        sent: &mut bool,
+    ) -> RedisResult<T> {
+        let own = match self {
+            Self::Own(own) => own,
             Self::Manager(manager) => {
                 *sent = true;
                 return command.query_async(&mut manager.clone()).await;
             }
         };
-        let (mut connection, since) = Self::current(client, current).await?;
+        let Open { mut connection, since } = own.current(connect_limit).await?;
         *sent = true;
-        let answer = command.query_async(&mut connection).await;
-        if let Err(error) = &answer {
-            let is_replica = matches!(error.code(), Some("READONLY" | "MASTERDOWN"));
-            if error.is_connection_dropped()
-                || (is_replica && Moment::now() > since.saturating_add(DISCARD_REPLICA_AFTER))
-            {
-                self.discard(since);
+        command.query_async(&mut connection).await.inspect_err(|error| own.failed(error, since, connect_limit))
+    }
+
+    /// Sets the connection aside, so that the next request reconnects. It is used again if it answers before there is a
+    /// new one, because the server may accept no other. Does nothing if the connection is newer than `since`.
+    pub(crate) fn distrust(&self, since: Moment) {
+        let Self::Own(own) = self else { return };
+        let Some(Open { mut connection, .. }) = own.take(since) else { return };
+        let (current, mut probe) = (Arc::clone(&own.current), JoinSet::new());
+        probe.spawn(async move {
+            // A refusal is an answer, too.
+            if cmd("PING").exec_async(&mut connection).await.err().is_none_or(|error| error.code().is_some()) {
+                current.send_modify(|current| {
+                    current.get_or_insert(Open { connection, since: Moment::now() });
+                });
             }
-        }
-        answer
+        });
+        own.tasks().probe = probe;
+    }
+}
+
+pub(crate) struct Own {
+    client: Client,
+    current: Arc<watch::Sender<Option<Open>>>,
+    /// Held by the request that connects.
+    connecting: tokio::sync::Mutex<()>,
+    tasks: Mutex<Tasks>,
+}
+
+#[derive(Clone)]
+struct Open {
+    connection: MultiplexedConnection,
+    since: Moment,
+}
+
+#[derive(Default)]
+struct Tasks {
+    /// The login that continues when its request has given up.
+    login: JoinSet<()>,
+    /// When a refusal has last caused a login.
+    replaced_at: Option<Moment>,
+    /// The task that waits for a silent connection to answer.
+    probe: JoinSet<()>,
+}
+
+impl Own {
+    pub(crate) fn new(client: Client) -> Self {
+        Self { client, current: Arc::default(), connecting: tokio::sync::Mutex::default(), tasks: Mutex::default() }
     }
 
-    /// Discards the connection, so that the next request reconnects. Does nothing if the connection is newer than
-    /// `since`.
-    pub(crate) fn discard(&self, since: Moment) {
-        if let Self::Own(_, current) = self
-            && let Ok(mut current) = current.try_lock()
-            && current.as_ref().is_some_and(|(_, connected)| *connected <= since)
-        {
-            *current = None;
+    async fn current(&self, connect_limit: Duration) -> RedisResult<Open> {
+        let mut current = self.current.subscribe();
+        let opened = async { current.wait_for(Option::is_some).await.ok().and_then(|open| open.clone()) };
+        let connecting = async {
+            let _turn = self.connecting.lock().await;
+            if let Some(ended) = self.start_login(connect_limit)
+                && let Ok(opened) = ended.await
+            {
+                return opened;
+            }
+            // The address of the other login may be silent, and lead to another server by now.
+            log_in(self.client.clone(), Arc::clone(&self.current)).await
+        };
+        let open = tokio::select! {
+            biased;
+            Some(open) = opened => return Ok(open),
+            opened = connecting => opened?,
+        };
+        // A login that is still running may lead to a former server.
+        *self.tasks() = Tasks::default();
+        Ok(open)
+    }
+
+    /// Logs in from a task, unless that task is running already.
+    fn start_login(&self, limit: Duration) -> Option<oneshot::Receiver<RedisResult<Open>>> {
+        let mut tasks = self.tasks();
+        tasks.login.try_join_next();
+        if !tasks.login.is_empty() {
+            return None;
+        }
+        let (login, (end, ended)) = (log_in(self.client.clone(), Arc::clone(&self.current)), oneshot::channel());
+        tasks.login.spawn(async move {
+            if let Ok(opened) = timeout(limit, login).await {
+                let _nobody_waits = end.send(opened);
+            }
+        });
+        Some(ended)
+    }
+
+    /// Ends or replaces the connection of `since`, if its error calls for that.
+    fn failed(&self, error: &RedisError, since: Moment, connect_limit: Duration) {
+        let is_past = |moment: Moment| Moment::now() > moment.saturating_add(REPLACE_AFTER);
+        let is_replica = matches!(error.code(), Some("READONLY" | "MASTERDOWN" | "REDIRECT"));
+        if error.is_connection_dropped() || (is_replica && is_past(since)) {
+            self.take(since);
+        } else if blames_server(error) && is_past(since) && self.tasks().replaced_at.is_none_or(is_past) {
+            // The connection stays until there is a new one, because it may still serve other requests.
+            self.tasks().replaced_at = Some(Moment::now());
+            self.start_login(connect_limit);
         }
     }
 
-    async fn current(
-        client: &Client,
-        current: &Mutex<Option<(MultiplexedConnection, Moment)>>,
-    ) -> RedisResult<(MultiplexedConnection, Moment)> {
-        let mut current = current.lock().await;
-        if let Some(connected) = &*current {
-            return Ok(connected.clone());
-        }
-        // `Connection` has its own limit for each request.
-        let settings = redis::AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
-        let connection = client.get_multiplexed_async_connection_with_config(&settings).await?;
-        Ok(current.insert((connection, Moment::now())).clone())
+    /// Removes the connection, unless it is newer than `since`.
+    fn take(&self, since: Moment) -> Option<Open> {
+        let mut taken = None;
+        self.current.send_modify(|current| taken = current.take_if(|open| open.since <= since));
+        taken
     }
+
+    fn tasks(&self) -> MutexGuard<'_, Tasks> {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Opens a connection, and makes it the current one.
+async fn log_in(client: Client, current: Arc<watch::Sender<Option<Open>>>) -> RedisResult<Open> {
+    // The callers have their own limits.
+    let settings = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
+    let connection = client.get_multiplexed_async_connection_with_config(&settings).await?;
+    let open = Open { connection, since: Moment::now() };
+    current.send_replace(Some(open.clone()));
+    Ok(open)
 }

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-/// The options of the naive locks: the prefix of their keys, and the limit of a request.
+/// The options of the naive locks: the prefix of their keys, and the limits of a request and of a login.
 ///
 /// # Examples
 ///
@@ -13,9 +13,12 @@ pub struct NaiveOptions {
     /// The prefix of every key; `hasp:` unless set. The strategy's name, a colon and the lock's name follow it. All
     /// clients of a lock must use the same prefix.
     pub prefix: String,
-    /// How long one request may take before it fails with `Unavailable`; 1 s unless set. The limit includes a
-    /// reconnect. Keep it well below a third of the shortest ttl in use.
+    /// How long one request may take before it fails with `Unavailable`; 1 s unless set. The limit includes the wait
+    /// for a connection. Keep it well below a third of the shortest ttl in use.
     pub request_limit: Duration,
+    /// How long connecting and logging in may take; 10 s unless set. If the request limit is longer, that applies. A
+    /// constructor waits for so long. A request waits only for its own limit, and the login continues for the next one.
+    pub connect_limit: Duration,
 }
 
 impl NaiveOptions {
@@ -24,7 +27,7 @@ impl NaiveOptions {
     /// Returns the default options.
     #[must_use]
     pub fn new() -> Self {
-        Self { prefix: "hasp:".to_owned(), request_limit: Self::REQUEST_LIMIT }
+        Self { prefix: "hasp:".to_owned(), request_limit: Self::REQUEST_LIMIT, connect_limit: Duration::from_secs(10) }
     }
 
     /// Sets the prefix of every key.
@@ -41,10 +44,24 @@ impl NaiveOptions {
         self
     }
 
+    /// Sets the limit of connecting and logging in.
+    #[must_use]
+    pub const fn with_connect_limit(mut self, limit: Duration) -> Self {
+        self.connect_limit = limit;
+        self
+    }
+
+    /// How long a login may take.
+    pub(crate) fn login_limit(&self) -> Duration {
+        self.connect_limit.max(self.request_limit)
+    }
+
     /// What is wrong with the options, if anything is.
     pub(crate) fn problem(&self) -> Option<&'static str> {
         if self.request_limit.is_zero() {
             Some("`request_limit` is zero; give it a duration of at least a few milliseconds")
+        } else if self.connect_limit.is_zero() {
+            Some("`connect_limit` is zero; give it a duration of at least a few milliseconds")
         } else if self.prefix.contains(char::is_control) {
             Some("`prefix` has a control character; use printable text such as `hasp:`")
         } else {

@@ -143,7 +143,8 @@ async fn each_error_of_connecting_names_the_server() {
         ("redis://127.0.0.1:secret".to_owned(), ErrorKind::InvalidInput, "its port is not a number".to_owned()),
     ];
     for (url, kind, says) in table {
-        let error = BlindDelete::connect(&url).await.unwrap_err();
+        let limit = if says.ends_with("did not answer") { SECOND } else { SECOND * 10 };
+        let error = BlindDelete::connect_with(&url, NaiveOptions::new().with_connect_limit(limit)).await.unwrap_err();
         check(&error, kind, Effect::None, &says);
     }
 }

@@ -1,0 +1,63 @@
+//! Servers that log clients in slowly, or not at all, and servers that keep refusing requests.
+
+use std::time::Duration;
+
+use lock_core::backend::Backend;
+use lock_naive::{BlindDelete, NaiveOptions};
+use lock_testkit::RedisServer;
+use lock_testkit::fault::Proxy;
+use lock_testkit::support::{eventually, fixed_claim};
+use tokio::io::copy_bidirectional;
+use tokio::net::{TcpListener, TcpStream};
+
+const LIMIT: Duration = Duration::from_millis(500);
+
+async fn connect(address: std::net::SocketAddr) -> BlindDelete {
+    let options = NaiveOptions::new().with_request_limit(LIMIT);
+    BlindDelete::connect_with(&format!("redis://{address}"), options).await.expect("the server runs")
+}
+
+async fn answers(backend: &BlindDelete) -> bool {
+    backend.try_acquire(&fixed_claim("a", Duration::from_secs(60))).await.is_ok()
+}
+
+#[tokio::test]
+async fn a_connection_that_was_silent_is_used_again_if_the_server_accepts_no_other() {
+    let server = RedisServer::start().unwrap();
+    let proxy = Proxy::start(server.addr()).unwrap();
+    let backend = connect(proxy.addr()).await;
+    proxy.refuse_connections();
+    proxy.black_hole();
+    assert!(!answers(&backend).await && !answers(&backend).await);
+    proxy.heal();
+    eventually("the connection is used again", async || answers(&backend).await).await;
+}
+
+#[tokio::test]
+async fn a_login_may_take_longer_than_a_request() {
+    let server = RedisServer::start().unwrap();
+    let proxy = Proxy::start(server.addr()).unwrap();
+    let (relay, behind) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), proxy.addr());
+    let address = relay.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = relay.accept().await {
+            tokio::spawn(async move {
+                tokio::time::sleep(LIMIT * 3 / 2).await;
+                copy_bidirectional(&mut client, &mut TcpStream::connect(behind).await?).await
+            });
+        }
+    });
+    let backend = connect(address).await;
+    proxy.cut_connections();
+    eventually("there is a new connection", async || answers(&backend).await).await;
+}
+
+#[tokio::test]
+async fn a_server_that_keeps_refusing_is_left() {
+    let (old, new) = (RedisServer::start().unwrap(), RedisServer::start().unwrap());
+    let proxy = Proxy::start(old.addr()).unwrap();
+    let backend = connect(proxy.addr()).await;
+    old.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
+    proxy.set_server(new.addr());
+    eventually("the other server answers", async || answers(&backend).await).await;
+}
