@@ -1,8 +1,9 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use lock_clock::Slot;
+use lock_clock::{Clock, Slot};
 use lock_core::Lease;
+use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::history::Anomaly;
 
@@ -56,12 +57,17 @@ pub(super) const FORWARD: Scenario = Scenario {
 };
 
 async fn forward(case: &Case<'_>) -> Result<(), Failure> {
-    let OwnStore { clock, deployment, .. } = &OwnStore::start(case)?;
+    let OwnStore { clock, deployment, redis, .. } = &OwnStore::start(case)?;
     let a = case.contender_at("a", deployment, Setup::lenient()).await?;
     let b = case.contender_at("b", deployment, Setup::lenient()).await?;
     let held = a.acquire(LEASE).await?;
     log_action_on_store("the first server's wall clock is set two minutes ahead");
     clock.step_wall_forward(Duration::from_secs(120))?;
+    if let Some(redis) = redis {
+        // Valkey reads its wall clock only from time to time, and counts on with the monotonic one.
+        let jumped = clock.now(Clock::Wall)?.as_secs();
+        case.until("the server showed the jump", || Ok(redis.command::<(u64, u64)>(&["TIME"])?.0 >= jumped)).await?;
+    }
     b.try_acquire(case.long()).await?;
     held.is_held().await?;
     Ok(())
@@ -114,6 +120,8 @@ async fn back(case: &Case<'_>) -> Result<(), Failure> {
 /// The strategy's own servers for one scenario. The clock of the first one can be set.
 struct OwnStore {
     _servers: Box<dyn Send + Sync>,
+    /// The first server, if it is a Redis.
+    redis: Option<RedisServer>,
     clock: Slot,
     deployment: Deployment,
 }
@@ -122,11 +130,12 @@ impl OwnStore {
     fn start(case: &Case<'_>) -> Result<Self, Failure> {
         if case.store() == Store::Postgres {
             let Clocked { server, clock } = case.lab.own_postgres()?;
-            return Ok(Self { deployment: Deployment::postgres(&server), _servers: Box::new(server), clock });
+            let deployment = Deployment::postgres(&server);
+            return Ok(Self { _servers: Box::new(server), redis: None, clock, deployment });
         }
         let (mut servers, deployment) = case.own_servers(&[])?;
         let Clocked { server, clock } = servers.remove(0);
-        Ok(Self { _servers: Box::new((server, servers)), clock, deployment })
+        Ok(Self { _servers: Box::new(servers), redis: Some(server), clock, deployment })
     }
 }
 

@@ -336,8 +336,14 @@ impl Replicated {
     }
 }
 
+/// Waits until `replicas` replicas acknowledge a write. Without a write on its own connection, WAIT proves nothing.
 async fn followed_by(case: &Case<'_>, master: &RedisServer, replicas: usize) -> Result<(), Failure> {
-    let wanted = replicas.to_string();
-    case.until("the replicas followed the master", || Ok(master.command::<usize>(&["WAIT", &wanted, "1"])? >= replicas))
-        .await
+    let mut write_and_wait = redis::pipe();
+    write_and_wait.set("hasp-lab-followed", 1).ignore().del("hasp-lab-followed").ignore();
+    write_and_wait.cmd("WAIT").arg(replicas).arg(20);
+    let client = redis::Client::open(master.url())?;
+    case.until("the replicas followed the master", || {
+        Ok(write_and_wait.query::<(usize,)>(&mut client.get_connection()?)?.0 >= replicas)
+    })
+    .await
 }
