@@ -1,10 +1,11 @@
 //! The checks of Redis: one server, a cluster, a master under sentinels, and the nodes of a Redlock.
 
+mod fences;
 mod server;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_ok};
 use lock_core::backend::{Backend, WakeUp};
-use lock_redis::redis::{Client, ConnectionAddr, RedisError, RedisResult, cmd};
+use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResult, cmd};
 
 use self::server::{Place, Server, connect};
 use super::clock::SYNCHRONISED_MS;
@@ -29,7 +30,7 @@ pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>) -> V
         Address::Cluster(urls) => check_cluster(urls).await,
         Address::Under { sentinels, master } => check_sentinel(sentinels, master).await,
     };
-    findings.extend(backend.map(check_wake_up));
+    findings.push(backend.map_or_else(|| Finding::unchecked("wake-up", "there is no connection"), check_wake_up));
     findings
 }
 
@@ -40,37 +41,50 @@ async fn check_single(url: &str) -> Vec<Finding> {
 
 /// Checks each master of a cluster.
 async fn check_cluster(urls: &[String]) -> Vec<Finding> {
-    let mut failed = None;
-    for url in urls {
-        match masters(url).await {
-            Ok((topology, masters)) => {
-                let mut findings = vec![topology];
-                findings.extend(check_each(&masters, Place::InCluster).await);
-                return findings;
+    match select_ok(urls.iter().map(|url| Box::pin(masters(url)))).await {
+        Ok(((mut findings, masters), _others)) => {
+            if masters.is_empty() {
+                findings.extend(Server::unknown("the cluster names no master"));
             }
-            Err(error) => failed = Some(unreachable("the cluster", &error)),
+            findings.extend(check_each(&masters, Place::InCluster).await);
+            findings
         }
+        Err(error) => without_topology(&format!("CLUSTER NODES failed: {}", reason(&error))),
     }
-    failed.into_iter().collect()
+}
+
+/// The findings of a store whose masters are unknown.
+fn without_topology(why: &str) -> Vec<Finding> {
+    [Finding::unchecked("topology", why)].into_iter().chain(Server::unknown("the masters are unknown")).collect()
 }
 
 /// Asks a node for the masters of its cluster.
-async fn masters(url: &str) -> RedisResult<(Finding, Vec<Client>)> {
+async fn masters(url: &str) -> RedisResult<(Vec<Finding>, Vec<Client>)> {
     let client = Client::open(url)?;
     let mut connection = connect(&client).await?;
     let nodes: String = cmd("CLUSTER").arg("NODES").query_async(&mut connection).await?;
-    let (mut masters, mut replicas, mut failed) = (Vec::new(), 0, Vec::new());
+    let (mut masters, mut replicas, mut failed, mut findings) = (Vec::new(), 0, Vec::new(), Vec::new());
     for node in nodes.lines() {
         // The id, the address, the flags, and from the ninth field on the slots.
         let fields: Vec<_> = node.split(' ').collect();
-        let [_, address, flags, ..] = *fields else { continue };
+        let [_, address, flags, ..] = *fields else {
+            findings.push(Finding::unchecked("topology", "a line of CLUSTER NODES is not understood"));
+            continue;
+        };
         let address = address.split('@').next().unwrap_or(address);
-        if flags.contains("fail") {
+        let is = |wanted: [&str; 2]| flags.split(',').any(|flag| wanted.contains(&flag));
+        let has_failed = is(["fail", "fail?"]);
+        if has_failed {
             failed.push(address.to_owned());
-        } else if flags.contains("slave") {
-            replicas += 1;
+        }
+        if is(["slave", "replica"]) {
+            replicas += usize::from(!has_failed);
         } else if fields.len() > 8 {
-            masters.extend(client_at(&client, address)?);
+            // A master that has failed still has its slots, so it is checked, or reported as not checked.
+            match client_at(&client, address) {
+                Ok(master) => masters.push(master),
+                Err(error) => findings.push(unreachable(address, &error)),
+            }
         }
     }
     let found = format!("cluster, masters: {}, replicas: {replicas}", masters.len());
@@ -81,7 +95,8 @@ async fn masters(url: &str) -> RedisResult<(Finding, Vec<Client>)> {
             format!("some nodes are down ({}), and locks on a master without a replica wait", failed.join(", "));
         Finding::note("topology", found, meaning).fix("start these nodes, or remove them from the cluster")
     };
-    Ok((topology, masters))
+    findings.insert(0, topology);
+    Ok((findings, masters))
 }
 
 /// Checks the sentinels, and the master that they name.
@@ -94,6 +109,10 @@ async fn check_sentinel(sentinels: &[String], master: &str) -> Vec<Finding> {
     let answers = join_all(sentinels.iter().map(|url| ask_sentinel(url, &name))).await;
     let (named, silent): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
     let mut addresses: Vec<_> = named.into_iter().flatten().collect();
+    let silent: Vec<_> = silent.into_iter().filter_map(Result::err).collect();
+    if let ([], [error, ..]) = (&*addresses, &*silent) {
+        return without_topology(&format!("no sentinel names the master: {}", reason(error)));
+    }
     let found = format!("{} of {} sentinels answer", addresses.len(), sentinels.len());
     addresses.sort_unstable();
     addresses.dedup();
@@ -109,9 +128,10 @@ async fn check_sentinel(sentinels: &[String], master: &str) -> Vec<Finding> {
         Finding::ok("topology", found, "they agree on the master, and replace it if it is down")
     };
     let mut findings = vec![topology];
+    findings.extend(silent.first().map(|error| unreachable("a sentinel", error)));
     for address in addresses {
         match client_at(&settings, &address) {
-            Ok(clients) => findings.extend(check_each(&clients, Place::UnderSentinel).await),
+            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel).await),
             Err(error) => findings.push(unreachable(&address, &error)),
         }
     }
@@ -154,7 +174,8 @@ pub(super) async fn check_redlock(urls: &[String]) -> Vec<Finding> {
 /// Checks several servers at once.
 async fn check_each(clients: &[Client], place: Place) -> Vec<Finding> {
     let asked = join_all(clients.iter().map(async |client| (address_of(client), Server::ask(client).await))).await;
-    let clocks: Vec<_> = asked.iter().filter_map(|(_, server)| server.as_ref().ok()?.clock_ahead).collect();
+    let clocks: Vec<_> =
+        asked.iter().filter_map(|(_, server)| server.as_ref().ok()?.clock_ahead.clone().ok()).collect();
     let of_servers = asked.into_iter().map(|((host, port), server)| {
         let name = if port == 0 { host } else { format!("{host}:{port}") };
         let findings =
@@ -167,21 +188,26 @@ async fn check_each(clients: &[Client], place: Place) -> Vec<Finding> {
         let found = format!("they differ by {}s", difference / 1_000);
         let meaning = "if a node loses its data, fencing tokens may go back for that long";
         findings.push(Finding::note("clocks", found, meaning).fix("synchronise the nodes"));
+    } else if place == Place::InRedlock && clocks.len() < clients.len() {
+        findings.push(Finding::unchecked("clocks", "the time of some nodes is unknown"));
     }
     findings
 }
 
 fn unreachable(what: &str, error: &RedisError) -> Finding {
-    // The rest of the text may contain a part of the URL.
+    Finding::unchecked("connection", format!("{what} cannot be reached: {}", reason(error))).fix("check its address")
+}
+
+/// The text of an error, without the parts that may quote the URL or a password.
+fn reason(error: &RedisError) -> String {
     let says = error.to_string();
-    let says = says.split(" - ").next().unwrap_or_default();
-    Finding::note("connection", "failed", format!("{what} cannot be checked ({says})")).fix("check its address")
+    [" - ", ", with args"].iter().fold(&*says, |says, rest| says.split(rest).next().unwrap_or(says)).to_owned()
 }
 
 /// A client with the same login for another server, which is `host:port`.
-fn client_at(settings: &Client, address: &str) -> RedisResult<Vec<Client>> {
-    let Some((host, port)) = address.rsplit_once(':') else { return Ok(Vec::new()) };
-    let Ok(port) = port.parse() else { return Ok(Vec::new()) };
+fn client_at(settings: &Client, address: &str) -> RedisResult<Client> {
+    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) = parts.ok_or((ErrorKind::InvalidClientConfig, "its address is not understood"))?;
     let info = settings.get_connection_info();
     // A node that does not know its own address leaves the host out.
     let host = if host.is_empty() { address_of(settings).0 } else { host.to_owned() };
@@ -191,7 +217,7 @@ fn client_at(settings: &Client, address: &str) -> RedisResult<Vec<Client>> {
         }
         _ => ConnectionAddr::Tcp(host, port),
     };
-    Ok(vec![Client::open(info.clone().set_addr(address))?])
+    Client::open(info.clone().set_addr(address))
 }
 
 /// The host and the port, or the path of a socket and 0.

@@ -1,16 +1,29 @@
 //! One Redis server.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::time::Duration;
 
+use lock_redis::ConnectionOptions;
 use lock_redis::redis::aio::MultiplexedConnection;
 use lock_redis::redis::{AsyncConnectionConfig, Client, RedisResult, cmd};
 
+use super::fences::{self, Fences};
+use super::reason;
 use crate::doctor::clock::{self, unix_ms};
 use crate::doctor::finding::Finding;
 
-/// How long a server may take to connect, and for each answer.
+/// How long a server may take for each answer.
 const LIMIT: Duration = Duration::from_secs(2);
+
+/// The oldest version that can keep locks.
+const MIN_VERSION: (u32, u32) = (6, 2);
+
+/// The checks that each server gets.
+const CHECKS: [&str; 7] = ["version", "eviction", "persistence", "saving", "replication", "clock", fences::CHECK];
+
+/// A value, or why it is unknown.
+type Known<T> = Result<T, String>;
 
 /// The place of a server in its store. The same property can be harmless in one place and dangerous in another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,86 +37,103 @@ pub(super) enum Place {
 /// What a server has answered.
 #[derive(Debug)]
 pub(super) struct Server {
-    /// Empty if the user may not run INFO.
-    info: String,
-    /// Empty if the user may not run CONFIG, as on most hosted servers.
-    settings: HashMap<String, String>,
+    info: Info,
+    /// This setting and the next are unknown if the user may not run CONFIG, as on most hosted servers.
+    appendfsync: Known<String>,
+    save: Known<String>,
     /// How far its clock is ahead of ours, in milliseconds.
-    pub(super) clock_ahead: Option<i64>,
+    pub(super) clock_ahead: Known<i64>,
+    fences: Known<Fences>,
 }
 
 impl Server {
     pub(super) async fn ask(client: &Client) -> RedisResult<Self> {
         let mut connection = connect(client).await?;
         let asked = unix_ms();
-        let time: Option<(i64, i64)> = cmd("TIME").query_async(&mut connection).await.ok();
+        let time = known("TIME", cmd("TIME").query_async::<(i64, i64)>(&mut connection).await);
         let answered = unix_ms();
-        let mut settings = HashMap::new();
-        // One at a time, because older servers accept only one.
-        for name in ["appendfsync", "save"] {
-            let found: RedisResult<HashMap<String, String>> =
-                cmd("CONFIG").arg("GET").arg(name).query_async(&mut connection).await;
-            settings.extend(found.unwrap_or_default());
-        }
+        let info = Info(known("INFO", cmd("INFO").query_async(&mut connection).await));
+        let fences = match info.keys(client.get_connection_info().redis_settings().db()) {
+            Ok(keys) => known("SCAN or PTTL", Fences::estimate(&mut connection, keys).await),
+            Err(why) => Err(why),
+        };
         Ok(Self {
-            info: cmd("INFO").query_async(&mut connection).await.unwrap_or_default(),
-            settings,
+            info,
+            appendfsync: setting(&mut connection, "appendfsync").await,
+            save: setting(&mut connection, "save").await,
             clock_ahead: time.map(|(seconds, micros)| seconds * 1_000 + micros / 1_000 - (asked + answered) / 2),
+            fences,
         })
     }
 
-    /// A field of INFO.
-    pub(super) fn field(&self, name: &str) -> Option<&str> {
-        self.info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
+    /// The findings of servers that could not be found.
+    pub(super) fn unknown(why: &str) -> [Finding; CHECKS.len()] {
+        CHECKS.map(|check| unchecked(check, why))
     }
 
     pub(super) fn findings(&self, place: Place) -> Vec<Finding> {
-        if self.info.is_empty() {
-            let meaning = "this user may not run INFO, so the settings of the server are unknown";
-            return vec![
-                Finding::note("settings", "unknown", meaning).fix("use a user with +info, or ask its operator"),
-            ];
-        }
-        let found = [
-            Some(self.version()),
-            self.role(place),
-            Some(self.eviction()),
-            Some(self.persistence(place)),
-            self.failed_save(),
-            self.replication(place),
-            self.clock_ahead.map(clock::check),
+        let without_info = self.info.0.as_ref().err();
+        let without_info =
+            without_info.map(|why| unchecked("settings", why).fix("use a user with +info, or ask its operator"));
+        let memory = ["maxmemory", "total_system_memory"].into_iter();
+        let memory = memory.filter_map(|name| self.info.field(&[name]).ok()?.parse().ok()).find(|bytes| *bytes > 0);
+        let checks = [
+            ("version", self.version().map(Some)),
+            ("topology", self.role(place)),
+            ("eviction", self.eviction().map(Some)),
+            ("persistence", self.persistence(place).map(Some)),
+            ("saving", self.failed_save()),
+            ("replication", self.replication(place).map(Some)),
+            ("clock", self.clock_ahead.clone().map(clock::check).map(Some)),
+            (fences::CHECK, self.fences.as_ref().map(|fences| Some(fences.finding(memory))).map_err(Clone::clone)),
         ];
-        found.into_iter().flatten().collect()
+        let found =
+            checks.into_iter().filter_map(|(check, found)| found.unwrap_or_else(|why| Some(unchecked(check, why))));
+        without_info.into_iter().chain(found).collect()
     }
 
-    fn version(&self) -> Finding {
-        let (name, version) = match self.field("valkey_version") {
-            Some(version) => ("Valkey", version),
-            None => ("Redis", self.field("redis_version").unwrap_or("of unknown version")),
+    fn version(&self) -> Known<Finding> {
+        let (name, version) = match self.info.field(&["valkey_version"]) {
+            Ok(version) => ("Valkey", version),
+            Err(_) => ("Redis", self.info.field(&["redis_version"])?),
         };
-        Finding::ok("version", format!("{name} {version}"), "locks need 6.2 or newer")
+        let mut numbers = version.split(['.', '-']).map(str::parse);
+        let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
+            return Err(format!("the version `{version}` is not understood"));
+        };
+        let (found, meaning) = (format!("{name} {version}"), "locks need 6.2 or newer");
+        Ok(if (major, minor) < MIN_VERSION {
+            Finding::danger("version", found, meaning).fix("upgrade the server")
+        } else {
+            Finding::ok("version", found, meaning)
+        })
     }
 
     /// Whether this is the kind of server that the URL promises.
-    fn role(&self, place: Place) -> Option<Finding> {
-        if self.field("redis_mode") == Some("cluster") && place != Place::InCluster {
-            let meaning = "this server is a node of a cluster, and keeps only a part of the locks";
-            return Some(Finding::danger("topology", "cluster", meaning).fix("use redis-cluster://HOST,HOST"));
+    fn role(&self, place: Place) -> Known<Option<Finding>> {
+        let mode = self.info.one_of(&["redis_mode", "server_mode"], &["standalone", "cluster", "sentinel"]);
+        if mode == Ok("sentinel") {
+            let finding = Finding::danger("topology", "sentinel", "this server is a sentinel, and keeps no locks");
+            return Ok(Some(finding.fix("use redis-sentinel://HOST,HOST/MASTER")));
         }
-        if self.field("role") == Some("slave") {
+        if mode == Ok("cluster") && place != Place::InCluster {
+            let meaning = "this server is a node of a cluster, and keeps only a part of the locks";
+            return Ok(Some(Finding::danger("topology", "cluster", meaning).fix("use redis-cluster://HOST,HOST")));
+        }
+        if let "slave" | "replica" = self.info.one_of(&["role"], &["master", "primary", "slave", "replica"])? {
             let meaning = "this server is a replica, and refuses locks";
             let fix = "name its master, or use redis-sentinel://HOST,HOST/MASTER";
-            return Some(Finding::danger("topology", "replica", meaning).fix(fix));
+            return Ok(Some(Finding::danger("topology", "replica", meaning).fix(fix)));
         }
-        (place == Place::Alone)
-            .then(|| Finding::ok("topology", "one server", "while it is down, no lock can be acquired or renewed"))
+        let meaning = "while it is down, no lock can be acquired or renewed";
+        mode.map(|_| (place == Place::Alone).then(|| Finding::ok("topology", "one server", meaning)))
     }
 
-    fn eviction(&self) -> Finding {
-        let policy = self.field("maxmemory_policy").unwrap_or("unknown");
+    fn eviction(&self) -> Known<Finding> {
+        let policy = self.info.field(&["maxmemory_policy"])?;
         let found = |says: &str| format!("{policy}, {says}");
-        let has_limit = self.field("maxmemory").is_some_and(|limit| limit != "0");
-        match (policy, has_limit) {
+        let has_limit = policy != "noeviction" && self.info.field(&["maxmemory"])? != "0";
+        Ok(match (policy, has_limit) {
             ("noeviction", _) => {
                 Finding::ok("eviction", policy, "a full server refuses new locks, and keeps held ones")
             }
@@ -116,53 +146,62 @@ impl Server {
                 let finding = Finding::danger("eviction", found("with a limit"), meaning).unless("it is evicted");
                 finding.fix("set maxmemory-policy noeviction, or keep the locks in another Redis")
             }
-        }
+        })
     }
 
-    fn persistence(&self, place: Place) -> Finding {
+    fn persistence(&self, place: Place) -> Known<Finding> {
+        const POWER_FAILURE: &str = "a power failure loses the last writes";
+
         let effect = match place {
             Place::InRedlock => "this node forgets its votes, so two clients may each get a majority",
             _ => "all locks are free, although their holders still work",
         };
-        if self.field("aof_enabled") != Some("1") {
+        if self.info.one_of(&["aof_enabled"], &["0", "1"])? == "0" {
             // Redis saves a snapshot when it is stopped on purpose.
-            let (found, event) = match self.settings.get("save").map(String::as_str) {
-                Some("") => ("none", "a restart"),
-                Some(_) => ("snapshots only", "a crash of the server"),
-                None => ("no append-only file", "a crash of the server"),
+            let (found, event) = match self.save.as_deref() {
+                Ok("") => ("none", "a restart"),
+                Ok(_) => ("snapshots only", "a crash of the server"),
+                Err(_) => ("no append-only file", "a crash of the server"),
             };
             let finding = Finding::danger("persistence", found, format!("after {event} {effect}"));
             let finding = finding.unless("Redis restarts");
-            return finding.fix(match place {
+            return Ok(finding.fix(match place {
                 Place::InRedlock => {
                     "set appendonly yes and appendfsync always, or restart a node only after the longest ttl"
                 }
                 _ => "set appendonly yes",
-            });
+            }));
         }
-        match self.settings.get("appendfsync").map(String::as_str) {
-            Some("always") => Finding::ok("persistence", "append-only file, always", "a restart keeps every lock"),
-            other => {
-                let found = format!("append-only file, {}", other.unwrap_or("appendfsync unknown"));
+        Ok(match self.appendfsync.as_deref() {
+            Ok("always") => Finding::ok("persistence", "append-only file, always", "a restart keeps every lock"),
+            Err(why) => {
+                let why = format!("there is an append-only file, but appendfsync is unknown: {why}");
+                Finding::unchecked("persistence", why).unless(POWER_FAILURE)
+            }
+            Ok(other) => {
+                let found = format!("append-only file, {other}");
                 let meaning = "a restart keeps the locks, but a power failure may lose those of the last second";
-                let finding =
-                    Finding::note("persistence", found, meaning).unless("a power failure loses the last writes");
+                let finding = Finding::note("persistence", found, meaning).unless(POWER_FAILURE);
                 finding.fix("set appendfsync always if that matters")
             }
-        }
+        })
     }
 
-    fn failed_save(&self) -> Option<Finding> {
-        let mut failed = ["rdb_last_bgsave_status", "aof_last_write_status"].into_iter();
-        let field = failed.find(|field| self.field(field) == Some("err"))?;
+    fn failed_save(&self) -> Known<Option<Finding>> {
+        let fields = ["rdb_last_bgsave_status", "aof_last_write_status"];
+        let states = fields.map(|field| self.info.one_of(&[field], &["ok", "err"]));
+        let Some(failed) = states.iter().position(|state| *state == Ok("err")) else {
+            return states.into_iter().try_for_each(|state| state.map(drop)).map(|()| None);
+        };
         let meaning = "the server cannot save its data, and then refuses new locks by default";
-        Some(Finding::danger("saving", format!("{field}: err"), meaning).fix("see its log, and free some disk space"))
+        let finding = Finding::danger("saving", format!("{}: err", fields[failed]), meaning);
+        Ok(Some(finding.fix("see its log, and free some disk space")))
     }
 
-    fn replication(&self, place: Place) -> Option<Finding> {
-        let replicas = self.field("connected_slaves")?;
+    fn replication(&self, place: Place) -> Known<Finding> {
+        let replicas = self.info.field(&["connected_slaves", "connected_replicas"])?;
         let found = if replicas == "1" { "1 replica".to_owned() } else { format!("{replicas} replicas") };
-        Some(match (replicas, place) {
+        Ok(match (replicas, place) {
             ("0", Place::Alone | Place::InRedlock) => Finding::ok("replication", "none", "no failover can lose a lock"),
             ("0", _) => {
                 let meaning = "no replica can take over, so no lock can be acquired while this server is down";
@@ -183,7 +222,97 @@ impl Server {
     }
 }
 
+/// The reply to INFO.
+#[derive(Debug)]
+struct Info(Known<String>);
+
+impl Info {
+    /// The value of a field. `names` are its spellings in Redis and Valkey.
+    fn field(&self, names: &[&str]) -> Known<&str> {
+        let mut fields = self.0.as_ref()?.lines().filter_map(|line| line.split_once(':'));
+        let value = fields.find(|(name, _)| names.contains(name)).map(|(_, value)| value.trim());
+        value.ok_or_else(|| format!("INFO has no `{}`", names.join("` or `")))
+    }
+
+    /// The value of a field, if it is one of those whose meaning we know.
+    fn one_of(&self, names: &[&str], values: &[&str]) -> Known<&str> {
+        let value = self.field(names)?;
+        if values.contains(&value) { Ok(value) } else { Err(format!("`{}:{value}` is not understood", names[0])) }
+    }
+
+    /// How many keys a database has. An empty one has no line.
+    fn keys(&self, database: i64) -> Known<u64> {
+        match self.field(&[&format!("db{database}")]) {
+            Ok(line) => {
+                let keys = line.split(',').find_map(|part| part.strip_prefix("keys=")?.parse().ok());
+                keys.ok_or_else(|| format!("`{line}` is not understood"))
+            }
+            Err(_) if self.0.as_ref().is_ok_and(|info| info.contains("# Keyspace")) => Ok(0),
+            Err(why) => Err(why),
+        }
+    }
+}
+
+/// A check that could not run. The guarantees then name what it would have ruled out.
+fn unchecked(check: &'static str, why: impl Display) -> Finding {
+    let finding = Finding::unchecked(check, why);
+    match check {
+        "eviction" => finding.unless("it is evicted"),
+        "persistence" => finding.unless("Redis restarts"),
+        "replication" => finding.unless("a failover loses it"),
+        _ => finding,
+    }
+}
+
+/// Asks for one setting, because older servers accept only one at a time.
+async fn setting(connection: &mut MultiplexedConnection, name: &str) -> Known<String> {
+    let found = cmd("CONFIG").arg("GET").arg(name).query_async::<HashMap<String, String>>(connection).await;
+    known("CONFIG GET", found)?.remove(name).ok_or_else(|| format!("CONFIG GET has no `{name}`"))
+}
+
+fn known<T>(command: &str, answer: RedisResult<T>) -> Known<T> {
+    answer.map_err(|error| format!("{command} failed: {}", reason(&error)))
+}
+
 pub(super) async fn connect(client: &Client) -> RedisResult<MultiplexedConnection> {
-    let limits = AsyncConnectionConfig::new().set_connection_timeout(Some(LIMIT)).set_response_timeout(Some(LIMIT));
+    let limits = AsyncConnectionConfig::new().set_response_timeout(Some(LIMIT));
+    let limits = limits.set_connection_timeout(Some(ConnectionOptions::new().connect_limit));
     client.get_multiplexed_async_connection_with_config(&limits).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::finding::Level;
+
+    fn findings(info: &str) -> Vec<Finding> {
+        let (info, refused) = (Info(Ok(info.replace(' ', "\r\n"))), || "refused".to_owned());
+        let (appendfsync, save, clock_ahead, fences) = (Err(refused()), Err(refused()), Err(refused()), Err(refused()));
+        Server { info, appendfsync, save, clock_ahead, fences }.findings(Place::Alone)
+    }
+
+    #[test]
+    fn a_field_that_is_missing_or_not_understood_is_never_fine() {
+        for info in ["", "redis_version:x redis_mode:proxy role:master maxmemory_policy:allkeys-lru aof_enabled:yes"] {
+            let findings = findings(info);
+            assert!(findings.iter().all(|finding| !finding.checked), "{findings:?}");
+            let checks: Vec<_> =
+                findings.iter().map(|finding| finding.check).filter(|check| *check != "topology").collect();
+            assert_eq!(checks, CHECKS);
+        }
+    }
+
+    #[test]
+    fn a_wrong_server_is_found_in_each_spelling() {
+        for info in [
+            "redis_mode:cluster",
+            "server_mode:cluster",
+            "server_mode:sentinel",
+            "role:slave",
+            "role:replica",
+            "redis_version:6.0.16",
+        ] {
+            assert!(findings(info).iter().any(|finding| finding.level == Level::Danger), "{info}");
+        }
+    }
 }
