@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use lock_core::backend::timeout;
 use lock_core::{Error, Moment, Result};
 
@@ -39,6 +39,15 @@ pub(crate) struct Tally<T> {
     pub(crate) failures: Vec<(usize, Error)>,
     /// The nodes that did not reply within the limit.
     pub(crate) silent: Vec<usize>,
+}
+
+/// Makes a call to each node.
+pub(crate) fn calls<N, T, F>(nodes: &Arc<[N]>, call: impl Fn(Arc<[N]>, usize) -> F) -> Calls<T>
+where
+    F: Future<Output = Result<T>> + Send + 'static,
+{
+    let one = |at| call(Arc::clone(nodes), at).map(move |answer| (at, answer)).boxed();
+    (0..nodes.len()).map(one).collect()
 }
 
 /// Waits for the verdict of a round, which comes at the round's limit at the latest.
@@ -84,7 +93,7 @@ pub(crate) async fn settle<T>(
 }
 
 /// One node's reply to each item of a batch.
-type BatchReplies = Vec<Result<Option<()>>>;
+pub(crate) type BatchReplies = Vec<Result<Option<()>>>;
 
 /// Waits for the verdict of each of several rounds. Each node gets one batch with an item for each round.
 pub(crate) async fn ask_batch(mut rounds: Vec<Round>, calls: &mut Calls<BatchReplies>) -> Vec<Tally<()>> {

@@ -69,6 +69,11 @@ impl Entry {
         let label = claim.label.as_ref().map(|label| format!(":{label}")).unwrap_or_default();
         Self { names, claim: format!("{:032x}", claim.id.bits()), label }
     }
+
+    /// The number of the round in a lock's value, if the value is a vote for this claim.
+    pub(crate) fn round_in(&self, value: &str) -> Option<u64> {
+        value.strip_prefix(&self.claim)?.strip_prefix(':')?.split(':').next()?.parse().ok()
+    }
 }
 
 /// Parses the value of a held lock, which is the claim, the number of the round that took the lock, and the label.

@@ -43,6 +43,7 @@ mod scripts;
 #[cfg(test)]
 mod simulation;
 mod stragglers;
+mod votes;
 
 pub use options::RedlockOptions;
 pub use redlock::Redlock;

@@ -27,6 +27,7 @@ const CROWD: u64 = 3;
 pub(crate) struct Listeners<'a> {
     nodes: &'a [Node],
     options: &'a RedlockOptions,
+    node_limit: Duration,
     channel: &'a str,
     /// For each node, the subscription, if there is one.
     listeners: Vec<OnceLock<Listener>>,
@@ -36,15 +37,15 @@ pub(crate) struct Listeners<'a> {
 }
 
 impl<'a> Listeners<'a> {
-    pub(crate) fn new(nodes: &'a [Node], options: &'a RedlockOptions, channel: &'a str) -> Self {
+    pub(crate) fn new(nodes: &'a [Node], options: &'a RedlockOptions, node_limit: Duration, channel: &'a str) -> Self {
         let listeners = nodes.iter().map(|_| OnceLock::new()).collect();
         let needed = AtomicUsize::new(majority(nodes.len()));
-        Self { nodes, options, channel, listeners, needed, has_woken: AtomicBool::new(false) }
+        Self { nodes, options, node_limit, channel, listeners, needed, has_woken: AtomicBool::new(false) }
     }
 
     /// Subscribes on the first of the nodes `holding` the lock. Waits until they have confirmed this, but at most for
-    /// `limit`.
-    pub(crate) async fn join(&self, holding: Vec<usize>, waiters: u64, limit: Duration) -> Result<&Self> {
+    /// the limit per node.
+    pub(crate) async fn join(&self, holding: Vec<usize>, waiters: u64) -> Result<&Self> {
         if waiters >= CROWD {
             self.needed.store(1, Ordering::Relaxed);
         }
@@ -57,7 +58,7 @@ impl<'a> Listeners<'a> {
                 }
             }
         });
-        let _confirmed_or_late = timeout(limit, join_all(confirmations)).await;
+        let _confirmed_or_late = timeout(self.node_limit, join_all(confirmations)).await;
         Ok(self)
     }
 
@@ -93,7 +94,8 @@ impl WakeSource for &Listeners<'_> {
                 std::future::pending::<()>().await;
             }
             // The other messages may be lost, or the holder may have had no vote on these nodes.
-            let _all_or_late = timeout(self.options.retry_delay(), messages.take(needed - 1).count()).await;
+            let limit = self.options.retry_delay().min(self.node_limit);
+            let _all_or_late = timeout(limit, messages.take(needed - 1).count()).await;
             self.has_woken.store(true, Ordering::Relaxed);
         }
     }

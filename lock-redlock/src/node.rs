@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join;
-use lock_core::{Effect, Error, ErrorKind, Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, FencingToken, Moment, Release, Result};
 use lock_redis::{Call, Channel, Connection, ConnectionOptions, Identity, Listener, SetIfAbsent, Ttl};
 use tokio::time::timeout;
 
@@ -78,7 +78,7 @@ impl Ballot {
 /// The renewal of one vote.
 #[derive(Clone, Debug)]
 pub(crate) struct VoteRenewal {
-    pub(crate) entry: Entry,
+    pub(crate) entry: Arc<Entry>,
     /// The number of the round that won the lock.
     pub(crate) round: u64,
     pub(crate) ttl: Ttl,
@@ -88,7 +88,7 @@ pub(crate) struct VoteRenewal {
 
 impl VoteRenewal {
     pub(crate) fn new(entry: Entry, round: u64, ttl: Ttl) -> Self {
-        Self { entry, round, ttl, last: false }
+        Self { entry: Arc::new(entry), round, ttl, last: false }
     }
 }
 
@@ -152,7 +152,7 @@ impl Node {
             Source::At(url, options) => match self.opened.get() {
                 Some(connection) => connection,
                 // Boxed, so that the future of every request does not have its size. The same is true below.
-                None => Box::pin(self.open(url, options)).await?,
+                None => Box::pin(self.open_for_request(url, options)).await?,
             },
         };
         if self.channel.get().is_none() {
@@ -167,21 +167,42 @@ impl Node {
         Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", "connect", says))
     }
 
-    /// Opens the connection. Only one task does so at a time; the others wait for at most half of the request limit.
+    /// Opens the connection unless the program has passed one, and sends no request about a lock.
+    pub(crate) async fn log_in(&self) -> Result<()> {
+        match &self.source {
+            Source::Given(_) => Ok(()),
+            Source::At(url, options) => self.open(url, options).await.map(drop),
+        }
+    }
+
+    /// Opens the connection. After a slow login the request is out of date, so the connection only serves later ones.
+    async fn open_for_request(&self, url: &str, options: &ConnectionOptions) -> Result<&Connection> {
+        let late_at = Moment::now().saturating_add(options.request_limit);
+        let connection = self.open(url, options).await?;
+        if Moment::now() < late_at { Ok(connection) } else { Err(self.not_within(options.request_limit)) }
+    }
+
+    /// Opens the connection. One task at a time has the whole connect limit for this. The others wait for it for half
+    /// of the request limit, and try by themselves in the other half.
     async fn open(&self, url: &str, options: &ConnectionOptions) -> Result<&Connection> {
         let limit = options.request_limit;
-        let opening = async {
-            let _turn = timeout(limit / 2, self.opening.lock()).await;
-            if let Some(connection) = self.opened.get() {
-                return Ok(connection);
-            }
-            let connection = Connection::connect_with(url, options.clone()).await?;
-            Ok(self.opened.get_or_init(|| connection))
+        let turn = timeout(limit / 2, self.opening.lock()).await;
+        if let Some(connection) = self.opened.get() {
+            return Ok(connection);
+        }
+        let connecting = Connection::connect_with(url, options.clone());
+        let connection = if turn.is_ok() {
+            connecting.await?
+        } else {
+            timeout(limit / 2, connecting).await.map_err(|_elapsed| self.not_within(limit))??
         };
-        timeout(limit, opening).await.unwrap_or_else(|_elapsed| {
-            let says = format!("{} did not answer within {limit:?}; check that it is up and reachable", self.name);
-            Err(Error::new(ErrorKind::Unavailable, Effect::None, "redis", "connect", says))
-        })
+        Ok(self.opened.get_or_init(|| connection))
+    }
+
+    /// The error of a node that has not let the client log in within `limit`.
+    pub(crate) fn not_within(&self, limit: Duration) -> Error {
+        let says = format!("{} did not answer within {limit:?}; check that it is up and reachable", self.name);
+        Error::new(ErrorKind::Unavailable, Effect::None, "redis", "connect", says)
     }
 
     /// Fails if the connection has changed to another server since the request was sent. That server may belong to
@@ -241,11 +262,11 @@ impl Node {
         let (connection, asked) = self.identified().await?;
         let answer = connection.run_script("acquire", &scripts::MINT, &call).await?;
         self.check_same(connection, &asked).await?;
-        Ok(yes(answer))
+        Ok(positive(answer).map(drop))
     }
 
-    /// Renews a batch of locks. An item's result is `None` if the lock no longer belongs to the claim.
-    pub(crate) async fn renew(&self, batch: &[VoteRenewal]) -> Vec<Result<Option<()>>> {
+    /// Renews a batch of locks. An item's result is the round of its vote, or `None` if the claim has none.
+    pub(crate) async fn renew(&self, batch: &[VoteRenewal]) -> Vec<Result<Option<u64>>> {
         let (connection, asked) = match self.identified().await {
             Ok(identified) => identified,
             Err(error) => return vec![Err(error); batch.len()],
@@ -261,7 +282,34 @@ impl Node {
         if let Err(error) = self.check_same(connection, &asked).await {
             return vec![Err(error); batch.len()];
         }
-        answers.into_iter().map(|answer| answer.map(yes)).collect()
+        answers.into_iter().map(|answer| answer.map(positive)).collect()
+    }
+
+    /// Gives the claim a vote of `round` that lasts for `remaining`, if the lock is free, and stores its token. Returns
+    /// the round of the claim's vote, or `None` if another claim has the lock.
+    pub(crate) async fn restore(
+        &self,
+        entry: &Entry,
+        round: u64,
+        remaining: Duration,
+        token: Option<(FencingToken, &Ttl)>,
+    ) -> Result<Option<u64>> {
+        let (keys, round, millis) = (entry.names.all(), round.to_string(), remaining.as_millis().max(1).to_string());
+        let (token, fence_millis) = token.map_or((0, ""), |(token, ttl)| (token.value(), &*ttl.fence_millis));
+        let args = [&*entry.claim, &round, &millis, &entry.label, &token.to_string(), fence_millis];
+        let call = Call { keys: &keys, args: &args };
+        let (connection, asked) = self.identified().await?;
+        let answer = connection.run_script("renew", &scripts::RESTORE, &call).await?;
+        self.check_same(connection, &asked).await?;
+        Ok(positive(answer))
+    }
+
+    /// The round of the claim's vote, or `None` if it has none. This changes nothing.
+    pub(crate) async fn vote_of(&self, entry: &Entry) -> Result<Option<u64>> {
+        let (connection, asked) = self.identified().await?;
+        let seen = self.inspect(&entry.names).await?;
+        self.check_same(connection, &asked).await?;
+        Ok(seen.and_then(|seen| entry.round_in(&seen.value)))
     }
 
     /// Deletes the claim's vote, and wakes the waiters. Returns `None` if there was none.
@@ -391,8 +439,8 @@ async fn check_rights(connection: &Connection, prefix: &str) -> Result<Channel> 
     checked.and(channel)
 }
 
-fn yes(answer: i64) -> Option<()> {
-    (answer > 0).then_some(())
+fn positive(answer: i64) -> Option<u64> {
+    u64::try_from(answer).ok().filter(|&answer| answer > 0)
 }
 
 fn parse_fence(value: &str) -> Option<(u64, String)> {

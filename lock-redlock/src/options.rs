@@ -27,8 +27,8 @@ pub struct RedlockOptions {
     /// unsupported.
     pub prefix: String,
     /// How long a round waits for one node. Unless set, this is a tenth of the ttl, but at least 20 ms and at most 500
-    /// ms, and 500 ms for operations without a ttl. Redis.io recommends 5 to 50 ms for a lease of 10 s on a local
-    /// network.
+    /// ms, and 500 ms for operations without a ttl, such as `close`. Redis.io recommends 5 to 50 ms for a lease of 10 s
+    /// on a local network.
     pub node_limit: Option<Duration>,
     /// The shortest pause before a waiter tries again without a message of a majority; 50 ms unless set.
     pub min_retry_delay: Duration,

@@ -1,15 +1,18 @@
 mod acquisition;
 mod backend;
 mod contender;
+mod renewal;
+mod restoration;
 mod vote;
+mod won_round;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt};
 use lock_core::backend::{Claim, Exclusion, Expiry, Fencing, Guarantees, NodeFailure, OwnerCheck, WakeUp};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result};
 use lock_redis::{Connection, Ttl};
@@ -34,6 +37,9 @@ use crate::stragglers::Stragglers;
 /// publishes a message. A waiter is subscribed on some of the nodes, and tries again when they have published. A round
 /// waits for a node no longer than [`node_limit`](field@RedlockOptions::node_limit), and it ends as soon as the missing
 /// replies cannot change its result.
+///
+/// A holder restores the votes that it lacks, for example on a node that has restarted. Such a vote counts only after
+/// a majority of the other votes has confirmed the lock, so it never revives a lock that is lost.
 ///
 /// # What it guarantees
 ///
@@ -104,7 +110,7 @@ pub struct Redlock {
     fenced: bool,
     /// The number of the last round. Numbers increase over all rounds, so that a release of an old round can leave the
     /// votes of a newer one alone.
-    rounds: AtomicU64,
+    rounds: Arc<AtomicU64>,
     stragglers: Stragglers,
 }
 
@@ -149,7 +155,8 @@ impl Redlock {
     }
 
     /// Connects to the nodes at `urls` with `options`. A minority of the nodes may be down: they are connected on first
-    /// use.
+    /// use. This waits for a majority as long as the connect limit, and for the other nodes as long as the request
+    /// limit.
     ///
     /// # Errors
     ///
@@ -159,7 +166,7 @@ impl Redlock {
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: nothing is kept.
+    /// Cancel safe: nothing is kept. A slow login may continue until its limit.
     pub async fn connect_with<U: AsRef<str>>(
         urls: impl IntoIterator<Item = U>,
         options: RedlockOptions,
@@ -230,14 +237,22 @@ impl Redlock {
         }
         let group = Group::new(&options.prefix);
         let nodes = nodes.into_iter().enumerate().map(|(number, node)| node.in_group(&group, number)).collect();
-        let (rounds, stragglers) = (AtomicU64::new(0), Stragglers::default());
+        let (rounds, stragglers) = (Arc::default(), Stragglers::default());
         Ok(Self { nodes, options, fenced: false, rounds, stragglers })
     }
 
     /// Fails if no majority can be reached, or if any node fails for another reason than that it is down.
     async fn check_nodes(&self) -> Result<()> {
+        let logins = self.log_in().await;
         // Boxed, because otherwise the type of the caller's future is too large for the compiler.
-        let tried = join_all(self.nodes.iter().map(|node| node.connection().boxed())).await;
+        let checks = self.nodes.iter().zip(logins).map(|(node, login)| {
+            async move {
+                login?;
+                node.connection().await
+            }
+            .boxed()
+        });
+        let tried = join_all(checks.collect::<Vec<_>>()).await;
         let mut failures = Vec::new();
         for (node, tried) in tried.into_iter().enumerate() {
             let Err(error) = tried else { continue };
@@ -255,6 +270,27 @@ impl Redlock {
         let tally = Tally { verdict, yes, no: 0, failures, silent };
         let limit = self.options.connection.request_limit;
         Err(explain(&tally, &self.nodes, limit, "redlock", "connect").with_effect(Effect::None))
+    }
+
+    /// Logs in on each node. Only the nodes that a majority needs are awaited for longer than the request limit; the
+    /// other logins continue in the background.
+    async fn log_in(&self) -> Vec<Result<()>> {
+        let (limit, needed) = (self.options.connection.request_limit, majority(self.nodes.len()));
+        let mut calls = self.calls(|nodes, at| async move { nodes[at].log_in().await });
+        let mut ended = ask::gather(Moment::now().saturating_add(limit), &mut calls).await;
+        loop {
+            let connected = ended.iter().filter(|(_, login)| login.is_ok()).count();
+            if connected >= needed || connected + calls.len() < needed {
+                break;
+            }
+            ended.extend(calls.next().await);
+        }
+        self.run_out(calls);
+        let mut logins: Vec<_> = self.nodes.iter().map(|node| Err(node.not_within(limit))).collect();
+        for (node, login) in ended {
+            logins[node] = login;
+        }
+        logins
     }
 
     /// Whether a majority of the nodes wakes its waiters. Nodes that were never reached are not counted.
@@ -285,8 +321,7 @@ impl Redlock {
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let one = |at| call(Arc::clone(&self.nodes), at).map(move |answer| (at, answer)).boxed();
-        (0..self.nodes.len()).map(one).collect()
+        ask::calls(&self.nodes, call)
     }
 
     /// Runs a round about a lock that this claim holds, with `calls` as its requests.

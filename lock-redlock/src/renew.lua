@@ -1,7 +1,7 @@
 -- Restarts the ttl of a lock that still belongs to this claim. Only the last renewal shortens the ttl, and none
 -- recreates the lock. KEYS: lock; with fencing also the fence. ARGV: claim, ttl in ms, ttl of the fence in ms, round
 -- that won the lock, 1 for the last renewal.
--- Returns 1 if the lock was renewed, 0 if not.
+-- Returns the round of the vote if the lock was renewed, 0 if not.
 
 local held = redis.pcall('GET', KEYS[1])
 -- If the key has another type, another program wrote it: the lock is not ours.
@@ -22,4 +22,4 @@ if tonumber(round) < tonumber(ARGV[4]) then
   -- round's number: a late release of the lost round then leaves it alone.
   redis.call('SET', KEYS[1], claim .. ':' .. ARGV[4] .. label, 'KEEPTTL')
 end
-return 1
+return math.max(tonumber(round), tonumber(ARGV[4]))

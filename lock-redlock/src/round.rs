@@ -96,6 +96,11 @@ impl Round {
         self.verdict.map(|verdict| (verdict, silent()))
     }
 
+    /// The nodes that have answered no.
+    pub(crate) fn refusing(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|&node| self.nodes[node] == Node::Answered(Reply::No)).collect()
+    }
+
     /// The next node whose vote in this round must be undone. Each node is returned once, after its own call has ended,
     /// so that the undo request cannot overtake the vote.
     pub(crate) fn next_undo(&mut self) -> Option<usize> {

@@ -72,7 +72,7 @@ async fn undoing_an_old_round_keeps_a_vote_that_a_renewal_has_counted() {
     // A request of a lost round arrives late. Round 5 has won the lock, and the renewal counts this vote.
     assert!(fixture.node.acquire(&ballot(&entry, 3, &fixture.ttl)).await.unwrap().is_ok());
     let answers = fixture.node.renew(&[VoteRenewal::new(entry.clone(), 5, fixture.ttl.clone())]).await;
-    assert!(matches!(*answers, [Ok(Some(()))]), "{answers:?}");
+    assert!(matches!(*answers, [Ok(Some(5))]), "{answers:?}");
     assert_eq!(fixture.node.undo(&entry, 4, false).await.unwrap(), None);
     assert_eq!(fixture.value().unwrap(), format!("{}:5:host:1", entry.claim));
     let left: u64 = fixture.server.command(&["PTTL", LOCK]).unwrap();
@@ -98,7 +98,7 @@ async fn another_claim_is_refused_and_changes_nothing() {
             VoteRenewal::new(ours.clone(), 1, fixture.ttl.clone()),
         ])
         .await;
-    assert!(matches!(*answers, [Ok(None), Ok(Some(()))]), "{answers:?}");
+    assert!(matches!(*answers, [Ok(None), Ok(Some(1))]), "{answers:?}");
     assert_eq!(fixture.fence(), None);
     assert_eq!(fixture.value().unwrap(), format!("{}:1:host:1", ours.claim));
 }
@@ -145,6 +145,28 @@ async fn tokens_never_decrease_and_no_two_claims_share_one() {
 }
 
 #[tokio::test]
+async fn a_restoration_changes_no_vote_and_lowers_no_token() {
+    let fixture = Fixture::new();
+    let (ours, theirs) = (entry(true), entry(true));
+    let restore = async |entry, round, token| {
+        let token = Some((FencingToken::new(token), &fixture.ttl));
+        fixture.node.restore(entry, round, fixture.ttl.given, token).await.unwrap()
+    };
+    assert_eq!(restore(&ours, 4, 7).await, Some(4));
+    assert_eq!(restore(&ours, 5, 7).await, Some(4));
+    assert_eq!(restore(&theirs, 6, 8).await, None);
+    assert_eq!(fixture.value().unwrap(), format!("{}:4:host:1", ours.claim));
+    assert_eq!(fixture.node.vote_of(&ours).await.unwrap(), Some(4));
+    assert_eq!(fixture.node.vote_of(&theirs).await.unwrap(), None);
+
+    fixture.node.release(&ours, "release").await.unwrap();
+    for token in [6, 7] {
+        assert_eq!(restore(&theirs, 6, token).await, Some(6));
+        assert_eq!(fixture.fence().unwrap(), format!("7 {}", ours.claim));
+    }
+}
+
+#[tokio::test]
 async fn the_fence_outlives_its_lock_by_a_day() {
     let fixture = Fixture::new();
     let entry = entry(true);
@@ -162,7 +184,7 @@ async fn a_node_without_memory_releases_and_renews_but_does_not_vote() {
     fixture.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
     assert!(matches!(
         *fixture.node.renew(&[VoteRenewal::new(ours.clone(), 1, fixture.ttl.clone())]).await,
-        [Ok(Some(()))]
+        [Ok(Some(1))]
     ));
     assert_eq!(fixture.node.release(&ours, "release").await.unwrap(), Some(()));
     let error = fixture.node.acquire(&ballot(&other, 2, &fixture.ttl)).await.unwrap_err();

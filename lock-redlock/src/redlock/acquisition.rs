@@ -10,6 +10,8 @@ use lock_core::{Effect, Error, ErrorKind, FencingToken, Moment, Result};
 use lock_redis::Ttl;
 
 use super::Redlock;
+use super::restoration::{Restoration, WonLease};
+use super::won_round::WonRound;
 use crate::ask::{self, Calls, SharedRound};
 use crate::entry::Entry;
 use crate::error::explain;
@@ -18,18 +20,6 @@ use crate::merge;
 use crate::mint::{self, Reading};
 use crate::node::{Ballot, Refusal};
 use crate::round::{Round, RoundKind, Verdict};
-
-/// The round that won a grant.
-pub(super) struct WonRound {
-    pub(super) number: u64,
-    pub(super) round: SharedRound,
-}
-
-impl WonRound {
-    pub(super) fn of(grant: &Grant) -> Option<&Self> {
-        grant.state.as_ref()?.downcast_ref()
-    }
-}
 
 /// The result of a round that acquires a lock.
 pub(super) enum Outcome {
@@ -77,10 +67,15 @@ impl Redlock {
             }
         });
         let tally = ask::ask(&round, &mut calls).await;
+        let mut restoration = None;
         let answer = match tally.verdict {
             Verdict::Won => {
-                let won = WonRound { number, round: round.clone() };
-                self.granted(claim, ttl, entry, sent_at, &tally.yes, won).await.map(Outcome::Granted)
+                let won = WonRound::new(number, round.clone());
+                self.granted(claim, ttl, entry, sent_at, &tally.yes, &won).await.map(|grant| {
+                    let (entry, token, ttl) = (Arc::clone(entry), grant.fencing_token, ttl.clone());
+                    restoration = Some(Restoration::new(self, WonLease { won, entry, token, ttl, sent_at }));
+                    Outcome::Granted(grant)
+                })
             }
             Verdict::Refused => {
                 let refusals = std::mem::take(&mut *refusals.lock().unwrap_or_else(PoisonError::into_inner));
@@ -89,7 +84,7 @@ impl Redlock {
             Verdict::TooLate => Err(self.too_late("acquire", ttl.given)),
             Verdict::Failed => Err(explain(&tally, &self.nodes, limit, self.name(), "acquire")),
         };
-        self.settle(round, calls, entry, number);
+        self.settle(round, calls, entry, number, restoration);
         answer.map_err(|error| error.with_key(&claim.key))
     }
 
@@ -102,10 +97,9 @@ impl Redlock {
         entry: &Arc<Entry>,
         sent_at: Moment,
         readings: &[Reading],
-        won: WonRound,
+        won: &Arc<WonRound>,
     ) -> Result<Grant> {
-        let won = Arc::new(won);
-        let grant = Grant::new(claim.clone(), sent_at, ttl.given).with_state(Arc::<WonRound>::clone(&won));
+        let grant = Grant::new(claim.clone(), sent_at, ttl.given).with_state(Arc::<WonRound>::clone(won));
         if !self.fenced {
             return Ok(grant);
         }
@@ -130,9 +124,20 @@ impl Redlock {
         Err(error)
     }
 
-    /// Runs the remaining calls of a round in the background, and releases the votes that must be undone.
-    fn settle(&self, round: SharedRound, calls: Calls<Option<Reading>>, entry: &Arc<Entry>, number: u64) {
+    /// Runs the remaining calls of a round in the background, and releases the votes that must be undone. If the
+    /// round has made a grant, `restoration` then gets the votes that are missing.
+    fn settle(
+        &self,
+        round: SharedRound,
+        calls: Calls<Option<Reading>>,
+        entry: &Arc<Entry>,
+        number: u64,
+        restoration: Option<Restoration>,
+    ) {
         if calls.is_empty() && !round.lock().has_undo() {
+            if let Some(restoration) = restoration {
+                restoration.after_acquisition();
+            }
             return;
         }
         // Otherwise, other clients may have seen this claim as the holder, and wait for its release.
@@ -147,7 +152,12 @@ impl Redlock {
                 }
             })
         };
-        let mut rest = Box::pin(ask::settle(round, calls, undo));
+        let mut rest = Box::pin(async move {
+            ask::settle(round, calls, undo).await;
+            if let Some(restoration) = restoration {
+                restoration.after_acquisition();
+            }
+        });
         // Send the releases that are due now, before the caller's next requests to these nodes.
         if (&mut rest).now_or_never().is_none() {
             self.stragglers.spawn(rest);

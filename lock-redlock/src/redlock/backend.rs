@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
-use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
+use lock_core::backend::{
+    Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait, timeout,
+};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
 
 use super::Redlock;
-use super::acquisition::{Outcome, WonRound};
-use crate::ask;
-use crate::entry::Entry;
+use super::acquisition::Outcome;
+use super::won_round::WonRound;
 use crate::error::explain;
-use crate::lease::valid_until;
 use crate::merge;
-use crate::node::VoteRenewal;
-use crate::round::{Round, RoundKind, Verdict, majority};
+use crate::round::{Verdict, majority};
+use crate::votes::End;
 
 #[async_trait]
 impl Backend for Redlock {
@@ -46,54 +46,15 @@ impl Backend for Redlock {
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let prepared: Vec<Result<_>> = batch
-            .iter()
-            .map(|renew| {
-                let ttl = self.ttl(renew.ttl, "renew", &renew.grant.claim.key)?;
-                let names = self.names(&renew.grant.claim.key, "renew")?;
-                let round = WonRound::of(renew.grant).map_or(0, |won| won.number);
-                Ok(VoteRenewal { entry: Entry::new(names, &renew.grant.claim), round, ttl, last: renew.last })
-            })
-            .collect();
-        let items: Arc<[_]> = prepared.iter().flatten().cloned().collect();
-        let nodes = self.nodes.len();
-        let sent_at = Moment::now();
-        let round = |VoteRenewal { ttl, .. }: &VoteRenewal| {
-            let limit = sent_at.saturating_add(self.options.node_limit(ttl.given));
-            Round::new(RoundKind::Held, nodes, limit, Some(valid_until(ttl, sent_at)))
-        };
-        let rounds: Vec<_> = items.iter().map(round).collect();
-        let mut calls = self.calls(|nodes, at| {
-            let items = Arc::clone(&items);
-            async move { Ok(nodes[at].renew(&items).await) }
-        });
-        let mut tallies = ask::ask_batch(rounds, &mut calls).await.into_iter();
-        self.run_out(calls);
-        let answers = prepared.into_iter().zip(batch).map(|(prepared, renew)| {
-            let VoteRenewal { ttl, .. } = prepared?;
-            let tally = tallies.next().expect("there is a tally for each item");
-            let error = match tally.verdict {
-                Verdict::Won => return Ok(Renewal::new(sent_at, ttl.given)),
-                Verdict::TooLate => self.too_late("renew", ttl.given),
-                Verdict::Failed => {
-                    explain(&tally, &self.nodes, self.options.node_limit(ttl.given), self.name(), "renew")
-                }
-                Verdict::Refused => {
-                    let says = "a majority of the nodes no longer holds the lock for this claim: it expired or was \
-                                removed; stop the work that it guards";
-                    Error::new(ErrorKind::Lost, Effect::None, self.name(), "renew", says)
-                }
-            };
-            Err(error.with_key(&renew.grant.claim.key))
-        });
-        answers.collect()
+        self.renew_all(batch).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        let won = WonRound::of(grant).map(|won| won.round.clone());
-        if let Some(won) = &won {
-            won.lock().mark_released();
-        }
+        let won = WonRound::of(grant).map(|won| {
+            won.votes().end(End::Released);
+            won.round.lock().mark_released();
+            won.round.clone()
+        });
         let (tally, limit) = self.release_all(&grant.claim, grant.ttl, "release", won, |was_there| was_there).await?;
         match tally.verdict {
             Verdict::Won => Ok(Release::Released),
@@ -167,9 +128,9 @@ impl Backend for Redlock {
     }
 
     async fn close(&self) -> Result<()> {
-        // Connections close with their last clone. Wait for the calls in the background, each of which has its own
-        // limits.
-        self.stragglers.ended().await;
+        // Connections close with their last clone. A node that answers within its limit gets its pending undo in this
+        // time. The calls to the others continue, and their votes end with their ttl if the program ends first.
+        let _ended_or_late = timeout(self.options.read_limit(), self.stragglers.ended()).await;
         Ok(())
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Stop, WakeUp};
 use lock_core::{Moment, Result};
@@ -10,6 +11,7 @@ use lock_redis::Ttl;
 
 use super::Redlock;
 use super::acquisition::{Outcome, Refusals};
+use crate::ask::{self, Calls};
 use crate::entry::Entry;
 use crate::listeners::Listeners;
 
@@ -49,7 +51,8 @@ impl Redlock {
         refusals: Refusals,
     ) -> Result<Option<Grant>> {
         if self.wake_up() == WakeUp::Push {
-            let listeners = &Listeners::new(&self.nodes, &self.options, entry.names.channel());
+            let node_limit = self.options.node_limit(ttl.given);
+            let listeners = &Listeners::new(&self.nodes, &self.options, node_limit, entry.names.channel());
             let last = Mutex::new(LastRound { took: Duration::ZERO, refusals, is_new: true });
             let contender = Contender { redlock: self, claim, ttl, entry, stop, listeners, last };
             return wait::notified(stop, || contender.attempt(), || contender.listen()).await;
@@ -113,7 +116,7 @@ impl Contender<'_> {
         };
         // All waiters prefer the same nodes, so that these know the number of waiters.
         holding.sort_unstable();
-        self.listeners.join(holding, waiters, self.redlock.options.node_limit(self.ttl.given)).await
+        self.listeners.join(holding, waiters).await
     }
 
     /// Pauses for up to the duration of this many rounds, and returns whether one node says that the lock is free.
@@ -125,9 +128,14 @@ impl Contender<'_> {
             () = self.stop.fired() => return false,
             () = tokio::time::sleep(pause) => {}
         }
-        let node = &self.redlock.nodes[fastrand::usize(..self.redlock.nodes.len())];
-        // If the node fails, the next round decides.
-        !matches!(node.inspect(&self.entry.names).await, Ok(Some(_)))
+        let (nodes, entry) = (Arc::clone(&self.redlock.nodes), Arc::clone(self.entry));
+        let at = fastrand::usize(..nodes.len());
+        let mut calls = Calls::from_iter([async move { (at, nodes[at].inspect(&entry.names).await) }.boxed()]);
+        let limit = Moment::now().saturating_add(self.redlock.options.node_limit(self.ttl.given));
+        let seen = ask::gather(limit, &mut calls).await;
+        self.redlock.run_out(calls);
+        // If the node fails or is silent, the next round decides.
+        !matches!(*seen, [(_, Ok(Some(_)))])
     }
 
     fn last(&self) -> MutexGuard<'_, LastRound> {

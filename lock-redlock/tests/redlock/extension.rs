@@ -64,16 +64,16 @@ async fn two_of_five_nodes_are_no_majority_even_if_only_three_voted_for_the_gran
 }
 
 #[tokio::test]
-async fn a_renewal_does_not_recreate_a_vote() {
+async fn a_renewal_does_not_recreate_the_votes_of_a_lost_lock() {
     let fixture = Fixture::new(3);
     let redlock = fixture.redlock(LIMIT).await;
     let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
     eventually("every node has voted", async || fixture.holding("a") == 3).await;
     fixture.delete(2, "a");
-    renew(&redlock, &grant, millis(60_000)).await.unwrap();
-    assert!(fixture.value(2, "a").is_none());
     fixture.delete(1, "a");
     assert_eq!(renew(&redlock, &grant, millis(60_000)).await.unwrap_err().kind(), ErrorKind::Lost);
+    soon(redlock.close()).await.unwrap();
+    assert_eq!(fixture.holding("a"), 1);
     // The remaining vote ends with its ttl, and a majority of the nodes is free.
     acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
 }

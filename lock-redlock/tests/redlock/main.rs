@@ -11,6 +11,8 @@ mod outages;
 mod random_faults;
 mod release;
 mod restarts;
+mod restoration;
 mod servers;
+mod silence;
 mod votes;
 mod waiting;

@@ -154,7 +154,8 @@ async fn connecting_fails_without_a_majority() {
     for fault in [NodeFault::Dead, NodeFault::Silent] {
         let nodes = RedisNodes::start(3).unwrap();
         fail_nodes(&nodes, [0, 2], fault);
-        let opened = soon(Redlock::connect(nodes.urls())).await;
+        let config = ConnectionOptions::new().with_connect_limit(millis(2_000));
+        let opened = soon(Redlock::connect_with(nodes.urls(), options(LIMIT).with_connection(config))).await;
         let error = opened.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         assert!(error.to_string().contains("1 of 3 nodes answered and 2 are needed"), "{error}");

@@ -146,8 +146,12 @@ async fn a_late_undo_keeps_the_votes_of_the_next_round() {
     let held = fixture.proxies[1].when(undoing).hold_request();
     assert!(redlock.try_acquire(&claim).await.unwrap().is_none());
     soon(held.seen()).await;
-    // This waits until the connection without an answer has been closed.
-    soon(redlock.close()).await.unwrap();
+    let connections = fixture.proxies[1].connections();
+    eventually("the connection without an answer is replaced", async || {
+        drop(redlock.inspect(&claim.key).await);
+        fixture.proxies[1].connections() > connections
+    })
+    .await;
     assert_eq!(fixture.value(1, "a"), Some(format!("{:032x}:2", claim.id.bits())));
 
     for node in [0, 2] {
@@ -165,9 +169,12 @@ async fn a_late_undo_keeps_the_votes_of_the_next_round() {
 #[tokio::test]
 async fn close_waits_until_all_lost_votes_are_undone() {
     let fixture = Fixture::new(3);
-    let redlock = Arc::new(fixture.redlock(millis(100)).await);
-    let held = [1, 2].map(|node| fixture.proxies[node].when(about("a")).hold_request());
-    assert!(redlock.try_acquire(&fixed_claim("a", millis(60_000))).await.is_err());
+    let redlock = Arc::new(fixture.redlock(LIMIT).await);
+    for node in [0, 1] {
+        fixture.nodes[node].command::<()>(&["SET", "hasp:a", "another's"]).unwrap();
+    }
+    let held = fixture.proxies[2].when(about("a")).hold_request();
+    assert!(redlock.try_acquire(&fixed_claim("a", millis(60_000))).await.unwrap().is_none());
     let closing = tokio::spawn({
         let redlock = Arc::clone(&redlock);
         async move { redlock.close().await }
@@ -176,7 +183,7 @@ async fn close_waits_until_all_lost_votes_are_undone() {
     assert!(!closing.is_finished());
     drop(held);
     soon(closing).await.unwrap().unwrap();
-    assert_eq!(fixture.holding("a"), 0);
+    assert_eq!(fixture.value(2, "a"), None);
 }
 
 #[tokio::test]

@@ -1,0 +1,88 @@
+//! No caller waits for a silent node for longer than the limit per node. All other limits outlast these tests.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lock_core::backend::{Backend, Renew};
+use lock_core::{Lease, Locks, Release};
+use lock_redis::ConnectionOptions;
+use lock_redlock::{Redlock, RedlockOptions};
+use lock_testkit::fault::Request;
+use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
+use lock_testkit::{RedisNodes, RedisServer};
+
+use crate::fixture::{Fixture, locks, millis, options};
+
+const NEVER: Duration = millis(3_600_000);
+
+fn with_only_a_node_limit() -> RedlockOptions {
+    options(millis(1_000)).with_connection(ConnectionOptions::new().with_request_limit(NEVER))
+}
+
+async fn connect(nodes: &RedisNodes, options: RedlockOptions) -> Redlock {
+    Redlock::connect_with(nodes.urls(), options).await.unwrap()
+}
+
+fn have_two_subscribers(node: &RedisServer, names: &[String]) -> bool {
+    let channels: Vec<_> = names.iter().map(|name| format!("hasp-redlock-released:{{hasp:{name}}}")).collect();
+    let command: Vec<_> = ["PUBSUB", "NUMSUB"].into_iter().chain(channels.iter().map(String::as_str)).collect();
+    node.command::<Vec<(String, u64)>>(&command).unwrap().iter().all(|(_, count)| *count == 2)
+}
+
+#[tokio::test]
+async fn every_operation_ends_although_a_node_is_silent() {
+    let nodes = RedisNodes::start(3).unwrap();
+    let redlock = connect(&nodes, with_only_a_node_limit()).await.fenced();
+    nodes[2].stop().unwrap();
+    let grant = acquire(&redlock, &fixed_claim("a", NEVER)).await;
+    soon(redlock.renew(&[Renew::new(&grant, NEVER)])).await.remove(0).unwrap();
+    let refused = fixed_claim("a", NEVER);
+    assert!(soon(redlock.try_acquire(&refused)).await.unwrap().is_none());
+    soon(redlock.abandon(&refused)).await.unwrap();
+    let (found, keys) = soon(async { tokio::join!(redlock.inspect(&grant.claim.key), redlock.list("")) }).await;
+    assert!(found.unwrap().held);
+    assert_eq!(keys.unwrap().len(), 1);
+    assert_eq!(soon(redlock.force_release(&grant.claim.key)).await.unwrap(), Release::Released);
+    assert_eq!(soon(redlock.release(&grant)).await.unwrap(), Release::NotHeld);
+    soon(redlock.close()).await.unwrap();
+}
+
+/// Each woken waiter asks a random node whether the lock is free. With so many locks, one of them asks the silent node.
+#[tokio::test]
+async fn waiters_that_ask_a_silent_node_get_the_lock() {
+    let nodes = RedisNodes::start(3).unwrap();
+    let client = async || locks(connect(&nodes, with_only_a_node_limit()).await, Lease::fixed(NEVER));
+    let (holder, first, second) = (client().await, client().await, client().await);
+    nodes[2].stop().unwrap();
+    let names: Vec<_> = (0..24).map(|number| format!("{number}")).collect();
+    let take = async |locks: &Locks, name: &str| locks.lock(name).unwrap().acquire_within(NEVER).await.unwrap();
+    let held = soon(join_all(names.iter().map(|name| take(&holder, name)))).await;
+    let wait = async |locks: &Locks| join_all(names.iter().map(async |name| drop(take(locks, name).await))).await;
+    let release = async {
+        eventually("both wait for each lock", async || have_two_subscribers(&nodes[0], &names)).await;
+        // In this time the waiters learn of each other.
+        tokio::time::sleep(millis(200)).await;
+        drop(held);
+    };
+    soon(async { tokio::join!(wait(&first), wait(&second), release) }).await;
+}
+
+#[tokio::test]
+async fn a_slow_login_is_awaited_only_if_the_majority_needs_it() {
+    let fixture = Fixture::new(3);
+    let request_limit = millis(1_000);
+    let connection = ConnectionOptions::new().with_request_limit(request_limit).with_connect_limit(NEVER);
+    let [needed, spare] = [1, 2].map(|node| fixture.proxies[node].when(Request::command("HELLO")).hold_reply());
+    let urls = fixture.nodes.iter().zip(&fixture.proxies).map(|(node, proxy)| node.url_at(proxy.addr()));
+    let slow_login = async {
+        needed.seen().await;
+        tokio::time::sleep(request_limit * 3 / 2).await;
+        needed.release();
+    };
+    let connecting = Redlock::connect_with(urls, options(request_limit).with_connection(connection));
+    let redlock = soon(async { tokio::join!(connecting, slow_login) }).await.0.unwrap();
+    acquire(&redlock, &fixed_claim("a", NEVER)).await;
+    soon(redlock.close()).await.unwrap();
+    spare.release();
+    fixture.all_vote(&redlock).await;
+}
