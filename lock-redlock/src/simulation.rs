@@ -1,9 +1,10 @@
 //! Runs Redlock's rounds in a simulation: clients and nodes have their own clocks, and the network loses, delays,
 //! duplicates and reorders messages. A seed determines everything, so the same seed gives the same run.
 //!
-//! The rounds, their limits, the pauses between two tries and the deadlines are the crate's own code. At the end, the
-//! simulation checks whether two clients held the lock at the same time within their leases, and whether any node still
-//! holds a vote.
+//! The rounds, their limits, the pauses between two tries, the deadlines, the tokens and the rule for restored votes
+//! are the crate's own code. At the end, the simulation checks whether two clients held the lock at the same time
+//! within their leases, whether the tokens have grown, whether a lock has come back after a forced release, and whether
+//! any node still holds a vote.
 
 mod client;
 mod net;
@@ -26,6 +27,8 @@ enum Flaw {
     QuorumOfAnswered,
     /// Undoing a lost round also undoes a later round of the same claim.
     UndoOfAnyRound,
+    /// A restored vote counts at once.
+    RestoredVoteUnchecked,
     /// Each node restarts empty once, and is back immediately (S36).
     NodesRestartEmpty,
     /// Each node's clock is set forward once (S15).
@@ -51,6 +54,24 @@ fn each_known_flaw_is_found_within_two_thousand_seeds() {
         Flaw::NodeClocksAhead,
     ];
     SIMULATION.assert_finds(flaws, 2_000);
+}
+
+#[test]
+fn a_restored_vote_that_counts_without_a_check_revives_a_lock() {
+    let faults = |seed| SIMULATION.play(seed, Some(Flaw::RestoredVoteUnchecked), false).faults;
+    let has_revived = |seed| faults(seed).iter().any(|fault| fault.contains("has revived"));
+    assert!((0..2_000).any(has_revived));
+}
+
+/// Otherwise the other tests would prove nothing about restored votes.
+#[test]
+fn checks_confirm_and_refuse_restored_votes() {
+    for verdict in ["Won", "Refused"] {
+        let line = format!("the check of a restored vote is {verdict}");
+        assert!(
+            (0..2_000).any(|seed| SIMULATION.play(seed, None, true).trace.iter().any(|note| note.ends_with(&line)))
+        );
+    }
 }
 
 #[test]

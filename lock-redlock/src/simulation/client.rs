@@ -1,6 +1,9 @@
 //! A simulated client. It handles rounds as `redlock.rs` and the driver do, but without tasks and sockets. Its rounds,
 //! limits, pauses and deadlines are the crate's own code.
 
+mod holding;
+mod restoration;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,11 +11,14 @@ use lock_core::{Effect, Moment};
 use lock_redis::Ttl;
 use lock_testkit::simulation::{Clock, Nanos, nanos};
 
+use self::restoration::Check;
 use super::Flaw;
-use super::net::{Event, Input, Message, Net, Timer};
-use super::node::Request;
+use super::net::{Event, Input, Message, Net, Restoration, Timer};
+use super::node::{Answer, Request};
 use crate::lease::valid_until;
+use crate::mint::{self, Reading};
 use crate::round::{Reply, Round, RoundKind, Verdict};
+use crate::votes::Votes;
 
 pub(super) struct Client {
     number: usize,
@@ -25,11 +31,19 @@ pub(super) struct Client {
     next_round: u64,
     /// The rounds that have calls which have not ended.
     rounds: BTreeMap<u64, OpenRound>,
+    /// The restorations whose requests have not ended, by their numbers.
+    restoring: BTreeMap<u64, Restoration>,
+    /// For each claim, which votes count.
+    votes: BTreeMap<u64, Votes>,
     phase: Phase,
     /// Increases with every change of the phase, so that timers of earlier phases can be ignored.
     phase_number: u64,
     /// The periods in which the client has acted under the lock, in simulated time.
     pub(super) holds: Vec<(Nanos, Nanos)>,
+    /// The fencing tokens of its grants, each after the time of its grant.
+    pub(super) tokens: Vec<(Nanos, u64)>,
+    /// Whether a renewal has succeeded that was sent after a forced release.
+    pub(super) has_revived: bool,
 }
 
 #[derive(Debug)]
@@ -50,18 +64,38 @@ struct Hold {
     longest: Duration,
     /// The round that won the lock.
     won_by: u64,
+    token: u64,
     is_renewing: bool,
+    /// When the lock was released by force, and the first round after that.
+    forced: Option<(Nanos, u64)>,
+}
+
+/// What a round asks for.
+#[derive(Clone, Copy, Debug)]
+enum Purpose {
+    Acquire,
+    /// A token for the round `won_by`, which was sent at `won_at`.
+    Mint {
+        won_by: u64,
+        won_at: Moment,
+        token: u64,
+    },
+    Renew,
+    Check(Check),
 }
 
 /// A round that has calls which have not ended.
 struct OpenRound {
-    kind: RoundKind,
+    purpose: Purpose,
     state: Round,
     claim: u64,
     sent_at: Moment,
     ttl: Duration,
     /// The reply of each node; `None` until its call has ended.
     replies: Vec<Option<Reply>>,
+    readings: Vec<Reading>,
+    /// The token of the lease that this round has granted or renewed; zero without fencing.
+    lease: Option<u64>,
     /// The nodes whose release requests have not ended.
     releasing: Vec<usize>,
     limit_has_passed: bool,
@@ -79,9 +113,13 @@ impl Client {
             claim: 0,
             next_round: 0,
             rounds: BTreeMap::new(),
+            restoring: BTreeMap::new(),
+            votes: BTreeMap::new(),
             phase: Phase::Idle,
             phase_number: 0,
             holds: Vec::new(),
+            tokens: Vec::new(),
+            has_revived: false,
         };
         client.rest(net);
         client
@@ -103,7 +141,8 @@ impl Client {
     pub(super) fn handle(&mut self, input: Input, net: &mut Net) {
         self.check_deadline(net);
         match input {
-            Input::Reply { round, node, reply } => self.call_ended(round, node, reply, net),
+            Input::Reply { round, node, reply, answer } => self.call_ended(round, node, reply, answer, net),
+            Input::Restore(restoration) => self.restore(restoration, net),
             Input::RoundLimit { round } => {
                 let now = self.now(net);
                 if let Some(open) = self.rounds.get_mut(&round) {
@@ -114,7 +153,7 @@ impl Client {
             }
             Input::RequestLimit { round } => {
                 for node in 0..net.plan.nodes.len() {
-                    self.call_ended(round, node, Reply::Failed(Effect::Unknown), net);
+                    self.call_ended(round, node, Reply::Failed(Effect::Unknown), Answer::default(), net);
                 }
             }
             Input::Released { round, node, has_deleted } => self.release_ended(round, node, has_deleted, net),
@@ -129,7 +168,8 @@ impl Client {
                     self.end_claim(None, net);
                 } else {
                     self.enter(Phase::Acquiring);
-                    self.start_round(RoundKind::Acquire, net.plan.ttl, net.plan.ttl, net);
+                    let (claim, round, ttl) = (self.claim(), self.next_round, net.plan.ttl);
+                    self.start_round(Purpose::Acquire, Request::Acquire { claim, round, ttl }, ttl, ttl, net);
                 }
             }
             Input::Timer { timer: Timer::Renew, .. } => self.renew(net),
@@ -139,14 +179,24 @@ impl Client {
         }
     }
 
-    fn call_ended(&mut self, round: u64, node: usize, reply: Reply, net: &mut Net) {
+    fn call_ended(&mut self, round: u64, node: usize, mut reply: Reply, answer: Answer, net: &mut Net) {
         let now = self.now(net);
-        let Some(open) = self.rounds.get_mut(&round) else { return };
+        let Some(open) = self.rounds.get_mut(&round) else { return self.restored(round, reply, answer.round, net) };
         if open.replies[node].is_some() {
             return;
         }
+        if reply == Reply::Yes {
+            open.readings.push(answer.reading);
+            let is_held = matches!(open.purpose, Purpose::Renew | Purpose::Check(_));
+            if is_held && !self.votes.entry(open.claim).or_default().counts(node, answer.round) {
+                reply = Reply::No;
+            }
+        }
         open.replies[node] = Some(reply);
         open.state.answered(node, reply, now);
+        if reply == Reply::No {
+            self.start_restoration(round, node, net);
+        }
         self.update(round, net);
     }
 
@@ -156,7 +206,7 @@ impl Client {
         open.releasing.retain(|releasing| *releasing != node);
         if open.state.release_ended(node, has_deleted) {
             let request = Request::Release { claim: claim_of(self.number, open.claim), round: None };
-            net.send(node, Message { client: self.number, request, round: None });
+            net.send(node, Message { client: self.number, request, round: None, is_copy: false });
         }
         self.remove_if_ended(round);
     }
@@ -181,6 +231,12 @@ impl Client {
     }
 
     fn remove_if_ended(&mut self, round: u64) {
+        let is_minting = |open: &OpenRound| {
+            !open.is_decided && matches!(open.purpose, Purpose::Mint { won_by, .. } if won_by == round)
+        };
+        if self.rounds.values().any(is_minting) {
+            return;
+        }
         let has_ended = |open: &OpenRound| open.replies.iter().all(Option::is_some) && open.releasing.is_empty();
         if self.rounds.get(&round).is_some_and(has_ended) {
             self.rounds.remove(&round);
@@ -190,25 +246,32 @@ impl Client {
     fn decided(&mut self, round: u64, verdict: Verdict, net: &mut Net) {
         let open = &self.rounds[&round];
         let is_current = open.claim == self.claim;
-        match (open.kind, &mut self.phase, verdict) {
-            (RoundKind::Acquire, Phase::Acquiring, Verdict::Won) => {
-                // In one of 20 cases, behave as a fenced lock that gets no token.
-                if net.rng.u8(..20) == 0 {
-                    let open = self.rounds.get_mut(&round).expect("the round is open");
-                    open.state.revoke();
-                    self.undo(round, false, net);
-                    self.try_again(net.plan.ttl / 20, net);
-                } else {
-                    self.hold(round, net);
-                }
+        match (open.purpose, &mut self.phase, verdict) {
+            (Purpose::Acquire, Phase::Acquiring, Verdict::Won) if net.plan.is_fenced => {
+                let (won_at, ttl, token) = (open.sent_at, open.ttl, mint::proposal(&open.readings));
+                let request = Request::Mint { claim: self.claim(), token };
+                self.start_round(Purpose::Mint { won_by: round, won_at, token }, request, ttl, ttl, net);
             }
-            (RoundKind::Acquire, Phase::Acquiring, Verdict::Refused) => {
+            (Purpose::Acquire, Phase::Acquiring, Verdict::Won) => self.hold(round, 0, net),
+            (Purpose::Mint { won_by, token, .. }, Phase::Acquiring, verdict) => {
+                if verdict == Verdict::Won {
+                    self.tokens.push((net.now, token));
+                    self.hold(won_by, token, net);
+                } else {
+                    self.rounds.get_mut(&won_by).expect("the round waits for its token").state.revoke();
+                    self.undo(won_by, false, net);
+                    self.try_again(net.plan.ttl / 20, net);
+                }
+                self.remove_if_ended(won_by);
+            }
+            (Purpose::Check(check), _, verdict) => self.checked(check, verdict, net),
+            (Purpose::Acquire, Phase::Acquiring, Verdict::Refused) => {
                 self.try_again(net.plan.options.retry_delay(), net);
             }
-            (RoundKind::Acquire, Phase::Acquiring, Verdict::TooLate | Verdict::Failed) => {
+            (Purpose::Acquire, Phase::Acquiring, Verdict::TooLate | Verdict::Failed) => {
                 self.try_again(net.plan.ttl / 20, net);
             }
-            (RoundKind::Held, Phase::Holding(hold), verdict) if is_current && hold.is_renewing => {
+            (Purpose::Renew, Phase::Holding(hold), verdict) if is_current && hold.is_renewing => {
                 hold.is_renewing = false;
                 match verdict {
                     Verdict::Won => self.renewed(round, net),
@@ -224,80 +287,11 @@ impl Client {
         }
     }
 
-    fn hold(&mut self, won_by: u64, net: &mut Net) {
-        let open = &self.rounds[&won_by];
-        let deadline = self.deadline_of(open, open.ttl, net);
-        let (sent_at, ttl) = (open.sent_at, open.ttl);
-        net.note(|| format!("client {} holds until {:?} of its clock", self.number, self.reading(deadline)));
-        let hold = Hold { since: net.now, deadline, ttl, longest: ttl, won_by, is_renewing: false };
-        self.enter(Phase::Holding(hold));
-        let work = net.plan.ttl.mul_f64(net.rng.f64() * 3.0);
-        let left = Duration::from_nanos((net.plan.faults_end - net.now).max(0).unsigned_abs());
-        self.set_timer(work.min(left), Timer::WorkDone, net);
-        self.set_timer_at(deadline, Timer::Deadline, net);
-        self.set_timer_at(sent_at.saturating_add(ttl / 3), Timer::Renew, net);
-    }
-
-    fn renew(&mut self, net: &mut Net) {
-        let Phase::Holding(hold) = &mut self.phase else { return };
-        if hold.is_renewing {
-            return;
-        }
-        hold.is_renewing = true;
-        if net.rng.u8(..6) == 0 {
-            // In one of six cases, extend the lease by a random ttl.
-            hold.ttl = net.plan.ttl.mul_f64(0.5 + net.rng.f64() * 1.5);
-        }
-        hold.longest = hold.longest.max(hold.ttl);
-        let (ttl, longest) = (hold.ttl, hold.longest);
-        self.start_round(RoundKind::Held, ttl, longest, net);
-    }
-
-    fn renewed(&mut self, round: u64, net: &mut Net) {
-        let open = &self.rounds[&round];
-        let deadline = self.deadline_of(open, open.ttl, net);
-        let next = open.sent_at.saturating_add(open.ttl / 3);
-        let Phase::Holding(hold) = &mut self.phase else { return };
-        hold.deadline = hold.deadline.max(deadline);
-        let deadline = hold.deadline;
-        net.note(|| format!("client {} holds until {:?} of its clock", self.number, self.reading(deadline)));
-        self.set_timer_at(deadline, Timer::Deadline, net);
-        self.set_timer_at(next, Timer::Renew, net);
-    }
-
-    /// Ends the hold if its deadline has passed.
-    fn check_deadline(&mut self, net: &mut Net) {
-        if let Phase::Holding(hold) = &self.phase
-            && hold.deadline <= self.now(net)
-        {
-            self.end_hold(net);
-        }
-    }
-
-    /// Releases the lock, even if it may already be lost.
-    fn end_hold(&mut self, net: &mut Net) {
-        let Phase::Holding(hold) = &self.phase else { return };
-        let until = self.clock.when(self.reading(hold.deadline)).min(net.now);
-        self.holds.push((hold.since, until));
-        let won_by = hold.won_by;
-        let open = self.rounds.get_mut(&won_by).map(|open| {
-            open.state.mark_released();
-            open.releasing = (0..net.plan.nodes.len()).collect();
-            won_by
-        });
-        net.note(|| format!("client {} ends its hold", self.number));
-        if let Some(round) = open {
-            let limit = self.now(net).saturating_add(net.plan.request_limit);
-            self.schedule(limit, Input::ReleaseLimit { round }, net);
-        }
-        self.end_claim(open, net);
-    }
-
     /// Releases all votes of the current claim, and continues with a new claim. `round` gets the replies.
     fn end_claim(&mut self, round: Option<u64>, net: &mut Net) {
         for node in 0..net.plan.nodes.len() {
             let request = Request::Release { claim: self.claim(), round: None };
-            net.send(node, Message { client: self.number, request, round });
+            net.send(node, Message { client: self.number, request, round, is_copy: false });
         }
         self.claim += 1;
         self.rest(net);
@@ -324,32 +318,39 @@ impl Client {
     }
 
     /// Starts a round. The client counts on a lease of `ttl`, and the nodes get a ttl of `sent`.
-    fn start_round(&mut self, kind: RoundKind, ttl: Duration, sent: Duration, net: &mut Net) {
-        let number = self.next_round;
-        self.next_round += 1;
+    /// Returns the number of the round.
+    fn start_round(&mut self, purpose: Purpose, request: Request, ttl: Duration, sent: Duration, net: &mut Net) -> u64 {
+        let number = self.next_round();
         let (sent_at, nodes) = (self.now(net), net.plan.nodes.len());
         let limit = sent_at.saturating_add(net.plan.options.node_limit(sent));
+        let since = if let Purpose::Mint { won_at, .. } = purpose { won_at } else { sent_at };
         let valid_until = match self.flaw {
             Some(Flaw::DeadlineFromReply) => None,
-            Some(Flaw::NoDriftAllowance) => Some(sent_at.saturating_add(sent)),
-            _ => Some(valid_until(&lease(sent), sent_at)),
+            Some(Flaw::NoDriftAllowance) => Some(since.saturating_add(sent)),
+            _ => Some(valid_until(&lease(sent), since)),
         };
-        let state = Round::new(kind, nodes, limit, valid_until);
-        let (claim, replies, releasing) = (self.claim, vec![None; nodes], Vec::new());
-        let (limit_has_passed, is_decided) = (false, false);
-        let open = OpenRound { kind, state, claim, sent_at, ttl, replies, releasing, limit_has_passed, is_decided };
+        let kind = if matches!(purpose, Purpose::Acquire) { RoundKind::Acquire } else { RoundKind::Held };
+        let open = OpenRound {
+            purpose,
+            state: Round::new(kind, nodes, limit, valid_until),
+            claim: self.claim,
+            sent_at,
+            ttl,
+            replies: vec![None; nodes],
+            readings: Vec::new(),
+            lease: None,
+            releasing: Vec::new(),
+            limit_has_passed: false,
+            is_decided: false,
+        };
         self.rounds.insert(number, open);
-        let claim = self.claim();
-        let request = match kind {
-            RoundKind::Acquire => Request::Acquire { claim, round: number, ttl: sent },
-            RoundKind::Held => Request::Renew { claim, round: self.won_by(), ttl: sent },
-        };
         for node in 0..nodes {
-            net.send(node, Message { client: self.number, request, round: Some(number) });
+            net.send(node, Message { client: self.number, request, round: Some(number), is_copy: false });
         }
         self.schedule(limit, Input::RoundLimit { round: number }, net);
         let request_limit = sent_at.saturating_add(net.plan.request_limit);
         self.schedule(request_limit, Input::RequestLimit { round: number }, net);
+        number
     }
 
     /// Sends the requests that undo a round's votes, unless the client counts the round as won because of its flaw.
@@ -360,7 +361,7 @@ impl Client {
             if !is_flawed_win {
                 let round = (self.flaw != Some(Flaw::UndoOfAnyRound)).then_some(round);
                 let request = Request::Release { claim, round };
-                net.send(node, Message { client: self.number, request, round: None });
+                net.send(node, Message { client: self.number, request, round: None, is_copy: false });
             }
         }
     }
@@ -374,12 +375,13 @@ impl Client {
         }
     }
 
-    /// The round that won the lock which the client holds.
-    fn won_by(&self) -> u64 {
-        match &self.phase {
-            Phase::Holding(hold) => hold.won_by,
-            Phase::Idle | Phase::Acquiring | Phase::Done => 0,
-        }
+    fn next_round(&mut self) -> u64 {
+        self.next_round += 1;
+        self.next_round - 1
+    }
+
+    fn votes(&mut self, claim: u64) -> &mut Votes {
+        self.votes.entry(claim).or_default()
     }
 
     fn enter(&mut self, phase: Phase) {

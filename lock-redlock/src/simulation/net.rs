@@ -1,11 +1,12 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::time::Duration;
 
 use fastrand::Rng;
-use lock_core::Effect;
+use lock_core::{Effect, Moment};
 use lock_testkit::simulation::{Nanos, show};
 
-use super::node::Request;
+use super::node::{Answer, Request};
 use super::plan::{Fault, Plan};
 use crate::round::Reply;
 
@@ -42,13 +43,15 @@ pub(super) struct Message {
     pub(super) request: Request,
     /// The round that waits for the reply, if any does.
     pub(super) round: Option<u64>,
+    /// Whether the network has doubled the request.
+    pub(super) is_copy: bool,
 }
 
 /// An input that makes a client act.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Input {
     /// The call to a node has ended.
-    Reply { round: u64, node: usize, reply: Reply },
+    Reply { round: u64, node: usize, reply: Reply, answer: Answer },
     /// The release request to a node has ended. It is about the lock that this round has won.
     Released { round: u64, node: usize, has_deleted: bool },
     /// The limit of a round has passed.
@@ -57,8 +60,20 @@ pub(super) enum Input {
     RequestLimit { round: u64 },
     /// The same for the releases of the lock that this round has won.
     ReleaseLimit { round: u64 },
+    /// The pause between an acquisition and the restoration of a vote has passed.
+    Restore(Restoration),
     /// A timer has fired. The client ignores it if it has left the phase in which it set the timer.
     Timer { phase: u64, timer: Timer },
+}
+
+/// The restoration of one vote of a lease that a majority has granted or renewed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Restoration {
+    pub(super) claim: u64,
+    pub(super) node: usize,
+    pub(super) token: u64,
+    pub(super) sent_at: Moment,
+    pub(super) ttl: Duration,
 }
 
 /// What a client does when a timer fires.
@@ -96,12 +111,12 @@ impl Net {
     pub(super) fn send(&mut self, node: usize, message: Message) {
         self.note(|| format!("client {} to node {node}: {:?}", message.client, message.request));
         if self.happens(self.plan.network.refused) {
-            self.reply(node, message, Reply::Failed(Effect::None));
+            self.reply(node, message, Reply::Failed(Effect::None), Answer::default());
             return;
         }
         if self.happens(self.plan.network.doubled) {
             let at = self.now + self.rng.i64(self.plan.network.long_delay.clone());
-            self.schedule(at, Event::Request { node, message: Message { round: None, ..message } });
+            self.schedule(at, Event::Request { node, message: Message { round: None, is_copy: true, ..message } });
         }
         if self.passes(node, message) {
             let at = self.arrival(message.client);
@@ -110,14 +125,14 @@ impl Net {
     }
 
     /// Sends a node's reply to the client, if a round waits for it.
-    pub(super) fn reply(&mut self, node: usize, message: Message, reply: Reply) {
+    pub(super) fn reply(&mut self, node: usize, message: Message, reply: Reply, answer: Answer) {
         if let Some(round) = message.round
             && self.passes(node, message)
         {
             let at = self.arrival(message.client);
             let input = match message.request {
                 Request::Release { .. } => Input::Released { round, node, has_deleted: reply == Reply::Yes },
-                Request::Acquire { .. } | Request::Renew { .. } => Input::Reply { round, node, reply },
+                _ => Input::Reply { round, node, reply, answer },
             };
             self.schedule(at, Event::Client(message.client, input));
         }

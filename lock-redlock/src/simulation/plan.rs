@@ -14,6 +14,9 @@ use crate::RedlockOptions;
 pub(super) struct Plan {
     pub(super) ttl: Duration,
     pub(super) options: RedlockOptions,
+    pub(super) is_fenced: bool,
+    /// Whether an operator releases locks by force while their holders restore votes.
+    pub(super) has_forced_releases: bool,
     /// How long a call to a node waits for a reply.
     pub(super) request_limit: Duration,
     pub(super) network: Network,
@@ -78,6 +81,8 @@ impl Plan {
         Self {
             ttl,
             options: RedlockOptions::new().with_retry_delay(pauses.0, pauses.1),
+            is_fenced: rng.bool(),
+            has_forced_releases: rng.u8(..4) == 0,
             request_limit: ttl / rng.u32(2..=8),
             network: Network::draw(rng, span),
             faults: Fault::draw_all(rng, count, clients.len(), span, faults_end, flaw),

@@ -3,16 +3,18 @@ use lock_testkit::simulation::{Clock, Hold, Report};
 
 use super::Flaw;
 use super::client::Client;
-use super::net::{Event, Net};
-use super::node::Node;
+use super::net::{Event, Message, Net};
+use super::node::{Node, Request};
 use super::plan::{Fault, Plan};
-use crate::round::Reply;
+use crate::round::{Reply, majority};
 
 /// The clients, the nodes and the network between them.
 pub(super) struct World {
     net: Net,
     nodes: Vec<Node>,
     clients: Vec<Client>,
+    /// The claims whose locks were released by force.
+    forced: Vec<u64>,
 }
 
 impl World {
@@ -24,7 +26,7 @@ impl World {
         let nodes = plan.nodes.iter().map(|ppm| Node::new(Clock::new(*ppm))).collect();
         let mut net = Net::new(plan, rng, traced);
         let clients = (0..net.plan.clients.len()).map(|number| Client::new(number, flaw, &mut net)).collect();
-        Self { net, nodes, clients }
+        Self { net, nodes, clients, forced: Vec::new() }
     }
 
     pub(super) fn run(mut self) -> Report {
@@ -34,17 +36,7 @@ impl World {
             }
             match event {
                 Event::Fault(fault) => self.inject(fault),
-                Event::Request { node, message } => {
-                    if self.net.now < self.nodes[node].down_until {
-                        self.net.note(|| format!("node {node} is down: {:?} is lost", message.request));
-                        continue;
-                    }
-                    let yes = self.nodes[node].apply(self.net.now, message.request);
-                    let reply = if yes { Reply::Yes } else { Reply::No };
-                    self.net
-                        .note(|| format!("node {node} to client {}: {:?}: {reply:?}", message.client, message.request));
-                    self.net.reply(node, message, reply);
-                }
+                Event::Request { node, message } => self.deliver(node, message),
                 Event::Client(number, input) => {
                     let client = &mut self.clients[number];
                     match client.paused_until(self.net.now) {
@@ -55,6 +47,39 @@ impl World {
             }
         }
         self.end()
+    }
+
+    fn deliver(&mut self, node: usize, message: Message) {
+        let Message { client, request, is_copy, .. } = message;
+        let is_restoring = matches!(request, Request::Restore { .. } | Request::Inspect { .. });
+        if is_restoring && self.net.plan.has_forced_releases && self.net.rng.u8(..8) == 0 {
+            self.force_release(client, request.claim());
+        }
+        // A late vote of the acquisition can outlast a forced release, and a node cannot tell a copy from its original.
+        // Without them, only a restoration can revive the lock.
+        let is_excluded =
+            (is_copy || matches!(request, Request::Acquire { .. })) && self.forced.contains(&request.claim());
+        if is_excluded || self.net.now < self.nodes[node].down_until {
+            self.net.note(|| format!("node {node} does not get {request:?}"));
+            return;
+        }
+        let answer = self.nodes[node].apply(self.net.now, request);
+        let reply = if answer.is_some() { Reply::Yes } else { Reply::No };
+        self.net.note(|| format!("node {node} to client {client}: {request:?}: {reply:?}"));
+        self.net.reply(node, message, reply, answer.unwrap_or_default());
+    }
+
+    /// Deletes the votes of a holder on a bare majority of the nodes.
+    fn force_release(&mut self, client: usize, claim: u64) {
+        if !self.clients[client].force_release(claim, self.net.now) {
+            return;
+        }
+        let mut nodes: Vec<_> = (0..self.nodes.len()).collect();
+        self.net.rng.shuffle(&mut nodes);
+        nodes.truncate(majority(nodes.len()));
+        self.net.note(|| format!("claim {claim} is released by force on the nodes {nodes:?}"));
+        nodes.into_iter().for_each(|node| self.nodes[node].delete(claim));
+        self.forced.push(claim);
     }
 
     fn inject(&mut self, fault: Fault) {
@@ -82,6 +107,14 @@ impl World {
         }
         if let Some(node) = self.nodes.iter().position(|node| !node.is_free(end)) {
             report.faults.push(format!("node {node} still holds the lock at the end"));
+        }
+        if let Some(number) = self.clients.iter().position(|client| client.has_revived) {
+            report.faults.push(format!("client {number} has revived a lock that was released by force"));
+        }
+        let mut tokens: Vec<_> = self.clients.iter().flat_map(|client| &client.tokens).collect();
+        tokens.sort_unstable();
+        if let Some(pair) = tokens.windows(2).find(|pair| pair[0].1 >= pair[1].1) {
+            report.faults.push(format!("the token {} follows the token {}", pair[1].1, pair[0].1));
         }
         let mut holds = Vec::new();
         for (holder, client) in self.clients.iter().enumerate() {
