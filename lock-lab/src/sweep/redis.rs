@@ -134,6 +134,20 @@ impl Target for Redis {
         }
         Ok(left)
     }
+
+    fn has_votes(&self) -> bool {
+        matches!(self.topology, Topology::Nodes(_))
+    }
+
+    fn occupy_minority(&self, key: &str, is_occupied: bool) -> io::Result<()> {
+        let (node, key) = (self.master(), format!("hasp:{key}"));
+        if !is_occupied {
+            return node.command(&["DEL", &key]).map_err(io::Error::other);
+        }
+        // The rival may have a vote there for a moment.
+        let occupy = || Ok(node.command::<Option<String>>(&["SET", &key, "foreign", "NX", "PX", NEVER])?.is_some());
+        until("the node is occupied", occupy).map_err(io::Error::other)
+    }
 }
 
 impl Redis {

@@ -1,4 +1,6 @@
-use self::Step::{Acquire, AcquireFixed, Expire, Extend, GiveUp, Release, ReleaseAfter, Serve, Try, Wait, Write};
+use self::Step::{
+    Acquire, AcquireFixed, Expire, Extend, GiveUp, Occupy, Release, ReleaseAfter, Serve, Try, Vacate, Wait, Write,
+};
 
 /// What a few clients do with one lock.
 #[derive(Debug, PartialEq, Eq)]
@@ -23,6 +25,7 @@ pub(super) const PLOTS: &[Plot] = &[
     Plot { name: "cancel", steps: &[Acquire("a"), Wait("b"), Wait("c"), GiveUp("b"), Release, Serve, Release] },
     Plot { name: "release-after", steps: &[Acquire("a"), ReleaseAfter, Expire] },
     Plot { name: "expiry", steps: &[AcquireFixed("a"), Wait("b"), Expire, Serve, Release, Expire, Release] },
+    Plot { name: "missing-vote", steps: &[Occupy, Acquire("a"), Vacate, Expire, Release, Acquire("b"), Release] },
     Plot { name: "fence", steps: &[AcquireFixed("a"), Write, Release] },
     Plot { name: "late-fence", steps: &[AcquireFixed("a"), Expire, Acquire("b"), Write, Release, Release] },
 ];
@@ -47,6 +50,10 @@ pub(super) enum Step {
     Write,
     Release,
     ReleaseAfter,
+    /// Makes a minority of the servers refuse every client.
+    Occupy,
+    /// Ends `Occupy`.
+    Vacate,
 }
 
 impl Step {

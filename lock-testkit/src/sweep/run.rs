@@ -222,6 +222,13 @@ impl Run {
             }
             Step::Expire => sleep(self.checks.holder()?.deadline.remaining()).await,
             Step::Write => self.write().await?,
+            Step::Occupy | Step::Vacate => {
+                let run = Arc::clone(self);
+                let done = spawn_blocking(move || run.target.occupy_minority(run.key.as_str(), step == Step::Occupy));
+                if let Err(error) = done.await.expect("the target does not panic") {
+                    self.checks.violated(format_args!("{step:?} failed: {error}"));
+                }
+            }
             Step::Release => self.release(self.oldest()?).await,
             Step::ReleaseAfter => {
                 let (Held { client, number, guard }, delay) = (self.oldest()?, self.ttl * 3 / 2);

@@ -70,6 +70,7 @@ impl Sweep {
     pub async fn run(&self, target: Arc<dyn Target>) -> io::Result<Report> {
         let has_transactions = target.transactions().is_some();
         let plots = PLOTS.iter().filter(|plot| has_transactions || !plot.steps.contains(&Step::Write));
+        let plots = plots.filter(|plot| target.has_votes() || !plot.steps.contains(&Step::Occupy));
         let only = self.plot.as_deref().map(Plot::named).transpose().map_err(invalid)?;
         let plots: Vec<_> = plots.filter(|plot| only.is_none_or(|only| only == *plot)).collect();
         let runner = Runner::start(target).await?;

@@ -53,6 +53,25 @@ pub trait Target: Send + Sync + 'static {
     fn transactions(&self) -> Option<&dyn Transactions> {
         None
     }
+
+    /// Whether the clients count the votes of independent servers. Such a target implements
+    /// [`occupy_minority`](Target::occupy_minority).
+    fn has_votes(&self) -> bool {
+        false
+    }
+
+    /// Gives the lock to a foreign client on a minority of the servers, or removes that entry if `is_occupied` is
+    /// false. It runs on a thread that may block.
+    ///
+    /// # Errors
+    ///
+    /// If the servers refuse. This counts as a violation.
+    fn occupy_minority(&self, _key: &str, _is_occupied: bool) -> io::Result<()> {
+        Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "the target has votes, but `occupy_minority` is not implemented",
+        ))
+    }
 }
 
 /// Transactions that only the holder of a lock can commit.
