@@ -1,82 +1,85 @@
 //! The checks of etcd.
 
+mod member;
+mod space;
+
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use etcd_client::{
-    AlarmAction, AlarmType, Client, ConnectOptions, Error as ClientError, ResponseHeader, StatusResponse,
-};
 use futures_util::future::join_all;
-use tokio::time::timeout;
+use lock_etcd::EtcdOptions;
 
+use self::member::{Member, host};
 use super::finding::Finding;
 
-/// How long a member may take to answer.
-const LIMIT: Duration = Duration::from_secs(2);
+/// The checks that need the state of a member.
+const CHECKS: [&str; 7] = ["topology", "version", "leader", "space", "quota", "compaction", "persistence"];
 
 /// The strategies that can use etcd, and what is special about each.
 pub(super) const STRATEGIES: &[(&str, &str)] =
     &[("etcd", "waiters get it in the order of their arrival, and fencing tokens always grow")];
 
-pub(super) async fn check(endpoints: &[String], options: &ConnectOptions) -> Vec<Finding> {
-    let asked = join_all(endpoints.iter().map(|endpoint| timeout(LIMIT, status(endpoint, options)))).await;
-    let mut clusters: BTreeMap<u64, Vec<(String, StatusResponse)>> = BTreeMap::new();
-    let mut refusing = Vec::new();
-    for (endpoint, answer) in endpoints.iter().zip(asked) {
-        match answer {
-            Ok(Ok(answer)) => {
-                let id = answer.header().map_or(0, ResponseHeader::cluster_id);
-                clusters.entry(id).or_default().push((endpoint.clone(), answer));
+pub(super) async fn check(endpoints: &[String], options: &EtcdOptions) -> Vec<Finding> {
+    let asked = join_all(endpoints.iter().map(|endpoint| Member::connect(endpoint, options))).await;
+    let mut clusters: BTreeMap<u64, Vec<Member>> = BTreeMap::new();
+    let (mut findings, mut refusing) = (Vec::new(), Vec::new());
+    for (endpoint, member) in endpoints.iter().zip(asked) {
+        match member {
+            Ok(member) => clusters.entry(member.cluster_id()).or_default().push(member),
+            Err(why) => {
+                // etcd says "authentication failed" or "authentication is not enabled".
+                if why.contains("etcdserver: authentication") {
+                    refusing.push(host(endpoint));
+                }
+                let finding = Finding::unchecked("endpoint", format!("{}: {why}", host(endpoint)));
+                let is_denied = why.contains("permission denied");
+                findings.push(if is_denied { finding.fix("use a user with the role root") } else { finding });
             }
-            Ok(Err(error)) if is_refused_login(&error) => refusing.push(host(endpoint)),
-            // The topology reports how many do not answer.
-            Ok(Err(_)) | Err(_) => {}
         }
     }
     let answered = clusters.values().map(Vec::len).sum::<usize>() + refusing.len();
-    let mut findings = disagreement(&clusters, refusing);
+    findings.extend(disagreement(&clusters, refusing));
     // The other checks describe the cluster with the most endpoints.
-    let Some(largest) = clusters.into_values().max_by_key(Vec::len) else {
-        let meaning = "no member reports its state, so its version and settings are unknown";
-        return vec![Finding::note("settings", "unknown", meaning).fix("use a user with the role root")];
-    };
-    let (answering, answers): (Vec<_>, Vec<_>) = largest.into_iter().unzip();
-    let members = count_members(&answering, options).await.unwrap_or(endpoints.len());
-    findings.push(topology(members, endpoints.len(), answered));
-    let mut versions: Vec<_> = answers.iter().map(|answer| answer.version().to_owned()).collect();
+    match clusters.into_values().max_by_key(Vec::len) {
+        Some(members) => findings.extend(check_cluster(&members, endpoints.len(), answered, &options.prefix).await),
+        None => findings.extend(CHECKS.map(|check| Finding::unchecked(check, "no member reports its state"))),
+    }
+    findings
+}
+
+/// `answered` of the `named` endpoints have answered, and `members` are those of them that belong to this cluster.
+async fn check_cluster(members: &[Member], named: usize, answered: usize, prefix: &str) -> Vec<Finding> {
+    // A learner refuses most questions, and a member without a leader answers some of them late or never.
+    let asked = members.iter().min_by_key(|member| (member.status.is_learner(), member.status.leader() == 0));
+    let asked = asked.expect("a cluster is known by the answer of a member");
+    let key = format!("{prefix}%doctor");
+    let (voters, alarms, quota, compaction) =
+        tokio::join!(count_voters(asked), space::alarms(asked), space::quota(members), space::compaction(asked, &key));
+    let mut findings = vec![match &voters {
+        Ok(voters) => topology(*voters, named, answered),
+        Err(why) => Finding::unchecked("topology", why),
+    }];
+    let mut versions: Vec<_> = members.iter().map(|member| member.status.version()).collect();
     versions.sort_unstable();
     versions.dedup();
-    findings.extend(versions.iter().map(|found| version(found, members)));
-    if answers.iter().any(|answer| answer.leader() == 0) {
+    findings.extend(versions.iter().map(|found| version(found, voters.as_ref().ok().copied(), named)));
+    if members.iter().any(|member| member.status.leader() == 0) {
         let meaning = "without a leader no lock can be acquired or renewed, and held locks end with their leases";
         findings.push(Finding::danger("leader", "none", meaning).fix("start a majority of the members"));
     }
-    findings.extend(space(&answering, options).await);
-    let meaning = "every write is on the disks of a majority, so a restart loses no lock";
+    findings.extend(alarms.into_iter().chain(quota).chain([compaction]));
+    let meaning = "every write is on the disks of a majority, so a restart loses no lock (no client can see \
+                   --unsafe-no-fsync, which would change that)";
     findings.push(Finding::ok("persistence", "by consensus", meaning));
     findings.push(Finding::ok("clock", "not used", "a leader measures leases without the time of day"));
     findings
 }
 
-async fn status(endpoint: &str, options: &ConnectOptions) -> Result<StatusResponse, ClientError> {
-    Client::connect([endpoint], Some(options.clone())).await?.status().await
-}
-
-/// etcd says "authentication failed" or "authentication is not enabled".
-fn is_refused_login(error: &ClientError) -> bool {
-    matches!(error, ClientError::GRpcStatus(status) if status.message().contains("etcdserver: authentication"))
-}
-
-fn host(endpoint: &str) -> String {
-    endpoint.split_once("://").map_or(endpoint, |(_scheme, host)| host).to_owned()
-}
-
 /// One finding for each cluster, if there are several. The members of a cluster have the same users, so the endpoints
 /// that refuse the login count as another cluster.
-fn disagreement(clusters: &BTreeMap<u64, Vec<(String, StatusResponse)>>, refusing: Vec<String>) -> Vec<Finding> {
+fn disagreement(clusters: &BTreeMap<u64, Vec<Member>>, refusing: Vec<String>) -> Vec<Finding> {
     let mut groups: Vec<(String, Vec<String>)> = clusters
         .iter()
-        .map(|(id, answers)| (format!("{id:x}"), answers.iter().map(|(endpoint, _)| host(endpoint)).collect()))
+        .map(|(id, members)| (format!("{id:x}"), members.iter().map(|member| member.host.clone()).collect()))
         .collect();
     if !refusing.is_empty() {
         groups.push(("unknown, the login is refused".to_owned(), refusing));
@@ -93,13 +96,9 @@ fn disagreement(clusters: &BTreeMap<u64, Vec<(String, StatusResponse)>>, refusin
     groups.into_iter().map(finding).collect()
 }
 
-/// The members that vote.
-async fn count_members(endpoints: &[String], options: &ConnectOptions) -> Option<usize> {
-    let listed = timeout(LIMIT, async {
-        let members = Client::connect(endpoints, Some(options.clone())).await?.member_list().await?;
-        Ok::<_, ClientError>(members.members().iter().filter(|member| !member.is_learner()).count())
-    });
-    listed.await.ok().and_then(Result::ok)
+async fn count_voters(member: &Member) -> Result<usize, String> {
+    let listed = member.ask(member.client.clone().member_list()).await?;
+    Ok(listed.members().iter().filter(|member| !member.is_learner()).count())
 }
 
 fn topology(count: usize, named: usize, answered: usize) -> Finding {
@@ -120,12 +119,17 @@ fn topology(count: usize, named: usize, answered: usize) -> Finding {
 }
 
 /// In older versions, a leader that was stopped for longer than a ttl may revoke leases that the new leader has renewed
-/// (etcd-io/etcd#15247). A single member has no successor.
-fn version(found: &str, members: usize) -> Finding {
+/// (etcd-io/etcd#15247). A single member has no successor. Without the number of `voters`, that of the `named`
+/// endpoints is a hint.
+fn version(found: &str, voters: Option<usize>, named: usize) -> Finding {
     let mut parts = found.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
     let parts = [(); 3].map(|()| parts.next().unwrap_or(0));
     let has_flaw = parts < [3, 4, 31] || ([3, 5, 0]..[3, 5, 13]).contains(&parts);
-    if has_flaw && members > 1 {
+    if has_flaw && voters.is_none() && named == 1 {
+        let meaning = "if it has several members, a leader that was paused may end leases that are still renewed";
+        return Finding::note("version", found, meaning).fix("upgrade to 3.4.31, 3.5.13 or newer");
+    }
+    if has_flaw && voters.unwrap_or(named) > 1 {
         let meaning = "a leader that was paused may end leases which its successor has renewed";
         let finding = Finding::danger("version", found, meaning).unless("a paused leader resumes and ends its lease");
         return finding.fix("upgrade to 3.4.31, 3.5.13 or newer");
@@ -133,22 +137,9 @@ fn version(found: &str, members: usize) -> Finding {
     Finding::ok("version", found, "locks need 3.4 or newer")
 }
 
-async fn space(endpoints: &[String], options: &ConnectOptions) -> Option<Finding> {
-    let alarms = timeout(LIMIT, async {
-        let mut client = Client::connect(endpoints, Some(options.clone())).await?;
-        client.alarm(AlarmAction::Get, AlarmType::Nospace, None).await
-    });
-    let alarms = alarms.await.ok()?.ok()?;
-    Some(if alarms.alarms().is_empty() {
-        Finding::ok("space", "no alarm", "if its space is used up, etcd refuses new locks and keeps held ones")
-    } else {
-        let meaning = "etcd refuses new locks, because its space is used up";
-        Finding::danger("space", "alarm", meaning).fix("compact and defragment it, then run `etcdctl alarm disarm`")
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use etcd_client::{Client, ConnectOptions};
     use lock_testkit::EtcdCluster;
 
     use super::*;
@@ -159,14 +150,14 @@ mod tests {
         let clusters = [(); 2].map(|()| EtcdCluster::start().unwrap());
         let urls = clusters.each_ref().map(|cluster| cluster.member(0).url());
         let named = async |urls: &[String], options| -> BTreeMap<_, _> {
-            let findings = check(urls, &options).await.into_iter();
+            let findings = check(urls, &EtcdOptions::new().with_client(options)).await.into_iter();
             let dangers = findings.filter(|finding| finding.level == Level::Danger);
             dangers.map(|finding| (finding.servers.concat(), finding.found)).collect()
         };
         assert!(named(&[urls[0].clone(), urls[0].clone()], ConnectOptions::new()).await.is_empty());
         let found = named(&urls, ConnectOptions::new()).await;
         for (url, cluster) in urls.iter().zip(&clusters) {
-            let id = status(url, &ConnectOptions::new()).await.unwrap().header().unwrap().cluster_id();
+            let id = Member::connect(url, &EtcdOptions::new()).await.unwrap().cluster_id();
             assert_eq!(found[&cluster.member(0).addr().to_string()], format!("{id:x}"));
         }
 
@@ -191,7 +182,8 @@ mod tests {
             ("4.0.0", 3, Level::Ok),
             ("3.4.23", 1, Level::Ok),
         ] {
-            assert_eq!(version(found, members).level, expected, "{found}, {members}");
+            assert_eq!(version(found, Some(members), 1).level, expected, "{found}, {members}");
         }
+        assert_eq!(version("3.4.23", None, 1).level, Level::Note);
     }
 }

@@ -13,13 +13,35 @@ use super::finding::Finding;
 /// How long a server may take to answer.
 const LIMIT: Duration = Duration::from_secs(2);
 
+/// From how many nodes on their number is reported. If they are the paths of locks, their list has about 2 MB, which is
+/// more than a Java client reads.
+const MANY_NODES: u64 = 100_000;
+
+/// How the answer of a working server begins.
+const VERSION: &str = "Zookeeper version: ";
+
+/// The checks that need the state of a server.
+const CHECKS: [&str; 4] = ["topology", "version", "nodes", "persistence"];
+
 /// The strategies that can use ZooKeeper, and what is special about each.
 pub(super) const STRATEGIES: &[(&str, &str)] =
     &[("zookeeper", "waiters get it in the order of their arrival, and fencing tokens always grow")];
 
 pub(super) async fn check(hosts: &[String]) -> Vec<Finding> {
-    let answers = join_all(hosts.iter().map(|host| timeout(LIMIT, ask(host)))).await;
-    let answers: Vec<_> = answers.into_iter().filter_map(|answer| answer.ok()?.ok()).collect();
+    let (mut answers, mut findings) = (Vec::new(), Vec::new());
+    for (host, answer) in hosts.iter().zip(join_all(hosts.iter().map(|host| state(host))).await) {
+        match answer {
+            Ok(answer) => answers.push(answer),
+            Err(why) => findings.push(
+                Finding::unchecked("endpoint", format!("{host}: {why}"))
+                    .fix("check the server, and that 4lw.commands.whitelist allows srvr"),
+            ),
+        }
+    }
+    if answers.is_empty() {
+        findings.extend(CHECKS.map(|check| Finding::unchecked(check, "no server reports its state")));
+        return findings;
+    }
     let field = |name: &'static str| {
         let found = answers.iter().filter_map(move |answer| answer.lines().find_map(|line| line.strip_prefix(name)));
         let mut counted = BTreeMap::new();
@@ -28,14 +50,11 @@ pub(super) async fn check(hosts: &[String]) -> Vec<Finding> {
         }
         counted
     };
-    let modes = field("Mode: ");
-    let mut findings = vec![topology(&modes, hosts.len())];
-    for version in field("Zookeeper version: ").into_keys() {
-        // Followed by the commit and the date.
-        let number = version.split(['-', ',']).next().unwrap_or_default();
-        findings.push(Finding::ok("version", number, "locks need 3.5 or newer"));
-    }
-    let meaning = "every write is on the disks of a majority, so a restart loses no lock";
+    findings.push(topology(&field("Mode: "), hosts.len()));
+    findings.extend(field(VERSION).keys().map(|found| version(found)));
+    findings.push(nodes(field("Node count: ").keys().filter_map(|count| count.parse().ok()).max()));
+    let meaning = "every write is on the disks of a majority, so a restart loses no lock (no client can see \
+                   forceSync=no, which would change that)";
     findings.push(Finding::ok("persistence", "by consensus", meaning));
     findings.push(Finding::ok("clock", "not used", "the leader measures sessions without the time of day"));
     findings
@@ -46,8 +65,11 @@ fn topology(modes: &BTreeMap<String, usize>, named: usize) -> Finding {
     if answered < named {
         let found = format!("{answered} of {named} servers answer `srvr`");
         let meaning = "locks work as long as a majority of the servers is up";
-        return Finding::note("topology", found, meaning)
-            .fix("check the others, and that 4lw.commands.whitelist allows srvr");
+        return Finding::note("topology", found, meaning).fix("check the others");
+    }
+    if modes.contains_key("read-only") {
+        let meaning = "a server without a majority grants and renews no lock";
+        return Finding::note("topology", "a read-only server", meaning).fix("start or connect the other servers");
     }
     if modes.contains_key("standalone") {
         let meaning = "while this server is down, no lock can be acquired or renewed";
@@ -57,6 +79,43 @@ fn topology(modes: &BTreeMap<String, usize>, named: usize) -> Finding {
     Finding::ok("topology", found.join(", "), "no lock is lost while a majority is up")
 }
 
+fn version(found: &str) -> Finding {
+    // Followed by the commit and the date.
+    let number = found.split(['-', ',']).next().unwrap_or_default();
+    let parts: Vec<u32> = number.split('.').map_while(|part| part.parse().ok()).collect();
+    let meaning = "locks need 3.5 or newer";
+    match *parts {
+        [major, minor, ..] if (major, minor) < (3, 5) => Finding::danger("version", number, meaning).fix("upgrade it"),
+        [_, _, ..] => Finding::ok("version", number, meaning),
+        _ => Finding::note("version", number, format!("this is no version number, and {meaning}")),
+    }
+}
+
+/// The nodes of all programs count, because the servers keep all of them in memory.
+fn nodes(count: Option<u64>) -> Finding {
+    let Some(count) = count else { return Finding::unchecked("nodes", "no server reports their number") };
+    if count < MANY_NODES {
+        return Finding::ok("nodes", count.to_string(), "the servers keep every node in memory");
+    }
+    let meaning = "the servers keep every node in memory, and the empty paths of locks may be piling up";
+    Finding::note("nodes", count.to_string(), meaning).fix(
+        "count the children of the prefix; if they are many, raise znode.container.maxPerMinute, or use fewer names \
+         with kazoo's naming, whose paths stay",
+    )
+}
+
+/// The state of a server, or why it reports none.
+async fn state(host: &str) -> Result<String, String> {
+    let answer = timeout(LIMIT, ask(host)).await.map_err(|_elapsed| format!("no answer within {LIMIT:?}"))?;
+    let answer = answer.map_err(|error| error.to_string())?;
+    if answer.contains(VERSION) {
+        return Ok(answer);
+    }
+    // Such as "This ZooKeeper instance is not currently serving requests".
+    let words: String = answer.chars().take_while(|letter| !letter.is_control()).take(100).collect();
+    Err(if words.is_empty() { "no answer to `srvr`".to_owned() } else { words })
+}
+
 /// Sends the only command of this kind that a server allows by default.
 async fn ask(host: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(host).await?;
@@ -64,4 +123,18 @@ async fn ask(host: &str) -> std::io::Result<String> {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
     Ok(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::finding::Level;
+
+    #[test]
+    fn many_nodes_and_old_versions_are_reported() {
+        assert_eq!([MANY_NODES - 1, MANY_NODES].map(|count| nodes(Some(count)).level), [Level::Ok, Level::Note]);
+        assert!(!nodes(None).checked);
+        let levels = ["3.4.14-4c25d, built", "3.5.0", "3.10.1-a", "4.0.0", "other"].map(|found| version(found).level);
+        assert_eq!(levels, [Level::Danger, Level::Ok, Level::Ok, Level::Ok, Level::Note]);
+    }
 }

@@ -1,0 +1,55 @@
+//! A member that has reported its state, and further questions to it.
+
+use std::error::Error;
+use std::time::Duration;
+
+use etcd_client::{Client, Error as ClientError, ResponseHeader, StatusResponse};
+use lock_etcd::EtcdOptions;
+use tokio::time::timeout;
+
+/// How long a member may take to answer once it is connected.
+pub(super) const LIMIT: Duration = Duration::from_secs(2);
+
+pub(super) struct Member {
+    pub(super) host: String,
+    pub(super) is_tls: bool,
+    pub(super) client: Client,
+    pub(super) status: StatusResponse,
+}
+
+impl Member {
+    /// Connects and asks for the state, or says why that failed.
+    pub(super) async fn connect(endpoint: &str, options: &EtcdOptions) -> Result<Self, String> {
+        let connecting = async {
+            let mut client = Client::connect([endpoint], Some(options.client.clone())).await?;
+            let status = client.status().await?;
+            Ok(Self { host: host(endpoint), is_tls: endpoint.starts_with("https://"), client, status })
+        };
+        within(options.connect_limit, connecting).await
+    }
+
+    pub(super) fn cluster_id(&self) -> u64 {
+        self.status.header().map_or(0, ResponseHeader::cluster_id)
+    }
+
+    /// Waits for the answer to a request, or names this member and says why there is none.
+    pub(super) async fn ask<T>(&self, request: impl Future<Output = Result<T, ClientError>>) -> Result<T, String> {
+        within(LIMIT, request).await.map_err(|why| format!("{}: {why}", self.host))
+    }
+}
+
+pub(super) fn host(endpoint: &str) -> String {
+    endpoint.split_once("://").map_or(endpoint, |(_scheme, host)| host).to_owned()
+}
+
+/// The server's words, or the innermost error of the connection.
+pub(super) fn reason(error: &ClientError) -> String {
+    let ClientError::GRpcStatus(status) = error else { return error.to_string() };
+    let cause = std::iter::successors(status.source(), |error| Error::source(*error)).last();
+    cause.map_or_else(|| status.message().to_owned(), ToString::to_string)
+}
+
+async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, ClientError>>) -> Result<T, String> {
+    let answer = timeout(limit, request).await.map_err(|_elapsed| format!("no answer within {limit:?}"))?;
+    answer.map_err(|error| reason(&error))
+}
