@@ -8,6 +8,7 @@ mod clock;
 mod connection;
 mod deadline;
 mod fence;
+pub(crate) mod hidden;
 mod majority;
 mod owner;
 mod queue;

@@ -8,7 +8,7 @@ use lock_testkit::sweep::Outcome;
 use crate::existing::ExistingServers;
 use crate::failure::Failure;
 use crate::matrix::{self, Cell};
-use crate::mutant::{Mutant, catalogue as mutants, swept};
+use crate::mutant::{Mutant, catalogue as mutants, hidden, swept};
 use crate::progress::Progress;
 use crate::scenario::figure::Figure;
 use crate::scenario::{Expected, Observed, catalogue as scenarios};
@@ -26,6 +26,8 @@ pub struct MutantRun {
     pub mutant: Mutant,
     /// The scenario and its outcome.
     pub cell: Cell,
+    /// Whether the version of the server makes the flaw harmless.
+    is_hidden: bool,
 }
 
 /// What a [`MutantRun`] shows.
@@ -40,6 +42,16 @@ pub enum Verdict {
     FailsWithoutFault,
     /// The scenario does not detect the flaw.
     Undetected,
+    /// The scenario does not detect the flaw, as expected: this version of the server makes it harmless.
+    Hidden,
+}
+
+impl Verdict {
+    /// Whether the run went as it must.
+    #[must_use]
+    pub const fn is_expected(self) -> bool {
+        matches!(self, Self::Holds | Self::Detected | Self::Hidden)
+    }
 }
 
 impl MutantRun {
@@ -54,7 +66,13 @@ impl MutantRun {
         }
         let is_seen = outcome.seen.iter().any(|seen| scenario.breaks_by.contains(&seen.anomaly))
             || outcome.figures.iter().any(Figure::is_too_much);
-        if kind_holds && is_seen { Verdict::Detected } else { Verdict::Undetected }
+        if kind_holds && is_seen {
+            Verdict::Detected
+        } else if self.is_hidden && outcome.observed == Observed::Holds {
+            Verdict::Hidden
+        } else {
+            Verdict::Undetected
+        }
     }
 }
 
@@ -78,7 +96,8 @@ pub async fn run(program: &Path, progress: &mut Progress) -> Result<Vec<MutantRu
     }
     let mut cells = Vec::new();
     matrix::play(program, &ExistingServers::default(), pairs, progress, &mut cells).await?;
-    Ok(played.into_iter().zip(cells).map(|(mutant, cell)| MutantRun { mutant, cell }).collect())
+    let run = |(mutant, cell)| Ok(MutantRun { is_hidden: hidden::is_hidden(&mutant)?, mutant, cell });
+    played.into_iter().zip(cells).map(run).collect()
 }
 
 /// Sweeps the mutants that have no scenario. Returns each with the disturbed run that detects it, if there is one.

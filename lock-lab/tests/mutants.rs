@@ -2,13 +2,12 @@
 
 use std::path::Path;
 
-use lock_lab::mutation::{self, Verdict};
+use lock_lab::mutation;
 use lock_lab::progress::Progress;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_mutant_is_detected() {
     let runs = mutation::run(Path::new(env!("CARGO_BIN_EXE_lock-lab")), &mut Progress::on_stderr()).await.unwrap();
-    let is_right = |verdict| matches!(verdict, Verdict::Holds | Verdict::Detected);
-    let wrong: Vec<_> = runs.iter().filter(|run| !is_right(run.verdict())).collect();
+    let wrong: Vec<_> = runs.iter().filter(|run| !run.verdict().is_expected()).collect();
     assert!(wrong.is_empty(), "{wrong:#?}");
 }

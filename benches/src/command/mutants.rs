@@ -22,7 +22,7 @@ impl Mutants {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         let runs = mutation::run(&std::env::current_exe()?, &mut Progress::on_stderr()).await?;
         print!("{}", text(&runs));
-        let mut all_detected = runs.iter().all(|run| matches!(run.verdict(), Verdict::Holds | Verdict::Detected));
+        let mut all_detected = runs.iter().all(|run| run.verdict().is_expected());
         for (mutant, found) in mutation::sweep().await? {
             println!("\n{}: {}. Flaw: {}.", mutant.strategy().name(), mutant.strategy().summary(), mutant.flaw);
             match &found {
@@ -42,12 +42,13 @@ fn text(runs: &[MutantRun]) -> String {
         let verdict = match run.verdict() {
             Verdict::Holds => Cell::new("holds"),
             Verdict::Detected => good("detected"),
+            Verdict::Hidden => Cell::new("harmless on this version of the server"),
             Verdict::FailsWithoutFault => wrong("BREAKS WITHOUT A FAULT"),
             _ => wrong("UNDETECTED"),
         };
         let anomalies: Vec<_> = outcome.anomalies().iter().map(ToString::to_string).collect();
         table.add_row([Cell::new(name), Cell::new(id), verdict, Cell::new(anomalies.join(", "))]);
-        if !matches!(run.verdict(), Verdict::Holds | Verdict::Detected) {
+        if !run.verdict().is_expected() {
             let _ = writeln!(unexpected, "\nUNEXPECTED  {name}, {id}: observed {:?}", outcome.observed);
             outcome.seen.iter().for_each(|seen| unexpected.push_str(&format!("  {seen}\n")));
         }
