@@ -151,7 +151,9 @@ impl Connections {
             Sql::Text(text) => connection.fetch_all(text).await,
             Sql::Statement(statement, values) if self.has_pooler => {
                 let (limit, statement) = (millis(self.limit()), statement.for_pooler(values));
-                let text = format!("{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; {statement}");
+                let text = format!(
+                    "{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; SET LOCAL jit = off; {statement}"
+                );
                 connection.fetch_all(text.as_str()).await
             }
             Sql::Statement(statement, values) => {
@@ -198,6 +200,8 @@ fn with_settings(options: PgConnectOptions, limit: Duration) -> PgConnectOptions
         ("default_transaction_isolation", r"read\ committed".to_owned()),
         ("lock_timeout", millis(LOCK_LIMIT.min(limit / 2)).to_string()),
         ("statement_timeout", millis(limit).to_string()),
+        // With a large table, the server would compile a listing for seconds.
+        ("jit", "off".to_owned()),
         ("hasp.direct", "yes".to_owned()),
     ])
 }

@@ -1,4 +1,4 @@
--- One row for each lock. A released row stays for a day, so that the next fencing token is greater.
+-- One row for each lock. A released row stays for some time, so that the next fencing token is greater.
 --
 -- `UNIQUE (name, token)` makes a change of the token an update of a key. Such an update waits for a transaction that
 -- has fenced the lock with FOR KEY SHARE. Renewals and releases do not change the token, so they never wait for it.

@@ -114,7 +114,7 @@ async fn requests_have_the_settings_of_a_direct_connection() {
     let record = "CREATE TABLE seen (settings text);
         CREATE FUNCTION see() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
             INSERT INTO seen SELECT string_agg(current_setting(name), ', ')
-            FROM unnest('{transaction_isolation,statement_timeout,lock_timeout,synchronous_commit}'::text[]) AS name;
+            FROM unnest('{transaction_isolation,statement_timeout,lock_timeout,synchronous_commit,jit}'::text[]) AS name;
             RETURN NULL;
         END $$;
         CREATE TRIGGER see AFTER UPDATE ON hasp_lease FOR EACH ROW EXECUTE FUNCTION see();
@@ -128,7 +128,7 @@ async fn requests_have_the_settings_of_a_direct_connection() {
         locks.backend().force_release(guard.key()).await.unwrap();
     }
     let seen = fixture.value("SELECT string_agg(DISTINCT settings, ' | ') FROM seen");
-    assert_eq!(seen.unwrap(), "read committed, 1s, 500ms, on");
+    assert_eq!(seen.unwrap(), "read committed, 1s, 500ms, on, off");
 }
 
 #[tokio::test]
