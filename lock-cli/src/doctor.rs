@@ -34,9 +34,12 @@ using locks. A note is a limit of this kind of store, or costs only time. On eve
 store, a holder that is paused for longer than its lease may write too late; to
 refuse such a write, check fencing tokens.
 
+A check that could not run is marked UNKNOWN. It does not change the exit code;
+to insist on all checks, test that `unchecked` is empty in the JSON.
+
 Exit codes:
-  0   nothing endangers a lock
-  1   something does
+  0   no check has found a danger
+  1   something endangers a lock
   64  wrong usage
   69  the store cannot be reached, or refuses the request";
 
@@ -66,7 +69,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
                 runtime::close(&backend).await;
             }
             // A server that answers can say more, such as that it is a replica.
-            Err(failure) if findings.iter().any(|finding| finding.check == "version") => {
+            Err(failure) if findings.iter().any(|finding| finding.check == "version" && finding.checked) => {
                 findings.push(Finding::danger("test lock", "failed", failure.message));
             }
             Err(failure) => return Err(failure),
@@ -88,9 +91,9 @@ async fn check_servers(
         #[cfg(feature = "redis")]
         Kind::Redlock(store) => (redis::check_redlock(&store.nodes).await, redis::REDLOCK_STRATEGIES),
         #[cfg(feature = "etcd")]
-        Kind::Etcd(store) => (etcd::check(&store.endpoints, &store.options.client).await, etcd::STRATEGIES),
+        Kind::Etcd(store) => (etcd::check(&store.endpoints, &store.options).await, etcd::STRATEGIES),
         #[cfg(feature = "postgres")]
-        Kind::Postgres(store) => (postgres::check(&store.url, store.options.pooler).await, postgres::STRATEGIES),
+        Kind::Postgres(store) => (postgres::check(&store.url, &store.options).await, postgres::STRATEGIES),
         #[cfg(feature = "zookeeper")]
         Kind::ZooKeeper(store) => (zookeeper::check(&store.hosts).await, zookeeper::STRATEGIES),
     }

@@ -20,6 +20,12 @@ pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
     if ttl > Lease::MAX_TTL { Err("the maximum is 365 days; write less".to_owned()) } else { Ok(ttl) }
 }
 
+/// Reads how long something may take.
+pub(crate) fn parse_limit(text: &str) -> Result<Duration, String> {
+    let limit = parse_ttl(text)?;
+    if limit.is_zero() { Err("nothing takes no time; write more, such as 5s".to_owned()) } else { Ok(limit) }
+}
+
 /// Writes a duration for people: in milliseconds below a second, otherwise in seconds.
 pub(crate) fn rounded(duration: Duration) -> humantime::FormattedDuration {
     let rounded = match duration.as_secs() {

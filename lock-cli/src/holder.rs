@@ -16,12 +16,16 @@ pub(crate) fn label(command: &str, pid: u32) -> String {
     label
 }
 
-/// Returns the label of the holder, or its id if it has no label.
+/// Returns the label of the holder, or its id if it has no label, and what keeps the lock beyond its lease.
 pub(crate) fn name(found: &Inspection) -> String {
-    match (&found.label, &found.holder) {
+    let name = match (&found.label, &found.holder) {
         (Some(label), _) => printable(label),
         (None, Some(id)) => format!("client {}", printable(id)),
         (None, None) => "another client".to_owned(),
+    };
+    match &found.blocked_by {
+        Some(blocker) => format!("{name}, beyond its lease, through {}", printable(blocker)),
+        None => name,
     }
 }
 

@@ -134,7 +134,7 @@ impl Options {
 pub(crate) fn run(options: Options) -> Result<u8, Failure> {
     // The supervisor has the same arguments as the launcher.
     if let Ok(launcher) = env::var(launcher::LAUNCHER) {
-        let store = StoreOptions::of_environment().read()?;
+        let store = options.store.of_environment().read()?;
         return supervisor::run(options, store, &launcher);
     }
     options.check()?;

@@ -23,7 +23,7 @@ use std::{env, fmt, fs};
 
 use clap::Args;
 use lock_core::backend::Backend;
-use lock_core::{Error, ErrorKind, Moment, Options};
+use lock_core::{Error, ErrorKind, Moment};
 use tokio::time::sleep;
 use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
@@ -31,6 +31,7 @@ use tracing::subscriber::NoSubscriber;
 use self::arguments::STORE;
 pub(crate) use self::arguments::hide_password_in_arguments;
 use self::url::{Scheme, Url};
+use crate::duration;
 use crate::failure::Failure;
 
 /// Each paragraph is one line, because clap breaks the lines.
@@ -58,7 +59,9 @@ in the file that SSL_CERT_FILE names. PostgreSQL needs ?sslmode=verify-full for 
 locks of `etcdctl lock`, and ?naming=kazoo shares those of kazoo.
 
 In PostgreSQL, locks are rows of a table, which hasp creates on its first use. ?prefix=jobs changes its name to \
-jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.";
+jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.
+
+Redis and PostgreSQL remember each name for a day after its lock. With many names, shorten this: ?retention=1h.";
 
 /// Where the locks are.
 #[derive(Clone, Args)]
@@ -69,13 +72,17 @@ pub(crate) struct StoreOptions {
     /// A file with the password for the store, if the URL has none. HASP_PASSWORD can contain the password itself.
     #[arg(long, value_name = "FILE", env = "HASP_PASSWORD_FILE")]
     password_file: Option<PathBuf>,
+    /// How long to try to connect and log in. Raise it for a database that wakes up slowly.
+    #[arg(long, value_name = "DURATION", env = "HASP_CONNECT_LIMIT", default_value = "5s")]
+    #[arg(value_parser = duration::parse_limit)]
+    connect_limit: Duration,
 }
 
 impl StoreOptions {
     /// The store of the parent process, as [`Store::environment`] describes it. A file with a password is not read again,
     /// because it may be a pipe: `--password-file <(vault read ...)`.
-    pub(crate) fn of_environment() -> Self {
-        Self { url: env::var(STORE).ok(), password_file: None }
+    pub(crate) fn of_environment(&self) -> Self {
+        Self { url: env::var(STORE).ok(), password_file: None, connect_limit: self.connect_limit }
     }
 
     /// Reads the URL and the credentials. No I/O, except for a file with a password.
@@ -97,7 +104,8 @@ impl StoreOptions {
             }
         }
         let is_redlock = nodes.is_some();
-        Ok(Store { kind: Kind::read(&urls, is_redlock)?, urls, is_redlock })
+        let connect_limit = self.connect_limit;
+        Ok(Store { kind: Kind::read(&urls, is_redlock, connect_limit)?, urls, is_redlock, connect_limit })
     }
 
     /// The password that is not in the URL.
@@ -141,6 +149,7 @@ pub(crate) struct Store {
     /// One, or the nodes of a Redlock.
     urls: Vec<Url>,
     is_redlock: bool,
+    connect_limit: Duration,
     pub(crate) kind: Kind,
 }
 
@@ -160,7 +169,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    fn read(urls: &[Url], is_redlock: bool) -> Result<Self, Failure> {
+    fn read(urls: &[Url], is_redlock: bool, limit: Duration) -> Result<Self, Failure> {
         let url = urls[0].clone();
         let feature = match url.scheme {
             _ if is_redlock => "redis",
@@ -171,15 +180,15 @@ impl Kind {
         };
         match feature {
             #[cfg(feature = "redis")]
-            "redis" if is_redlock => redlock::Redlock::read(urls.to_vec()).map(Self::Redlock),
+            "redis" if is_redlock => redlock::Redlock::read(urls.to_vec(), limit).map(Self::Redlock),
             #[cfg(feature = "redis")]
-            "redis" => redis::Redis::read(url).map(Self::Redis),
+            "redis" => redis::Redis::read(url, limit).map(Self::Redis),
             #[cfg(feature = "etcd")]
-            "etcd" => etcd::Etcd::read(url).map(Self::Etcd),
+            "etcd" => etcd::Etcd::read(url, limit).map(Self::Etcd),
             #[cfg(feature = "postgres")]
-            "postgres" => postgres::Postgres::read(url).map(Self::Postgres),
+            "postgres" => postgres::Postgres::read(url, limit).map(Self::Postgres),
             #[cfg(feature = "zookeeper")]
-            "zookeeper" => zookeeper::ZooKeeper::read(url).map(Self::ZooKeeper),
+            "zookeeper" => zookeeper::ZooKeeper::read(url, limit).map(Self::ZooKeeper),
             _ => Err(Failure::usage(format!(
                 "this hasp was built without the feature `{feature}`, which the URL of the store needs; install it \
                  again, and add {feature} to --features"
@@ -187,8 +196,8 @@ impl Kind {
         }
     }
 
-    /// Connects once. `limit` is for ZooKeeper, whose client tries again by itself.
-    async fn connect(&self, limit: Duration) -> Result<Arc<dyn Backend>, Error> {
+    /// Connects once.
+    async fn connect(&self) -> Result<Arc<dyn Backend>, Error> {
         match self {
             #[cfg(feature = "redis")]
             Self::Redis(redis) => redis.connect().await,
@@ -199,22 +208,21 @@ impl Kind {
             #[cfg(feature = "postgres")]
             Self::Postgres(postgres) => postgres.connect().await,
             #[cfg(feature = "zookeeper")]
-            Self::ZooKeeper(zookeeper) => zookeeper.connect(limit).await,
+            Self::ZooKeeper(zookeeper) => zookeeper.connect().await,
         }
     }
 }
 
 impl Store {
     /// Connects, and checks what the store allows. Tries again while the store cannot be reached, because it may be
-    /// restarting, for as long as an acquisition would.
+    /// restarting, until the connect limit has passed.
     pub(crate) async fn connect(&self) -> Result<Arc<dyn Backend>, Failure> {
         const FIRST_PAUSE: Duration = Duration::from_millis(50);
         const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-        let limit = Options::new().unavailable_after;
-        let give_up_at = Moment::now().saturating_add(limit);
+        let give_up_at = Moment::now().saturating_add(self.connect_limit);
         let mut pause = FIRST_PAUSE;
-        let mut connected = self.kind.connect(limit).await;
+        let mut connected = self.kind.connect().await;
         loop {
             match connected {
                 Ok(backend) => return Ok(backend),
@@ -226,8 +234,7 @@ impl Store {
             sleep(pause).await;
             pause = LONGEST_PAUSE.min(pause * 2);
             // The first attempt has reported each node that is down.
-            let connecting = self.kind.connect(give_up_at.remaining().max(FIRST_PAUSE));
-            connected = connecting.with_subscriber(NoSubscriber::new()).await;
+            connected = self.kind.connect().with_subscriber(NoSubscriber::new()).await;
         }
     }
 
@@ -256,6 +263,7 @@ impl Store {
         let mut failure = Failure::from(error);
         let option = "use `LeaseOptions::with_pooler(true)`";
         failure.message = failure.message.replace(option, "add ?pooler=true to the URL of the store");
+        failure.message = failure.message.replace("raise the connect limit", "raise --connect-limit");
         let advice = if is_refused && failure.message.contains("TLS certificate") {
             "name a file with the certificate of its authority in SSL_CERT_FILE, or correct the certificate"
         } else if failure.message.contains("postgres-lease: migrate") && failure.message.contains("permission denied") {
@@ -293,7 +301,8 @@ mod tests {
             ("zookeeper://u:hunter2@a/x?naming=kazoo", "zookeeper://u@a:2181/x?naming=kazoo"),
             ("postgres://u:hunter2@a/db?pooler=true", "postgres://u@a:5432/db?pooler=true"),
         ] {
-            let read = |url: &str| StoreOptions { url: Some(url.to_owned()), password_file: None }.read().unwrap();
+            let options = StoreOptions { url: None, password_file: None, connect_limit: Duration::from_secs(5) };
+            let read = |url: &str| StoreOptions { url: Some(url.to_owned()), ..options.clone() }.read().unwrap();
             let store = read(url);
             assert_eq!(store.url_without_password(), without_password);
             assert!(!format!("{store:?}").contains("hunter2"));

@@ -20,6 +20,9 @@ and until then two clients may work at once. So end the holder first if you can:
 a lock of a dead process becomes free by itself when its lease ends, and
 `hasp status deploy` shows when.
 
+In PostgreSQL, a fenced transaction keeps the lock beyond its lease. If the lease
+has ended, this command ends that transaction.
+
 Exit codes:
   0   the lock is free, or was free before
   1   nothing was changed: you said no, or another client has the lock now
@@ -78,10 +81,16 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
             last = now;
         }
         let released = backend.force_release(key).await?;
+        // The release stands, even if this fails.
+        let blocker = backend.inspect(key).await.ok().and_then(|found| found.blocked_by);
         runtime::close(&backend).await;
-        match released {
-            Release::NotHeld => tracing::info!("`{key}` was free already"),
-            Release::Released => tracing::info!("`{key}` is free; {}", warn_of(&last)),
+        match (blocker, released) {
+            (Some(blocker), _) => tracing::warn!(
+                "the lease of `{key}` has ended, but the lock is free only after {}; to end that too, unlock it again",
+                holder::printable(&blocker)
+            ),
+            (None, Release::NotHeld) => tracing::info!("`{key}` was free already"),
+            (None, Release::Released) => tracing::info!("`{key}` is free; {}", warn_of(&last)),
         }
         Ok(0)
     })
@@ -91,6 +100,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
 fn warn_of(last: &Inspection) -> String {
     let name = holder::name(last);
     match last.remaining {
+        _ if last.blocked_by.is_some() => format!("{name} held it, and that transaction commits nothing"),
         Some(remaining) => {
             let most = duration::rounded(remaining);
             format!("{name} held it, and may work on until its next renewal, for at most {most}")

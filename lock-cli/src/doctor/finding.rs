@@ -1,6 +1,7 @@
 //! What `hasp doctor` has found, as a table and as JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
@@ -22,6 +23,8 @@ pub(super) struct Finding {
     /// One sentence without its full stop.
     pub(super) meaning: String,
     pub(super) fix: Option<String>,
+    /// False if the check could not run. What it would find may be a danger.
+    pub(super) checked: bool,
     /// When two clients may hold one lock. Completes "only one client holds a lock, unless ...".
     #[serde(skip)]
     pub(super) unless: Option<&'static str>,
@@ -40,7 +43,7 @@ pub(super) enum Level {
 impl Finding {
     pub(super) fn ok(check: &'static str, found: impl Into<String>, meaning: impl Into<String>) -> Self {
         let (found, meaning) = (found.into(), meaning.into());
-        Self { level: Level::Ok, check, found, servers: Vec::new(), meaning, fix: None, unless: None }
+        Self { level: Level::Ok, check, found, servers: Vec::new(), meaning, fix: None, checked: true, unless: None }
     }
 
     pub(super) fn note(check: &'static str, found: impl Into<String>, meaning: impl Into<String>) -> Self {
@@ -49,6 +52,11 @@ impl Finding {
 
     pub(super) fn danger(check: &'static str, found: impl Into<String>, meaning: impl Into<String>) -> Self {
         Self { level: Level::Danger, ..Self::ok(check, found, meaning) }
+    }
+
+    /// A check that could not run. `why` is the obstacle, such as the server's error.
+    pub(super) fn unchecked(check: &'static str, why: impl Display) -> Self {
+        Self { checked: false, ..Self::note(check, "not checked", format!("it may hide a danger ({why})")) }
     }
 
     pub(super) fn fix(mut self, fix: impl Into<String>) -> Self {
@@ -97,6 +105,8 @@ pub(super) struct Report {
     /// The URL, without its password.
     pub(super) store: String,
     pub(super) endangers_locks: bool,
+    /// The checks that could not run, on one server or on all.
+    pub(super) unchecked: BTreeSet<&'static str>,
     pub(super) findings: Vec<Finding>,
     /// What each strategy that can use the store guarantees there.
     pub(super) guarantees: BTreeMap<&'static str, String>,
@@ -113,10 +123,17 @@ impl Report {
             [event] => format!(", unless {event}"),
             [events @ .., last] => format!(", unless {} or {last}", events.join(", ")),
         };
-        let guarantee = |special: &str| format!("only one client holds a lock within its lease{events}; {special}");
+        let unchecked: BTreeSet<_> = findings.iter().filter(|found| !found.checked).map(|found| found.check).collect();
+        let doubt = match Vec::from_iter(unchecked.iter().copied()).join(", ") {
+            checks if checks.is_empty() => checks,
+            checks => format!("; not checked: {checks}"),
+        };
+        let guarantee =
+            |special: &str| format!("only one client holds a lock within its lease{events}; {special}{doubt}");
         Self {
             store,
             endangers_locks: findings.iter().any(|finding| finding.level == Level::Danger),
+            unchecked,
             findings,
             guarantees: strategies.iter().map(|(name, special)| (*name, guarantee(special))).collect(),
         }
@@ -128,15 +145,17 @@ impl Report {
 
     pub(super) fn table(&self) -> String {
         let mut findings = table(["", "CHECK", "FOUND", "MEANING"]);
-        for Finding { level, check, found, servers, meaning, fix, .. } in &self.findings {
+        for Finding { level, check, found, servers, meaning, fix, checked, .. } in &self.findings {
             let level = match level {
+                _ if !checked => "UNKNOWN",
                 Level::Ok => "ok",
                 Level::Note => "note",
                 Level::Danger => "DANGER",
             };
             let at = if servers.is_empty() { String::new() } else { format!(" ({})", servers.join(", ")) };
             let fix = fix.as_ref().map(|fix| format!("; {fix}")).unwrap_or_default();
-            findings.add_row([level, check, &printable(&format!("{found}{at}")), &format!("{meaning}{fix}")]);
+            let (found, meaning) = (printable(&format!("{found}{at}")), printable(&format!("{meaning}{fix}")));
+            findings.add_row([level, check, &found, &meaning]);
         }
         let mut guarantees = table(["STRATEGY", "GUARANTEE HERE"]);
         for (name, guarantee) in &self.guarantees {

@@ -32,7 +32,7 @@ pub(super) async fn check(backend: &Arc<dyn Backend>) -> Vec<Finding> {
     let done = format!("done in {}", rounded(took));
     let mut findings = vec![Finding::ok("test lock", done, "this user may acquire, renew and release locks")];
     findings.extend(check_operator_rights(backend, &key).await);
-    findings.extend(measure(backend, &key).await);
+    findings.push(measure(backend, &key).await.unwrap_or_else(|error| Finding::unchecked("round trip", error)));
     findings
 }
 
@@ -67,17 +67,17 @@ async fn check_operator_rights(backend: &Arc<dyn Backend>, key: &LockKey) -> Vec
     findings.collect()
 }
 
-async fn measure(backend: &Arc<dyn Backend>, key: &LockKey) -> Option<Finding> {
+async fn measure(backend: &Arc<dyn Backend>, key: &LockKey) -> Result<Finding, Error> {
     let mut times = Vec::with_capacity(MEASURED);
     for _ in 0..MEASURED {
         let began = Instant::now();
-        backend.inspect(key).await.ok()?;
+        backend.inspect(key).await?;
         times.push(began.elapsed());
     }
     times.sort_unstable();
     let median = times[MEASURED / 2];
     let found = rounded(median);
-    Some(if median < SLOW {
+    Ok(if median < SLOW {
         Finding::ok("round trip", found, "short compared with a lease of 30s")
     } else {
         Finding::note("round trip", found, "a renewal that is lost and repeated may take a large part of the lease")

@@ -2,15 +2,23 @@
 
 use std::time::Duration;
 
-use sqlx::postgres::{PgConnectOptions, PgRow};
+use lock_postgres::LeaseOptions;
+use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
 use sqlx::{ConnectOptions as _, Error, Executor as _, Row as _};
 use tokio::time::timeout;
 
 use super::clock::{self, unix_ms};
 use super::finding::Finding;
+use crate::duration;
 
-/// How long the server may take to connect and to answer.
-const LIMIT: Duration = Duration::from_secs(2);
+/// The checks that need the server's settings.
+const CHECKS: [&str; 6] = ["version", "topology", "persistence", "replication", "clock", "tables"];
+
+/// A table of locks that is larger than this deserves a note.
+const LARGE: i64 = 256 << 20;
+
+/// A transaction that is open for longer than this makes the table grow noticeably.
+const OLD: Duration = Duration::from_secs(3600);
 
 /// The strategies that can use PostgreSQL, and what is special about each.
 pub(super) const STRATEGIES: &[(&str, &str)] =
@@ -33,18 +41,79 @@ const SETTINGS: &str = "SELECT current_setting('server_version') AS version,
     ) AS tables WHERE sets > 1) AS twin_tables,
     (extract(epoch FROM clock_timestamp()) * 1000)::bigint AS clock";
 
-pub(super) async fn check(url: &str, has_pooler: bool) -> Vec<Finding> {
+/// The sizes of all tables of locks, and the age of the oldest transaction that this user can see.
+const UPKEEP: &str = "SELECT
+    coalesce(sum(pg_total_relation_size(l.oid)), 0)::bigint AS bytes,
+    coalesce(sum(greatest(l.reltuples, 0)), 0)::bigint AS names,
+    (SELECT extract(epoch FROM now() - min(xact_start))::bigint FROM pg_stat_activity
+        WHERE backend_type = 'client backend' AND datname = current_database()
+            AND (backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)) AS oldest,
+    pg_has_role('pg_read_all_stats', 'USAGE') AS sees_all
+    FROM pg_class l
+    JOIN pg_class i ON i.relnamespace = l.relnamespace AND i.relname = (l.relname || '_released')::name
+    WHERE right(l.relname, 6) = '_lease' AND i.relkind = 'i'";
+
+pub(super) async fn check(url: &str, options: &LeaseOptions) -> Vec<Finding> {
+    let limit = options.connect_limit;
+    let connect = async {
+        // A pooler refuses `extra_float_digits`.
+        url.parse::<PgConnectOptions>()?.extra_float_digits(None).disable_statement_logging().connect().await
+    };
+    let (settings, upkeep) = match within(limit, connect).await {
+        Ok(mut connection) => {
+            // The first answer through a pooler may wait for a login, which would look like a wrong clock.
+            let upkeep = within(limit, check_upkeep(&mut connection)).await;
+            (within(limit, check_settings(&mut connection)).await, upkeep)
+        }
+        Err(why) => (Err(why.clone()), Err(why)),
+    };
+    let unchecked = |checks: &[&'static str], why| checks.iter().map(|check| Finding::unchecked(check, &why)).collect();
+    let mut findings: Vec<_> = settings.unwrap_or_else(|why| unchecked(&CHECKS, why));
+    findings.extend(upkeep.unwrap_or_else(|why| unchecked(&["size", "transactions"], why)));
+    findings.push(wake_up(options.pooler));
+    findings
+}
+
+async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, Error>>) -> Result<T, String> {
+    let answer = timeout(limit, request).await.map_err(|_elapsed| format!("no answer within {limit:?}"))?;
+    answer.map_err(|error| error.to_string())
+}
+
+async fn check_settings(connection: &mut PgConnection) -> Result<Vec<Finding>, Error> {
     let asked = unix_ms();
     // As text, because a pooler may give prepared statements to another client.
-    let answer = timeout(LIMIT, async {
-        let server: PgConnectOptions = url.parse()?;
-        server.disable_statement_logging().connect().await?.fetch_one(SETTINGS).await
-    });
-    let Ok(Ok(settings)) = answer.await else { return Vec::new() };
-    let now = (asked + unix_ms()) / 2;
-    let mut findings = findings(&settings, now).unwrap_or_default();
-    findings.push(wake_up(has_pooler));
-    findings
+    let settings = connection.fetch_one(SETTINGS).await?;
+    findings(&settings, (asked + unix_ms()) / 2)
+}
+
+async fn check_upkeep(connection: &mut PgConnection) -> Result<Vec<Finding>, Error> {
+    let row = connection.fetch_one(UPKEEP).await?;
+    let oldest = row.try_get::<Option<i64>, _>("oldest")?.and_then(|seconds| u64::try_from(seconds).ok());
+    let oldest = Duration::from_secs(oldest.unwrap_or(0));
+    Ok(vec![size(row.try_get("bytes")?, row.try_get("names")?), transactions(oldest, row.try_get("sees_all")?)])
+}
+
+fn size(bytes: i64, names: i64) -> Finding {
+    let found = format!("{} MB for about {names} names", bytes >> 20);
+    let meaning = "the table keeps a row for each name that was used within the retention";
+    if bytes < LARGE {
+        return Finding::ok("size", found, meaning);
+    }
+    Finding::note("size", found, format!("{meaning}, and a full disk stops all locks"))
+        .fix("give the clients a shorter retention, such as ?retention=1h, or use fewer names")
+}
+
+fn transactions(oldest: Duration, sees_all: bool) -> Finding {
+    if oldest >= OLD {
+        let meaning = "while it is open, the table of the locks grows with each renewal, and requests get slower";
+        let found = format!("one is open for {}", duration::rounded(oldest));
+        return Finding::note("transactions", found, meaning).fix("find it in pg_stat_activity, and end it");
+    }
+    if !sees_all {
+        return Finding::unchecked("transactions", "this user does not see those of other users")
+            .fix("grant it pg_read_all_stats");
+    }
+    Finding::ok("transactions", "none is old", "the server can remove the old versions of rows")
 }
 
 fn findings(settings: &PgRow, now: i64) -> Result<Vec<Finding>, Error> {
@@ -111,4 +180,18 @@ fn wake_up(has_pooler: bool) -> Finding {
         return Finding::note("wake-up", "by polling", meaning).fix("name the server itself, without the pooler");
     }
     Finding::ok("wake-up", "by messages", "a release wakes the next waiter at once")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::finding::Level;
+
+    #[test]
+    fn a_large_table_and_an_old_transaction_get_a_note() {
+        assert_eq!([size(LARGE - 1, 1).level, size(LARGE, 1).level], [Level::Ok, Level::Note]);
+        let old = transactions(OLD, false);
+        assert_eq!((old.level, old.checked, &*old.found), (Level::Note, true, "one is open for 1h"));
+        assert_eq!(transactions(OLD / 2, true).level, Level::Ok);
+    }
 }

@@ -73,6 +73,8 @@ struct Json<'a> {
     fencing_token: Option<u64>,
     remaining_ms: Option<u64>,
     waiters: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    blocked_by: Option<&'a str>,
 }
 
 impl LockState {
@@ -87,6 +89,7 @@ impl LockState {
                 fencing_token: found.fencing_token.map(FencingToken::value),
                 remaining_ms: found.remaining.and_then(|remaining| u64::try_from(remaining.as_millis()).ok()),
                 waiters: found.waiters,
+                blocked_by: found.blocked_by.as_deref(),
             };
             serde_json::to_string(&json).expect("text and numbers can always be written") + "\n"
         });
@@ -112,6 +115,10 @@ impl LockState {
                 known(found.holder.as_deref().map(printable)),
             ]);
         }
-        table.lines().map(|line| line.trim().to_owned() + "\n").collect()
+        let blocked = locks.iter().filter_map(|Self { key, found }| {
+            let blocker = printable(found.blocked_by.as_deref()?);
+            Some(format!("`{key}` is held beyond its lease by {blocker}; `hasp unlock --force` ends that"))
+        });
+        table.lines().chain(blocked).map(|line| line.trim().to_owned() + "\n").collect()
     }
 }

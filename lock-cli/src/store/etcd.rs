@@ -1,6 +1,7 @@
 //! Locks in etcd.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_client::TlsOptions;
 use lock_core::Result;
@@ -18,9 +19,9 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    pub(super) fn read(mut url: Url) -> Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, connect_limit: Duration) -> Result<Self, Failure> {
         url.take_strategy(&["etcd"], "")?;
-        let mut options = EtcdOptions::new();
+        let mut options = EtcdOptions::new().with_connect_limit(connect_limit);
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }

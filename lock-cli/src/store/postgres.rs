@@ -2,6 +2,7 @@
 
 use std::error::Error as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{Error, LockKey, Result};
@@ -22,14 +23,17 @@ pub(crate) struct Postgres {
 }
 
 impl Postgres {
-    pub(super) fn read(mut url: Url) -> std::result::Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, connect_limit: Duration) -> std::result::Result<Self, Failure> {
         url.take_strategy(&["lease"], "postgres-")?;
-        let mut options = LeaseOptions::new();
+        let mut options = LeaseOptions::new().with_connect_limit(connect_limit);
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }
         if let Some(schema) = url.take("schema") {
             options = options.with_schema(schema);
+        }
+        if let Some(retention) = url.take_duration("retention")? {
+            options = options.with_retention(retention);
         }
         match url.take("pooler").as_deref() {
             None | Some("false") => {}
@@ -40,7 +44,10 @@ impl Postgres {
                 return Err(Failure::usage(says));
             }
         }
-        url.check_parameters(OF_THE_CLIENT, "prefix, schema, pooler, sslmode, sslrootcert, application_name")?;
+        url.check_parameters(
+            OF_THE_CLIENT,
+            "prefix, schema, pooler, retention, sslmode, sslrootcert, application_name",
+        )?;
         if url.hosts.len() > 1 {
             let says = "postgres:// is for one server; write the address that always belongs to the primary";
             return Err(Failure::usage(says));

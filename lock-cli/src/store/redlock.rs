@@ -1,6 +1,7 @@
 //! Locks that a majority of independent Redis servers keeps.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::Result;
 use lock_core::backend::Backend;
@@ -21,11 +22,14 @@ pub(crate) struct Redlock {
 }
 
 impl Redlock {
-    pub(super) fn read(mut nodes: Vec<Url>) -> Result<Self, Failure> {
+    pub(super) fn read(mut nodes: Vec<Url>, connect_limit: Duration) -> Result<Self, Failure> {
         let (mut is_fenced, mut options) = (true, RedlockOptions::new());
-        options.connection = ConnectionOptions::new().with_quick_start(true);
+        options.connection = ConnectionOptions::new().with_quick_start(true).with_connect_limit(connect_limit);
         if let Some(last) = nodes.last_mut() {
             is_fenced = last.take_strategy(&["fenced", "plain"], "redlock-")? == "fenced";
+            if let Some(retention) = last.take_duration("retention")? {
+                options = options.with_fence_outlives(retention);
+            }
             if let Some(prefix) = last.take("prefix") {
                 options = options.with_prefix(prefix);
             }

@@ -1,7 +1,10 @@
 //! Reads the URL of a store. No error contains a part of the URL that may be a password.
 
+use std::time::Duration;
+
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
+use crate::duration;
 use crate::failure::Failure;
 
 /// What a URL may contain unchanged in a user, a password and a parameter (RFC 3986, "unreserved").
@@ -126,6 +129,12 @@ impl Url {
     pub(super) fn take(&mut self, name: &str) -> Option<String> {
         let at = self.parameters.iter().position(|(known, _)| known == name)?;
         Some(self.parameters.remove(at).1)
+    }
+
+    /// Removes a parameter and returns its value as a duration.
+    pub(super) fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, Failure> {
+        let read = self.take(name).map(|text| duration::parse(&text)).transpose();
+        read.map_err(|says| Failure::usage(format!("`{name}` in the URL of the store is no duration: {says}")))
     }
 
     /// Removes the parameter `strategy`, and returns the strategy with that name. Accepts the names with `prefix`, too,

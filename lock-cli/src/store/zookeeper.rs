@@ -21,9 +21,9 @@ pub(crate) struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    pub(super) fn read(mut url: Url) -> Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, connect_limit: Duration) -> Result<Self, Failure> {
         url.take_strategy(&["zookeeper"], "")?;
-        let mut options = ZooKeeperOptions::new();
+        let mut options = ZooKeeperOptions::new().with_connect_limit(connect_limit);
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }
@@ -45,10 +45,9 @@ impl ZooKeeper {
         Ok(Self { chroot: url.path.trim_end_matches('/').to_owned(), hosts: url.hosts, options })
     }
 
-    /// Connects within `limit`. The client tries again until then by itself.
-    pub(super) async fn connect(&self, limit: Duration) -> Result<Arc<dyn Backend>> {
-        let options = self.options.clone().with_connect_limit(limit);
+    /// The client tries again by itself, until the connect limit has passed.
+    pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
         let servers = self.hosts.join(",") + &self.chroot;
-        Ok(Arc::new(lock_zookeeper::ZooKeeper::connect_with(&servers, options).await?))
+        Ok(Arc::new(lock_zookeeper::ZooKeeper::connect_with(&servers, self.options.clone()).await?))
     }
 }

@@ -217,7 +217,7 @@ fn postgres_is_checked() {
     assert_eq!((report.finding("test lock").0, report.finding("replication").1), ("ok", "none"));
     assert_eq!(report.finding("wake-up").1, "by messages");
 
-    let pooler = PgBouncer::start(&server).unwrap();
+    let pooler = PgBouncer::builder(&server).default_settings().start().unwrap();
     let report = Report::of(&(pooler.url() + "?pooler=true"));
     assert_eq!((report.dangers(), report.finding("wake-up").1), (vec![], "by polling"));
 

@@ -4,9 +4,12 @@
 
 mod command_line;
 mod doctor;
+mod doctor_consensus;
+mod doctor_redis;
 mod documentation;
 mod hold;
 mod loss;
+mod postgres;
 mod program;
 mod run;
 mod status;

@@ -48,6 +48,22 @@ fn a_single_redis_is_reached_over_tcp_a_socket_and_tls() {
 }
 
 #[test]
+fn the_retention_limits_how_long_redis_remembers_a_name() {
+    let nodes = RedisNodes::start(3).unwrap();
+    let (url, redlock) = (nodes[0].url(), format!("redlock:{}", nodes.urls().join(",")));
+    for (store, strategy) in [(&url, "token"), (&url, "fair"), (&url, "reentrant"), (&redlock, "fenced")] {
+        succeeds(&mut hold(&format!("{store}?strategy={strategy}&retention=10m")));
+        let mut ttls = Vec::new();
+        for node in nodes.iter() {
+            let fences: Vec<String> = node.command(&["KEYS", "*fence*"]).unwrap();
+            ttls.extend(fences.iter().map(|fence| node.command::<i64>(&["TTL", fence]).unwrap()));
+            node.command::<()>(&["FLUSHALL"]).unwrap();
+        }
+        assert!(!ttls.is_empty() && ttls.iter().all(|ttl| (300..=700).contains(ttl)), "{strategy}: {ttls:?}");
+    }
+}
+
+#[test]
 fn a_redis_cluster_is_reached_with_and_without_tls() {
     let cluster = RedisCluster::start().unwrap();
     assert!(has_token(&succeeds(&mut hold(&format!("redis-cluster://{}", hosts(&cluster.urls()))))));
@@ -152,7 +168,7 @@ fn the_first_hasp_that_may_create_tables_in_postgres_does_so() {
     server.query("GRANT SELECT, INSERT, UPDATE, DELETE ON locks.jobs_lease, locks.jobs_waiter TO app").unwrap();
     assert!(has_token(&succeeds(&mut hold(&store))));
 
-    let pooler = PgBouncer::start(&server).unwrap();
+    let pooler = PgBouncer::builder(&server).default_settings().start().unwrap();
     let message = fails(&mut hold(&pooler.url()), USAGE);
     assert!(message.contains("add ?pooler=true to the URL"), "{message}");
     assert!(has_token(&succeeds(&mut hold(&(pooler.url() + "?pooler=true")))));

@@ -1,0 +1,67 @@
+//! What an operator sees of PostgreSQL: blocking transactions, slow logins, and checks that cannot run.
+
+use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::{PgBouncer, PostgresServer};
+use serde_json::{Value, json};
+use sqlx::{Connection as _, Executor as _, PgConnection};
+
+use crate::program::{Outcome, Running, run, status};
+
+fn doctor(store: &str) -> Value {
+    serde_json::from_str(&run(store, "doctor --json").output).unwrap()
+}
+
+#[tokio::test]
+async fn a_transaction_that_keeps_a_lock_is_named_and_can_be_ended() {
+    let server = PostgresServer::start().unwrap();
+    let store = server.url();
+    let (_holder, _input) = Running::hold(&store, "k");
+    let mut connection = PgConnection::connect(&format!("{store}?application_name=shop")).await.unwrap();
+    connection.execute("BEGIN; SELECT FROM hasp_lease FOR KEY SHARE").await.unwrap();
+    let names_it = |text: &str| assert!(text.contains("application \"shop\""), "{text}");
+
+    names_it(&run(&store, "unlock k --force --yes").messages);
+    names_it(&run(&store, "status --all").output);
+    names_it(status(&store, "k")["blocked_by"].as_str().unwrap());
+    names_it(&run(&store, "hold k --no-wait").messages);
+
+    let Outcome { code, messages, .. } = run(&store, "unlock k --force --yes");
+    assert!(code == 0 && messages.contains("`k` is free"), "{messages}");
+    assert_eq!(status(&store, "k")["held"], false);
+    connection.execute("COMMIT").await.unwrap_err();
+}
+
+#[test]
+fn the_connect_limit_and_the_retention_can_be_set() {
+    let server = PostgresServer::start().unwrap();
+    assert_eq!(run(&server.url(), "status k").code, 0);
+    server.query("INSERT INTO hasp_lease VALUES ('old', NULL, 1, now(), now() - interval '2h')").unwrap();
+    assert_eq!(run(&(server.url() + "?retention=1h"), "status k").code, 0);
+    assert!(server.query("SELECT name FROM hasp_lease").unwrap().is_empty());
+    for (parameter, arguments) in [("?retention=5", ""), ("?retention=5s", ""), ("", " --connect-limit 0s")] {
+        assert_eq!(run(&(server.url() + parameter), &format!("status k{arguments}")).code, 64, "{parameter}");
+    }
+
+    let proxy = Proxy::start_opaque(server.addr()).unwrap();
+    proxy.black_hole();
+    let Outcome { code, messages, .. } = run(&server.url_at(proxy.addr()), "run k --connect-limit 1200ms -- true");
+    assert!(code == 69 && messages.contains("within 1.2s") && messages.contains("--connect-limit"), "{messages}");
+}
+
+#[test]
+fn the_doctor_looks_behind_a_pooler_and_says_what_it_could_not_check() {
+    let server = PostgresServer::start().unwrap();
+    let pooler = PgBouncer::builder(&server).default_settings().start().unwrap();
+    let report = doctor(&(pooler.url() + "?pooler=true"));
+    assert_eq!((&report["endangers_locks"], &report["unchecked"]), (&json!(true), &json!([])), "{report}");
+
+    let proxy = Proxy::start_postgres(server.addr()).unwrap();
+    let _cut = proxy.when(Request::any().with_part("'fsync'")).cut();
+    let report = doctor(&server.url_at(proxy.addr()));
+    assert!(report["unchecked"].as_array().unwrap().contains(&json!("persistence")), "{report}");
+    assert!(report["guarantees"]["postgres-lease"].as_str().unwrap().contains("not checked: clock, persistence"));
+
+    server.query("CREATE ROLE app LOGIN; GRANT ALL ON hasp_lease, hasp_waiter TO app").unwrap();
+    let table = run(&server.url_as("app"), "doctor").output;
+    assert!(table.lines().any(|line| line.starts_with("UNKNOWN") && line.contains("transactions")), "{table}");
+}
