@@ -3,16 +3,16 @@
 use std::io;
 use std::net::SocketAddr;
 
-use lock_core::ErrorKind;
-use lock_core::backend::{Backend, Renew};
+use lock_core::backend::Backend;
+use lock_core::{ErrorKind, LockKey};
 use lock_etcd::{Etcd, EtcdOptions};
 use lock_testkit::fault::Proxy;
-use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim};
+use lock_testkit::support::{TEST_LIMIT, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::Code;
 
-use crate::fixture::{one, secs};
+use crate::fixture::one;
 
 #[tokio::test]
 async fn a_member_that_keeps_failing_is_left() {
@@ -21,7 +21,8 @@ async fn a_member_that_keeps_failing_is_left() {
     let proxies = [(); 2].map(|()| Proxy::start_opaque(member).unwrap());
     let urls = proxies.each_ref().map(|proxy| format!("http://{}", proxy.addr()));
     let etcd = Etcd::connect_with(urls, EtcdOptions::new().with_request_limit(TEST_LIMIT)).await.unwrap();
-    let held = acquire(&etcd, &renewed_claim("a", secs(120))).await;
+    // The client has no lease, because the watch on its leases would move it to another endpoint too.
+    let key = LockKey::new("a").unwrap();
     for (code, words) in [
         (Code::Unknown, "not a primary lessor"),
         (Code::FailedPrecondition, "etcdserver: rpc not supported for learner"),
@@ -33,20 +34,20 @@ async fn a_member_that_keeps_failing_is_left() {
         (Code::Unimplemented, "new words"),
         (Code::Unauthenticated, "etcdserver: invalid auth token"),
     ] {
-        let failing = failing_member(code, words).await;
-        // The client is at one of the two, and then at the other.
-        for proxy in &proxies {
-            proxy.set_server(failing);
-            proxy.cut_connections();
-            // The first renewal may end with the cut connection, so the failing member is tried in both rounds.
-            eventually(&format!("the lock is renewed after {code:?}: {words}"), async || {
-                let renewed = etcd.renew(&[Renew::new(&held, held.ttl)]).await.remove(0);
-                renewed.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}")).is_ok()
-            })
+        let [wrong, right] = &proxies;
+        wrong.set_server(failing_member(code, words).await);
+        // The client cannot avoid the failing member while the other one is down.
+        right.refuse_connections();
+        proxies.iter().for_each(Proxy::cut_connections);
+        eventually(&format!("the client gets {code:?}: {words}"), async || {
+            let error = etcd.inspect(&key).await.unwrap_err();
+            assert!(code != Code::Unknown || error.kind() == ErrorKind::Unavailable, "it ends a wait: {error}");
+            error.to_string().contains(words)
+        })
+        .await;
+        right.accept_connections().unwrap();
+        eventually(&format!("the client leaves after {code:?}: {words}"), async || etcd.inspect(&key).await.is_ok())
             .await;
-            proxy.set_server(member);
-            proxy.cut_connections();
-        }
     }
 }
 

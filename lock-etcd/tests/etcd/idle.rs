@@ -9,7 +9,7 @@ use lock_core::{ErrorKind, Moment, Release};
 use lock_etcd::{Etcd, EtcdOptions};
 use lock_testkit::EtcdMember;
 use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{Waiter, acquire, eventually, renewed_claim};
+use lock_testkit::support::{Waiter, acquire, eventually, renewed_claim, soon};
 
 use crate::fixture::{etcd, one, secs};
 
@@ -95,11 +95,13 @@ async fn a_lost_event_delays_a_waiter_by_eight_seconds_at_most() {
     let waiting = through(&proxy, Duration::from_secs(5)).await;
     let held = acquire(&holder, &renewed_claim("a", secs(300))).await;
     let waiter = Waiter::start(Arc::clone(&waiting), renewed_claim("a", secs(300))).await;
-    eventually("the waiter watches", async || proxy.count("Watch") >= 2).await;
+    // Each client also watches its leases.
+    let watches = || cluster.member(0).metric("etcd_debugging_mvcc_watcher_total").unwrap();
+    eventually("the server has the waiter's watch", async || watches() >= 3.0).await;
     let swallowed = proxy.when_pushed(Request::command("Watch").with_part("hasp/a/")).discard();
     let released = Moment::now();
     assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
-    swallowed.seen().await;
+    soon(swallowed.seen()).await;
     let grant = waiter.granted().await;
     let waited = Moment::now().saturating_duration_since(released);
     assert!(waited < MAX_FLOOR + Duration::from_millis(500), "{waited:?}");

@@ -1,10 +1,11 @@
-//! What a name for each order leaves behind. The server removes no path here, because it looks only once a minute.
+//! What a name for each order leaves behind.
 
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 use lock_core::Release;
 use lock_core::backend::Backend;
+use lock_testkit::ZooKeeperEnsemble;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire_with_retries, eventually};
 use lock_zookeeper::{Naming, ZooKeeperOptions};
@@ -17,7 +18,7 @@ const LEFT: usize = 33;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_deletes_its_own_empty_containers_and_no_other_path() {
-    let fixture = Fixture::new();
+    let fixture = without_removals();
     let (hosts, admin) = (fixture.ensemble.hosts(), fixture.admin().await);
     let kazoo = open(&hosts, patient().with_prefix("/kazoo").with_naming(Naming::Kazoo)).await;
     use_names(&kazoo, "order", 2 * LEFT).await;
@@ -42,8 +43,8 @@ async fn a_client_deletes_its_own_empty_containers_and_no_other_path() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_deletion_of_a_path_takes_no_lock_away() {
-    let fixture = Fixture::new();
-    let proxy = Proxy::start_zookeeper(fixture.ensemble.addr(0)).unwrap();
+    let fixture = without_removals();
+    let proxy = &fixture.proxy;
     let (ours, theirs) = (open(&proxy.addr().to_string(), patient()).await, fixture.direct().await);
     use_names(&ours, "first", LEFT).await;
     let late = proxy.when(Request::command("delete").with_argument("/hasp/late")).hold_request();
@@ -56,6 +57,14 @@ async fn a_late_deletion_of_a_path_takes_no_lock_away() {
     let admin = fixture.admin().await;
     eventually("the path is deleted", async || admin.check_stat("/hasp/late").await.unwrap().is_none()).await;
     make_path(&ours, "late").await;
+}
+
+/// A server that removes no empty container while the test runs.
+fn without_removals() -> Fixture {
+    let builder = ZooKeeperEnsemble::builder(1).property("znode.container.checkIntervalMs", "3600000");
+    let ensemble = builder.start().expect("ZooKeeper starts");
+    let proxy = Proxy::start_zookeeper(ensemble.addr(0)).expect("a proxy starts");
+    Fixture { ensemble, proxy }
 }
 
 fn patient() -> ZooKeeperOptions {
