@@ -135,7 +135,9 @@ async fn a_connection_that_was_silent_renews_again_if_the_server_accepts_no_othe
     let (sentinel, cluster) = (RedisSentinel::start().unwrap(), RedisCluster::start().unwrap());
     let holders = Holder::each(&sentinel, &cluster, Duration::ZERO).await;
     join_all(holders.iter().map(async |holder| {
-        holder.network.each(Proxy::refuse_connections);
+        // The sentinels stay reachable, because they must confirm the master.
+        let is_sentinel = |proxy: &&Proxy| sentinel.sentinels().iter().any(|one| one.addr() == proxy.server());
+        holder.network.proxies.iter().filter(|proxy| !is_sentinel(proxy)).for_each(Proxy::refuse_connections);
         holder.stall().await;
         holder.until_renewed().await;
     }))
@@ -202,7 +204,11 @@ async fn a_former_master_gets_no_request_over_a_connection_or_a_login_that_was_s
         soon(held.seen()).await;
         sentinel.set_server(naming(new.addr().port()).await);
         sleep(LIMIT).await;
+        // The former master answers before the sentinel does.
+        let slow = sentinel.when(Request::command("SENTINEL")).every_time().hold_reply();
         held.release();
+        try_lock("late").await.unwrap_err();
+        slow.release();
         for _ in 0..3 {
             sleep(millis(100)).await;
             try_lock("late").await.unwrap_err();

@@ -77,9 +77,11 @@ impl Connector {
         // The sentinels get half of the limit, so that time is left to connect to the master.
         let client = sentinels.master(&self.options, limit / 2).await?;
         let is_at = |link: &Link, client: &Client| link.server == address::name(client.get_connection_info().addr());
-        // A former master must get no request, even if it answers again before the new one does.
-        if let Some(old) = old.upgrade().filter(|old| !is_at(old, &client)) {
-            self.shared.discard(&old);
+        match old.upgrade() {
+            Some(old) if is_at(&old, &client) => old.trust_if_recovered(),
+            // A former master must get no request, even if it answers again before the new one does.
+            Some(old) => self.shared.discard(&old),
+            None => {}
         }
         let outdated_at = Moment::now().saturating_add(self.options.request_limit);
         let mut link = self.open(client, limit).await?;

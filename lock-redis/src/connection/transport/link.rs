@@ -88,8 +88,8 @@ impl Link {
         });
     }
 
-    /// Lets requests use the connection again if it has recovered. Returns whether they may use it.
-    pub(crate) fn trust_again(&self) -> bool {
+    /// Lets requests use the connection again if it has recovered.
+    pub(crate) fn trust_if_recovered(&self) {
         self.health.send_if_modified(|health| {
             let has_recovered = *health == Health::Recovered;
             if has_recovered {
@@ -97,13 +97,17 @@ impl Link {
             }
             has_recovered
         });
-        self.is_trusted() && !self.liveness.has_ended()
     }
 
     /// Waits until the connection is no longer silent.
-    pub(crate) async fn answering(&self) {
+    pub(crate) async fn until_answering(&self) {
         let mut health = self.health.subscribe();
         health.wait_for(|health| *health != Health::Silent).await.expect("this link has a sender");
+    }
+
+    pub(crate) async fn until_trusted(&self) {
+        let mut health = self.health.subscribe();
+        health.wait_for(|health| matches!(health, Health::Trusted(_))).await.expect("this link has a sender");
     }
 
     pub(crate) fn idle(&self) -> MutexGuard<'_, Vec<Session>> {

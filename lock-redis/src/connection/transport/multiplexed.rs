@@ -164,11 +164,22 @@ impl Multiplexed {
         Box::pin(async move {
             let silent = self.shared().alive().filter(|link| !link.is_trusted());
             let connect = |limit| self.connector.attempt(silent.as_ref(), limit);
-            let recovered = || silent.clone().filter(|link| link.trust_again());
+            // Under Sentinel the attempt decides that, when the sentinels have answered.
+            let fallback = silent.as_ref().filter(|_| matches!(self.server(), Server::At(_)));
+            let recovered = || {
+                if let Some(link) = fallback {
+                    link.trust_if_recovered();
+                }
+                self.trusted()
+            };
             let recovering = async {
-                // A new connection has priority, because the address may lead to another server by now.
-                sleep(limit / 2).await;
-                silent.as_ref()?.answering().await;
+                if let Some(link) = fallback {
+                    // A new connection has priority, because the address may lead to another server by now.
+                    sleep(limit / 2).await;
+                    link.until_answering().await;
+                } else {
+                    silent.as_ref()?.until_trusted().await;
+                }
                 recovered()
             };
             tokio::select! {
