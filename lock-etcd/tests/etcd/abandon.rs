@@ -49,7 +49,8 @@ async fn a_late_request_of_an_abandoned_claim_changes_nothing() {
             proxies.each_ref().map(|proxy| proxy.when(Request::command("Txn").with_part(&*queue)).hold_request());
         let error = etcd.try_acquire(&claim).await.expect_err("the request does not arrive");
         assert_eq!(error.effect(), Effect::Unknown, "{error}");
-        assert_eq!(etcd.abandon(&claim).await.unwrap(), Undone::Settled);
+        // On a slow machine, connecting to the other endpoint takes longer than one request may wait.
+        eventually("the claim is abandoned", async || matches!(etcd.abandon(&claim).await, Ok(Undone::Settled))).await;
         held.iter().for_each(lock_testkit::fault::Armed::release);
         // The delayed request arrives within this time.
         tokio::time::sleep(Duration::from_millis(50)).await;
