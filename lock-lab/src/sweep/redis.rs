@@ -202,7 +202,10 @@ impl Redis {
             let port = new.port().to_string();
             let mut command = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "KEYS"];
             command.extend(keys.iter().map(String::as_str).filter(selects));
-            old.command::<()>(&command)?;
+            // Without a key, Redis 8.8 takes the empty text for one, and redirects to its slot.
+            if keys.iter().map(String::as_str).any(|key| selects(&key)) {
+                old.command::<()>(&command)?;
+            }
             Ok(keys.is_empty())
         };
         set(new, "IMPORTING", old)?;
