@@ -26,7 +26,8 @@ pub(crate) struct Sweep {
     /// also pooler.
     #[arg(long, value_name = "WAY")]
     via: Option<String>,
-    /// Only this plot: free, queue, extend, cancel, release-after or expiry; for postgres-lease also fence or late-fence.
+    /// Only this plot: free, queue, extend, cancel, release-after or expiry; for postgres-lease also fence or
+    /// late-fence; for Redlock also missing-vote.
     #[arg(long, value_name = "NAME", conflicts_with = "case")]
     plot: Option<Case>,
     /// How many disturbances a run has at most: 1 or 2 [default: 1].

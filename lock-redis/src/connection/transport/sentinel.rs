@@ -52,7 +52,8 @@ impl Sentinels {
                 Ok(Some(address)) => {
                     // If the first answer is late, logins are slow, and the others get the same time after it.
                     let now = Moment::now();
-                    decide_at.get_or_insert(if now < usual_end { usual_end } else { now.saturating_add(patience) });
+                    let end = if now < usual_end { usual_end } else { now.saturating_add(patience) };
+                    decide_at.get_or_insert(end);
                     let votes = votes.entry(address.clone()).or_default();
                     *votes += 1;
                     if *votes > self.sentinels.len() / 2 {
