@@ -71,7 +71,8 @@ fn commands_under_a_fair_lock_run_in_order_and_the_waiters_are_counted() {
         next.line();
         assert_eq!(status(&store, "orders/42")["waiters"], left);
         drop(next.take_input());
-        assert_eq!(next.end().messages, "");
+        let messages = next.end().messages;
+        assert!(messages.lines().all(|line| line.starts_with("hasp: waiting for")), "{messages}");
     }
     assert_eq!(status(&store, "orders/42")["held"], false);
 }

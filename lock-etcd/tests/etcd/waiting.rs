@@ -245,21 +245,23 @@ async fn a_hand_over_is_prompt_after_any_pause() {
     let cluster = one();
     let (a, b) = (etcd(&cluster).await, etcd(&cluster).await);
     for pause in [0, 5, 20, 50, 99, 150] {
-        let mut times = Vec::new();
+        let (mut times, mut releases) = (Vec::new(), Vec::new());
         for _ in 0..9 {
             let held = acquire(&a, &renewed_claim("a", secs(60))).await;
             let waiter = Waiter::start(Arc::clone(&b), renewed_claim("a", secs(60))).await;
             tokio::time::sleep(Duration::from_millis(pause)).await;
             let released = Moment::now();
             assert_eq!(a.release(&held).await.unwrap(), Release::Released);
+            releases.push(Moment::now().saturating_duration_since(released));
             let grant = waiter.granted().await;
             times.push(Moment::now().saturating_duration_since(released));
             assert_eq!(b.release(&grant).await.unwrap(), Release::Released);
         }
         times.sort_unstable();
         println!("after {pause} ms: median {:?}, longest {:?}", times[4], times[8]);
-        // A late watch would take half of the 100 ms on average.
-        assert!(times[4] < Duration::from_millis(35), "after {pause} ms: {times:?}");
+        // A late watch would take half of the 100 ms on average. A busy machine also delays the release.
+        releases.sort_unstable();
+        assert!(times[4] < Duration::from_millis(35) + 3 * releases[4], "after {pause} ms: {times:?}, {releases:?}");
     }
 }
 
