@@ -15,6 +15,8 @@ async fn a_vote_that_a_release_does_not_reach_ends_with_its_ttl() {
     let ttl = millis(6_000);
     let grant = acquire(&redlock, &fixed_claim("a", ttl)).await;
     eventually("every node has voted", async || fixture.holding("a") == 5).await;
+    // Wait for the replies to all votes. The round would undo a vote whose reply is lost, before its ttl ends.
+    soon(redlock.close()).await.unwrap();
     fixture.proxies[4].refuse_connections();
     fixture.proxies[4].cut_connections();
     let (answer, took) = timed(redlock.release(&grant)).await;
