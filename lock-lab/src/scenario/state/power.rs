@@ -25,7 +25,7 @@ pub(super) const KILL: Scenario = Scenario {
     title: "a Redis server with appendfsync everysec is killed",
     steps: &[
         "A acquires the lock with a long lease on a Redis with an append-only file. (Redlock: on two of three.)",
-        "The server is killed at once, and restarts. (Redlock: one of A's two servers.)",
+        "The server is killed when it has written the lock, and restarts. (Redlock: one of A's two servers.)",
         "B can reach every server, and tries to acquire the lock, which A still holds.",
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
@@ -34,7 +34,10 @@ pub(super) const KILL: Scenario = Scenario {
         (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
         (
             Kind::ONE_REDIS,
-            Holds("the kernel had the write before A got its answer, so the write survives the end of the process"),
+            Holds(
+                "the kernel had the write, so it survives the process; but during a sync, Redis answers up to two \
+                 seconds before it writes",
+            ),
         ),
         (Kind::REDLOCKS, Holds("the server still has A's lock after the restart")),
         (Kind::ADVISORY, CannotApply(IN_MEMORY)),
@@ -99,6 +102,9 @@ async fn play(case: &Case<'_>, fsync: &str, crash: Crash) -> Result<(), Failure>
     let server = &servers.faulty.server;
     let _a = servers.holder(case).await?;
     let folder: (String, String) = server.command(&["CONFIG", "GET", "dir"])?;
+    // With `everysec`, Redis postpones the write while a sync runs, and answers nevertheless.
+    let has_written = || Ok(server.command::<String>(&["INFO", "persistence"])?.contains("aof_buffer_length:0\r"));
+    case.until("the server had written the lock", has_written).await?;
     server.kill()?;
     if crash == Crash::Power && fsync != "always" {
         log_action_on_store("the power failure loses what was not on the disk");
