@@ -82,12 +82,19 @@ async fn take_turns(run: &Run<'_>, clients: &[Arc<Connected>], tasks: u32) -> Re
 /// One round of one task, with `ms` milliseconds added to each round trip. All subjects run at the same time, because
 /// they wait for most of it.
 pub(super) async fn round_on_a_slow_network(run: &Run<'_>, ms: u32) -> Result<Round, Failure> {
+    /// The round trips are counted from the shortest pair without the delay. The first ones also load scripts and
+    /// open connections, so on a busy machine a few are not enough.
+    const FAST_PAIRS: usize = 10;
+
     let added = Duration::from_millis(ms.into());
     try_join_all(run.subjects.iter().map(|subject| async move {
         let through = run.stores.proxied(subject.store(), &Memory::new())?;
         let client = Arc::new(subject.connect(&through.endpoint).await?);
         let key = [subject.key(run.stores, "slow")];
-        let fast = client.pairs(&key, run.time() / 4).await?;
+        let mut fast = client.pairs(&key, run.time() / 4).await?;
+        while fast.len() < FAST_PAIRS {
+            fast.append(client.pairs(&key, Duration::ZERO).await?);
+        }
         through.delay(Proxied::ALL, added);
         let slow = client.pairs(&key, run.time()).await?;
         let trips = slow.shortest().saturating_sub(fast.shortest()).div_duration_f64(added);
