@@ -7,6 +7,8 @@ mod clock;
 mod etcd;
 mod finding;
 mod lock;
+#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+mod plain_text;
 #[cfg(feature = "postgres")]
 mod postgres;
 #[cfg(feature = "redis")]
@@ -21,7 +23,7 @@ use tracing::subscriber::NoSubscriber;
 
 use self::finding::{Finding, Report};
 use crate::failure::Failure;
-use crate::store::{Kind, StoreOptions};
+use crate::store::{Kind, Store, StoreOptions};
 use crate::{output, runtime};
 
 const HELP: &str = "\
@@ -62,7 +64,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     runtime::block_on(async {
         // The report contains what the connection would warn of.
         let connected = store.connect().with_subscriber(NoSubscriber::new()).await;
-        let (mut findings, strategies) = check_servers(&store.kind, connected.as_deref().ok()).await;
+        let (mut findings, strategies) = check_servers(&store, connected.as_deref().ok()).await;
         match connected {
             Ok(backend) => {
                 findings.extend(lock::check(&backend).await);
@@ -82,19 +84,21 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
 
 /// What the servers tell, and the strategies that can use them. There is no `backend` if it could not connect.
 async fn check_servers(
-    kind: &Kind,
+    store: &Store,
     backend: Option<&dyn Backend>,
 ) -> (Vec<Finding>, &'static [(&'static str, &'static str)]) {
-    match kind {
+    match &store.kind {
         #[cfg(feature = "redis")]
-        Kind::Redis(store) => (redis::check(&store.server, backend).await, redis::STRATEGIES),
+        Kind::Redis(kind) => (redis::check(&kind.server, backend, store.connect_limit).await, redis::STRATEGIES),
         #[cfg(feature = "redis")]
-        Kind::Redlock(store) => (redis::check_redlock(&store.nodes).await, redis::REDLOCK_STRATEGIES),
+        Kind::Redlock(kind) => {
+            (redis::check_redlock(&kind.nodes, store.connect_limit).await, redis::REDLOCK_STRATEGIES)
+        }
         #[cfg(feature = "etcd")]
-        Kind::Etcd(store) => (etcd::check(&store.endpoints, &store.options).await, etcd::STRATEGIES),
+        Kind::Etcd(kind) => (etcd::check(&kind.endpoints, &kind.options).await, etcd::STRATEGIES),
         #[cfg(feature = "postgres")]
-        Kind::Postgres(store) => (postgres::check(&store.url, &store.options).await, postgres::STRATEGIES),
+        Kind::Postgres(kind) => (postgres::check(&kind.url, &kind.options).await, postgres::STRATEGIES),
         #[cfg(feature = "zookeeper")]
-        Kind::ZooKeeper(store) => (zookeeper::check(&store.hosts).await, zookeeper::STRATEGIES),
+        Kind::ZooKeeper(kind) => (zookeeper::check(&kind.hosts, store.connect_limit).await, zookeeper::STRATEGIES),
     }
 }

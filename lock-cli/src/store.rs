@@ -149,7 +149,7 @@ pub(crate) struct Store {
     /// One, or the nodes of a Redlock.
     urls: Vec<Url>,
     is_redlock: bool,
-    connect_limit: Duration,
+    pub(crate) connect_limit: Duration,
     pub(crate) kind: Kind,
 }
 

@@ -163,6 +163,7 @@ impl CreatedPaths {
                     if stat.num_children == 0 && (is_idle || is_closed) { unused.push(path) } else { due.push(path) }
                 }
                 Err(error) if !is_answer(&error) => due.push(path),
+                // The path is gone, another client has created it anew, or this user may not read it.
                 Ok(_) | Err(_) => {}
             }
         }

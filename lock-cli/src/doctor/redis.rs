@@ -3,6 +3,8 @@
 mod fences;
 mod server;
 
+use std::time::Duration;
+
 use futures_util::future::{join_all, select_ok};
 use lock_core::backend::{Backend, WakeUp};
 use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResult, cmd};
@@ -24,29 +26,29 @@ pub(super) const REDLOCK_STRATEGIES: &[(&str, &str)] = &[
     ("redlock-plain", "there are no fencing tokens, so a late write of an earlier holder cannot be refused"),
 ];
 
-pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>) -> Vec<Finding> {
+pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>, connect_limit: Duration) -> Vec<Finding> {
     let mut findings = match address {
-        Address::At(url) => check_single(url).await,
-        Address::Cluster(urls) => check_cluster(urls).await,
-        Address::Under { sentinels, master } => check_sentinel(sentinels, master).await,
+        Address::At(url) => check_single(url, connect_limit).await,
+        Address::Cluster(urls) => check_cluster(urls, connect_limit).await,
+        Address::Under { sentinels, master } => check_sentinel(sentinels, master, connect_limit).await,
     };
     findings.push(backend.map_or_else(|| Finding::unchecked("wake-up", "there is no connection"), check_wake_up));
     findings
 }
 
-async fn check_single(url: &str) -> Vec<Finding> {
-    let server = async { Server::ask(&Client::open(url)?).await };
+async fn check_single(url: &str, connect_limit: Duration) -> Vec<Finding> {
+    let server = async { Server::ask(&Client::open(url)?, connect_limit).await };
     server.await.map_or_else(|error| vec![unreachable("this server", &error)], |server| server.findings(Place::Alone))
 }
 
 /// Checks each master of a cluster.
-async fn check_cluster(urls: &[String]) -> Vec<Finding> {
-    match select_ok(urls.iter().map(|url| Box::pin(masters(url)))).await {
+async fn check_cluster(urls: &[String], connect_limit: Duration) -> Vec<Finding> {
+    match select_ok(urls.iter().map(|url| Box::pin(masters(url, connect_limit)))).await {
         Ok(((mut findings, masters), _others)) => {
             if masters.is_empty() {
                 findings.extend(Server::unknown("the cluster names no master"));
             }
-            findings.extend(check_each(&masters, Place::InCluster).await);
+            findings.extend(check_each(&masters, Place::InCluster, connect_limit).await);
             findings
         }
         Err(error) => without_topology(&format!("CLUSTER NODES failed: {}", reason(&error))),
@@ -59,9 +61,9 @@ fn without_topology(why: &str) -> Vec<Finding> {
 }
 
 /// Asks a node for the masters of its cluster.
-async fn masters(url: &str) -> RedisResult<(Vec<Finding>, Vec<Client>)> {
+async fn masters(url: &str, connect_limit: Duration) -> RedisResult<(Vec<Finding>, Vec<Client>)> {
     let client = Client::open(url)?;
-    let mut connection = connect(&client).await?;
+    let mut connection = connect(&client, connect_limit).await?;
     let nodes: String = cmd("CLUSTER").arg("NODES").query_async(&mut connection).await?;
     let (mut masters, mut replicas, mut failed, mut findings) = (Vec::new(), 0, Vec::new(), Vec::new());
     for node in nodes.lines() {
@@ -100,13 +102,13 @@ async fn masters(url: &str) -> RedisResult<(Vec<Finding>, Vec<Client>)> {
 }
 
 /// Checks the sentinels, and the master that they name.
-async fn check_sentinel(sentinels: &[String], master: &str) -> Vec<Finding> {
+async fn check_sentinel(sentinels: &[String], master: &str, connect_limit: Duration) -> Vec<Finding> {
     let settings = match Client::open(master) {
         Ok(settings) => settings,
         Err(error) => return vec![unreachable("the master", &error)],
     };
     let name = address_of(&settings).0;
-    let answers = join_all(sentinels.iter().map(|url| ask_sentinel(url, &name))).await;
+    let answers = join_all(sentinels.iter().map(|url| ask_sentinel(url, &name, connect_limit))).await;
     let (named, silent): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
     let mut addresses: Vec<_> = named.into_iter().flatten().collect();
     let silent: Vec<_> = silent.into_iter().filter_map(Result::err).collect();
@@ -131,22 +133,22 @@ async fn check_sentinel(sentinels: &[String], master: &str) -> Vec<Finding> {
     findings.extend(silent.first().map(|error| unreachable("a sentinel", error)));
     for address in addresses {
         match client_at(&settings, &address) {
-            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel).await),
+            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel, connect_limit).await),
             Err(error) => findings.push(unreachable(&address, &error)),
         }
     }
     findings
 }
 
-async fn ask_sentinel(url: &str, master: &str) -> RedisResult<String> {
-    let mut connection = connect(&Client::open(url)?).await?;
+async fn ask_sentinel(url: &str, master: &str, connect_limit: Duration) -> RedisResult<String> {
+    let mut connection = connect(&Client::open(url)?, connect_limit).await?;
     let address: (String, u16) =
         cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(master).query_async(&mut connection).await?;
     Ok(format!("{}:{}", address.0, address.1))
 }
 
 /// Checks the nodes of a Redlock, and that their clocks agree.
-pub(super) async fn check_redlock(urls: &[String]) -> Vec<Finding> {
+pub(super) async fn check_redlock(urls: &[String], connect_limit: Duration) -> Vec<Finding> {
     let clients: RedisResult<Vec<_>> = urls.iter().map(|url| Client::open(url.as_str())).collect();
     let clients = match clients {
         Ok(clients) => clients,
@@ -167,13 +169,15 @@ pub(super) async fn check_redlock(urls: &[String]) -> Vec<Finding> {
         _ => Finding::ok("topology", found, format!("a majority decides, so {spare} may fail")),
     };
     let mut findings = vec![topology];
-    findings.extend(check_each(&clients, Place::InRedlock).await);
+    findings.extend(check_each(&clients, Place::InRedlock, connect_limit).await);
     findings
 }
 
 /// Checks several servers at once.
-async fn check_each(clients: &[Client], place: Place) -> Vec<Finding> {
-    let asked = join_all(clients.iter().map(async |client| (address_of(client), Server::ask(client).await))).await;
+async fn check_each(clients: &[Client], place: Place, connect_limit: Duration) -> Vec<Finding> {
+    let asked =
+        join_all(clients.iter().map(async |client| (address_of(client), Server::ask(client, connect_limit).await)))
+            .await;
     let clocks: Vec<_> =
         asked.iter().filter_map(|(_, server)| server.as_ref().ok()?.clock_ahead.clone().ok()).collect();
     let of_servers = asked.into_iter().map(|((host, port), server)| {

@@ -4,14 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use super::finding::Finding;
-
-/// How long a server may take to answer.
-const LIMIT: Duration = Duration::from_secs(2);
+use super::plain_text;
 
 /// From how many nodes on their number is reported. If they are the paths of locks, their list has about 2 MB, which is
 /// more than a Java client reads.
@@ -27,9 +22,9 @@ const CHECKS: [&str; 4] = ["topology", "version", "nodes", "persistence"];
 pub(super) const STRATEGIES: &[(&str, &str)] =
     &[("zookeeper", "waiters get it in the order of their arrival, and fencing tokens always grow")];
 
-pub(super) async fn check(hosts: &[String]) -> Vec<Finding> {
+pub(super) async fn check(hosts: &[String], connect_limit: Duration) -> Vec<Finding> {
     let (mut answers, mut findings) = (Vec::new(), Vec::new());
-    for (host, answer) in hosts.iter().zip(join_all(hosts.iter().map(|host| state(host))).await) {
+    for (host, answer) in hosts.iter().zip(join_all(hosts.iter().map(|host| state(host, connect_limit))).await) {
         match answer {
             Ok(answer) => answers.push(answer),
             Err(why) => findings.push(
@@ -105,24 +100,15 @@ fn nodes(count: Option<u64>) -> Finding {
 }
 
 /// The state of a server, or why it reports none.
-async fn state(host: &str) -> Result<String, String> {
-    let answer = timeout(LIMIT, ask(host)).await.map_err(|_elapsed| format!("no answer within {LIMIT:?}"))?;
-    let answer = answer.map_err(|error| error.to_string())?;
+async fn state(host: &str, connect_limit: Duration) -> Result<String, String> {
+    // The only command of this kind that a server allows by default.
+    let answer = plain_text::ask(host, "srvr", connect_limit).await?;
     if answer.contains(VERSION) {
         return Ok(answer);
     }
     // Such as "This ZooKeeper instance is not currently serving requests".
     let words: String = answer.chars().take_while(|letter| !letter.is_control()).take(100).collect();
     Err(if words.is_empty() { "no answer to `srvr`".to_owned() } else { words })
-}
-
-/// Sends the only command of this kind that a server allows by default.
-async fn ask(host: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(host).await?;
-    stream.write_all(b"srvr").await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
 }
 
 #[cfg(test)]

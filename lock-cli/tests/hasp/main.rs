@@ -5,6 +5,7 @@
 mod command_line;
 mod doctor;
 mod doctor_consensus;
+mod doctor_logins;
 mod doctor_redis;
 mod documentation;
 mod hold;

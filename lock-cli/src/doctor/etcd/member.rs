@@ -8,11 +8,12 @@ use lock_etcd::EtcdOptions;
 use tokio::time::timeout;
 
 /// How long a member may take to answer once it is connected.
-pub(super) const LIMIT: Duration = Duration::from_secs(2);
+const LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) struct Member {
     pub(super) host: String,
     pub(super) is_tls: bool,
+    pub(super) connect_limit: Duration,
     pub(super) client: Client,
     pub(super) status: StatusResponse,
 }
@@ -23,7 +24,8 @@ impl Member {
         let connecting = async {
             let mut client = Client::connect([endpoint], Some(options.client.clone())).await?;
             let status = client.status().await?;
-            Ok(Self { host: host(endpoint), is_tls: endpoint.starts_with("https://"), client, status })
+            let is_tls = endpoint.starts_with("https://");
+            Ok(Self { host: host(endpoint), is_tls, connect_limit: options.connect_limit, client, status })
         };
         within(options.connect_limit, connecting).await
     }
@@ -43,7 +45,7 @@ pub(super) fn host(endpoint: &str) -> String {
 }
 
 /// The server's words, or the innermost error of the connection.
-pub(super) fn reason(error: &ClientError) -> String {
+fn reason(error: &ClientError) -> String {
     let ClientError::GRpcStatus(status) = error else { return error.to_string() };
     let cause = std::iter::successors(status.source(), |error| Error::source(*error)).last();
     cause.map_or_else(|| status.message().to_owned(), ToString::to_string)

@@ -1,12 +1,10 @@
 //! Whether etcd has room for more locks. It keeps every write until that is compacted.
 
 use etcd_client::{AlarmAction, AlarmType, Error as ClientError, GetOptions, ResponseHeader};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
 
 use super::super::finding::Finding;
-use super::member::{LIMIT, Member, reason};
+use super::super::plain_text;
+use super::member::Member;
 
 /// From which share of the quota on the size is reported, in percent.
 const NEARLY_FULL: i64 = 70;
@@ -94,21 +92,12 @@ async fn quota_of(member: &Member) -> Result<i64, String> {
     if member.is_tls {
         return Err("before 3.6 only its metrics have it, and they are not read over TLS".to_owned());
     }
-    let metrics =
-        timeout(LIMIT, metrics(&member.host)).await.map_err(|_elapsed| format!("no answer within {LIMIT:?}"))?;
-    let metrics = metrics.map_err(|error| reason(&error.into()))?;
+    let question = format!("GET /metrics HTTP/1.0\r\nHost: {}\r\n\r\n", member.host);
+    let metrics = plain_text::ask(&member.host, &question, member.connect_limit).await?;
     let value = metrics.lines().find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "));
     // Written like 2.147483648e+09.
     let bytes = value.and_then(|value| format!("{:.0}", value.trim().parse::<f64>().ok()?).parse().ok());
     bytes.filter(|bytes| *bytes > 0).ok_or_else(|| "its metrics name none".to_owned())
-}
-
-async fn metrics(host: &str) -> std::io::Result<String> {
-    let mut stream = TcpStream::connect(host).await?;
-    stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    Ok(answer)
 }
 
 #[cfg(test)]

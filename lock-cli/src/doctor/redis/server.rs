@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-use lock_redis::ConnectionOptions;
 use lock_redis::redis::aio::MultiplexedConnection;
 use lock_redis::redis::{AsyncConnectionConfig, Client, RedisResult, cmd};
 
@@ -47,8 +46,8 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn ask(client: &Client) -> RedisResult<Self> {
-        let mut connection = connect(client).await?;
+    pub(super) async fn ask(client: &Client, connect_limit: Duration) -> RedisResult<Self> {
+        let mut connection = connect(client, connect_limit).await?;
         let asked = unix_ms();
         let time = known("TIME", cmd("TIME").query_async::<(i64, i64)>(&mut connection).await);
         let answered = unix_ms();
@@ -150,7 +149,7 @@ impl Server {
     }
 
     fn persistence(&self, place: Place) -> Known<Finding> {
-        const POWER_FAILURE: &str = "a power failure loses the last writes";
+        const CRASH: &str = "a crash loses the last writes";
 
         let effect = match place {
             Place::InRedlock => "this node forgets its votes, so two clients may each get a majority",
@@ -176,12 +175,12 @@ impl Server {
             Ok("always") => Finding::ok("persistence", "append-only file, always", "a restart keeps every lock"),
             Err(why) => {
                 let why = format!("there is an append-only file, but appendfsync is unknown: {why}");
-                Finding::unchecked("persistence", why).unless(POWER_FAILURE)
+                Finding::unchecked("persistence", why).unless(CRASH)
             }
             Ok(other) => {
                 let found = format!("append-only file, {other}");
-                let meaning = "a restart keeps the locks, but a power failure may lose those of the last second";
-                let finding = Finding::note("persistence", found, meaning).unless(POWER_FAILURE);
+                let meaning = "a planned restart keeps the locks, but a crash or a power failure may lose the newest";
+                let finding = Finding::note("persistence", found, meaning).unless(CRASH);
                 finding.fix("set appendfsync always if that matters")
             }
         })
@@ -274,10 +273,12 @@ fn known<T>(command: &str, answer: RedisResult<T>) -> Known<T> {
     answer.map_err(|error| format!("{command} failed: {}", reason(&error)))
 }
 
-pub(super) async fn connect(client: &Client) -> RedisResult<MultiplexedConnection> {
-    let limits = AsyncConnectionConfig::new().set_response_timeout(Some(LIMIT));
-    let limits = limits.set_connection_timeout(Some(ConnectionOptions::new().connect_limit));
-    client.get_multiplexed_async_connection_with_config(&limits).await
+pub(super) async fn connect(client: &Client, connect_limit: Duration) -> RedisResult<MultiplexedConnection> {
+    // The response timeout would also limit the login.
+    let limits = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(Some(connect_limit));
+    let mut connection = client.get_multiplexed_async_connection_with_config(&limits).await?;
+    connection.set_response_timeout(LIMIT);
+    Ok(connection)
 }
 
 #[cfg(test)]
