@@ -27,8 +27,9 @@ fn handled(member: &EtcdMember, method: &str) -> f64 {
     member.metric(&name).unwrap()
 }
 
+/// Each keep-alive has its own stream. Newer servers would count its end as a further message.
 fn kept_alive(member: &EtcdMember) -> f64 {
-    let name = r#"grpc_server_msg_received_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease",grpc_type="bidi_stream"}"#;
+    let name = r#"grpc_server_started_total{grpc_method="LeaseKeepAlive",grpc_service="etcdserverpb.Lease",grpc_type="bidi_stream"}"#;
     member.metric(name).unwrap()
 }
 
@@ -66,8 +67,7 @@ async fn fifty_idle_waiters_send_few_requests() {
     assert!((waiters_all..0.2 * 12.0 * waiters_all).contains(&checks), "{checks} checks in {WINDOW:?}");
     let most = WINDOW.as_secs_f64() / PROOF_INTERVAL.as_secs_f64() + 1.0;
     assert!((1.0..=most).contains(&reads), "{reads} reads in {WINDOW:?} for one connection");
-    // A keep-alive is two messages.
-    assert!((2.0..=2.0 * most).contains(&kept), "{kept} keep-alives in {WINDOW:?} of one session");
+    assert!((1.0..=most).contains(&kept), "{kept} keep-alives in {WINDOW:?} of one session");
     for waiter in waiters {
         waiter.stop();
         assert!(waiter.ended().await.unwrap().is_none());
