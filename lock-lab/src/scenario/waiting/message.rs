@@ -105,6 +105,9 @@ async fn late(case: &Case<'_>) -> Result<(), Failure> {
     let mut has_noticed = || Ok(waiting.is_answered() || count(b.proxies(), &names_the_lock) > before);
     case.until("the waiter had noticed the message", &mut has_noticed).await?;
     if let Ok(other) = other {
+        // A waiter that believes the message needs a moment to say so. A sound one says nothing while C holds the lock.
+        let believes = case.until("the waiter had believed the message", || Ok(waiting.is_answered()));
+        let _believes_or_waits = tokio::time::timeout(Duration::from_millis(500), believes).await;
         other.is_held().await?;
         other.release().await?;
     }
