@@ -63,7 +63,8 @@ impl Client for EtcdClient {
         let mut client = EtcdAddress::new(urls).connect().await?;
         let mut removed = 0;
         loop {
-            let batch = GetOptions::new().with_prefix().with_keys_only().with_limit(i64::try_from(BATCH)?);
+            // With the values, because etcd 3.7 names no lease in a read of the keys alone.
+            let batch = GetOptions::new().with_prefix().with_limit(i64::try_from(BATCH)?);
             let found = client.get(run, Some(batch)).await?;
             let Some(last) = found.kvs().last() else { return Ok(removed) };
             removed += found.kvs().len();
