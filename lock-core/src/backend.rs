@@ -64,9 +64,9 @@ pub use self::claim::{Claim, ClaimId};
 pub use self::grant::{Grant, LossSignal, Renew, Renewal};
 pub use self::guarantees::{Exclusion, Expiry, Fencing, Guarantees, NodeFailure, OwnerCheck, WakeUp};
 pub use self::timeout::{Elapsed, timeout};
-#[doc(hidden)]
 pub use self::yielding::yielding;
 use crate::flag::Flag;
+pub use crate::lease::drift;
 use crate::{FencingToken, LockKey, Release, Result};
 
 /// A way of keeping locks in a store. [`Locks`](crate::Locks) calls it. Users call only [`inspect`](Backend::inspect),

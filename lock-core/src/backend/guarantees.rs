@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use crate::{Result, lease};
+
 /// What a strategy promises, as plain data. The comparison, the documentation and the conformance suite use it.
 ///
 /// It has no defaults on purpose: the author of a backend decides every field. Create it with a struct literal.
@@ -41,6 +43,22 @@ pub struct Guarantees {
     /// How long the backend waits for the answer to one request, as it is configured; zero only if the locks are in the
     /// memory of this process. A call consists of one request or a few.
     pub request_limit: Duration,
+}
+
+impl Guarantees {
+    /// Returns `ttl` rounded up to whole [steps](Self::ttl_step), so that the entry never ends earlier than requested.
+    /// (Truncating would turn half a second into `EXPIRE key 0`, which deletes the key at once.)
+    ///
+    /// # Errors
+    ///
+    /// [`InvalidInput`](crate::ErrorKind::InvalidInput), in the name of `backend` and `operation`, if `ttl` is below
+    /// [`min_ttl`](Self::min_ttl) or above [`Lease::MAX_TTL`](crate::Lease::MAX_TTL).
+    pub fn round_ttl(&self, ttl: Duration, backend: &str, operation: &'static str) -> Result<Duration> {
+        lease::check_ttl(ttl, self.min_ttl, backend, operation)?;
+        // The ttl has fewer than 2^64 nanoseconds. A step of zero rounds nothing.
+        let excess = ttl.as_nanos().checked_rem(self.ttl_step.as_nanos()).unwrap_or(0) as u64;
+        Ok(if excess == 0 { ttl } else { (ttl - Duration::from_nanos(excess)).saturating_add(self.ttl_step) })
+    }
 }
 
 /// How reliably a lock excludes other holders.
