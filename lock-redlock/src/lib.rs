@@ -40,9 +40,9 @@ mod options;
 mod redlock;
 mod round;
 mod scripts;
-#[cfg(test)]
-mod simulation;
 mod stragglers;
+#[cfg(test)]
+mod tests;
 mod votes;
 
 pub use options::RedlockOptions;

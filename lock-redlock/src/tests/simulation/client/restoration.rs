@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::{Client, OpenRound, Purpose, claim_of, lease};
 use crate::lease::valid_until;
 use crate::round::{Reply, Verdict};
-use crate::simulation::Flaw;
-use crate::simulation::net::{Input, Message, Net, Restoration};
-use crate::simulation::node::Request;
+use crate::tests::simulation::Flaw;
+use crate::tests::simulation::net::{Input, Message, Net, Restoration};
+use crate::tests::simulation::node::Request;
 
 /// The check of a restored vote.
 #[derive(Clone, Copy, Debug)]

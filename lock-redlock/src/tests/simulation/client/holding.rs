@@ -5,8 +5,8 @@ use std::time::Duration;
 use lock_testkit::simulation::Nanos;
 
 use super::{Client, Hold, Phase, Purpose};
-use crate::simulation::net::{Input, Net, Timer};
-use crate::simulation::node::Request;
+use crate::tests::simulation::net::{Input, Net, Timer};
+use crate::tests::simulation::node::Request;
 use crate::votes::End;
 
 impl Client {
@@ -92,7 +92,7 @@ impl Client {
     }
 
     /// Records that the lock of this claim is released by force. Returns false if the client does not hold it.
-    pub(in crate::simulation) fn force_release(&mut self, claim: u64, now: Nanos) -> bool {
+    pub(in crate::tests::simulation) fn force_release(&mut self, claim: u64, now: Nanos) -> bool {
         let is_current = claim == self.claim();
         let Phase::Holding(hold) = &mut self.phase else { return false };
         if is_current {
