@@ -63,6 +63,8 @@ mod connection;
 mod deprecated;
 mod error;
 mod strategy;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 pub use connection::Connection;

@@ -1,10 +1,6 @@
-#[cfg(test)]
-mod model;
 pub(crate) mod options;
-mod place;
+pub(crate) mod place;
 mod queue;
-#[cfg(test)]
-mod simulation;
 mod tickets;
 
 use lock_core::Result;

@@ -7,7 +7,7 @@ use super::client::Client;
 use super::net::{Event, HandOver, Input, Message, Net, Reply, Request};
 use super::plan::{Fault, Plan};
 use super::referee::Referee;
-use crate::strategy::fair::model::{Server, Settings};
+use crate::tests::fair::model::{Server, Settings};
 
 /// The clients, the server and the network between them.
 pub(super) struct World {

@@ -7,7 +7,7 @@ use lock_testkit::simulation::{Hold, Report};
 use super::client::Held;
 use super::net::Request;
 use super::plan::Order;
-use crate::strategy::fair::model::{Entry, Server, Settings};
+use crate::tests::fair::model::{Entry, Server, Settings};
 
 pub(super) struct Referee {
     settings: Settings,

@@ -7,7 +7,7 @@ use lock_core::Effect;
 use lock_testkit::simulation::{Nanos, show};
 
 use super::plan::{Fault, Plan};
-use crate::strategy::fair::model::{Answer, Entry, Freed};
+use crate::tests::fair::model::{Answer, Entry, Freed};
 
 /// The network between the clients and the server, and the events of the simulation.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use lock_testkit::simulation::{Clock, Nanos, nanos};
 use super::Flaw;
 use super::call::{Call, Step};
 use super::net::{Event, Input, Message, Net, Reply, Request, Timer};
-use crate::strategy::fair::model::{Answer, Entry, Freed};
+use crate::tests::fair::model::{Answer, Entry, Freed};
 
 pub(super) struct Client {
     number: usize,
