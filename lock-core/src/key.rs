@@ -1,8 +1,9 @@
-mod parse;
-
 use std::borrow::Borrow;
 use std::fmt;
+use std::str::FromStr;
 use std::sync::Arc;
+
+use crate::{Effect, Error, ErrorKind, Result};
 
 /// The name of a lock: 1 to 512 bytes of UTF-8 without control characters.
 ///
@@ -12,10 +13,41 @@ use std::sync::Arc;
 pub struct LockKey(Arc<str>);
 
 impl LockKey {
+    /// The maximum length of a key, in bytes.
+    pub const MAX_BYTES: usize = 512;
+
+    /// Creates a key from `name`.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`] if `name` is empty, longer than [`LockKey::MAX_BYTES`] or contains a control
+    /// character.
+    pub fn new(name: impl AsRef<str>) -> Result<Self> {
+        let name = name.as_ref();
+        let fault = if name.is_empty() {
+            "the key is empty; use the name of the resource, such as `orders/42`".to_owned()
+        } else if name.len() > Self::MAX_BYTES {
+            format!("the key has {} bytes, but the maximum is {}; hash its long part", name.len(), Self::MAX_BYTES)
+        } else if let Some(at) = name.find(char::is_control) {
+            format!("the key contains a control character at byte {at}; encode or remove it")
+        } else {
+            return Ok(Self(Arc::from(name)));
+        };
+        Err(Error::new(ErrorKind::InvalidInput, Effect::None, "lock-core", "key", fault))
+    }
+
     /// Returns the key as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+}
+
+impl FromStr for LockKey {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Self> {
+        Self::new(name)
     }
 }
 
@@ -40,5 +72,32 @@ impl AsRef<str> for LockKey {
 impl Borrow<str> for LockKey {
     fn borrow(&self) -> &str {
         &self.0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_1_to_512_bytes_are_keys() {
+        for name in ["a", "a/b", "ab", "{a}", "}", " ", "a b", "schlüssel", "🔒", &"x".repeat(512)] {
+            assert_eq!(LockKey::new(name).unwrap().as_str(), name);
+        }
+    }
+
+    #[test]
+    fn invalid_names_are_refused_with_advice() {
+        for (name, message) in [
+            ("", "the key is empty"),
+            (&*"x".repeat(513), "has 513 bytes, but the maximum is 512"),
+            ("a\nb", "control character at byte 1"),
+            ("\0", "control character at byte 0"),
+            ("a\u{85}", "control character at byte 1"),
+        ] {
+            let error = LockKey::new(name).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::InvalidInput);
+            assert!(error.to_string().contains(message), "{error}");
+        }
     }
 }
