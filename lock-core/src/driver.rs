@@ -1,47 +1,402 @@
-//! The part of a lock that does not depend on its store: the local queue, the retries, and the keeper, which renews
-//! leases and sends releases.
+//! The part of a lock that does not depend on its store. Its files follow the life of a lock:
 //!
-//! `Driver` is the state that the handles, the guards and the keeper of one `Locks` share. It always contains
-//! everything that is held or still has to be released, so that a shutdown finds it and a new keeper can take it over.
-//! Mutexes are locked in this order: the driver's, a lease's, the local queue's. None is held across an await.
+//! 1. `acquire`: a task waits for its turn in the local `queue`, then asks the store, within its `limits`.
+//! 2. `held_lease`: the grant becomes a lease. Its rules are in `lease_state`, and `schedule` says when it is due.
+//! 3. `keeper`: one task renews all leases and ends them on time. `supervision` makes sure that this task runs.
+//! 4. `release`: the holder ends the lease. What no caller waits for is `pending`, and the keeper sends it.
+//! 5. `shutdown`: all leases end at once.
+//!
+//! This file has the state that they share. It always contains everything that is held or still has to be released, so
+//! that a shutdown finds it and a new keeper can take it over. Mutexes are locked in this order: the driver's, a
+//! lease's, the local queue's. None is held across an await.
 
-// The rules, and the state of one lease, one pending release, one key or the keeper.
+mod acquire;
 mod backoff;
-mod keeper_state;
-mod lease_state;
-mod pending_release;
-mod pending_releases;
-mod queue;
-
-// What an operator sees.
-mod hold_end;
+mod held_lease;
+mod keeper;
+pub(crate) mod lease_state;
+mod limits;
 #[cfg_attr(not(feature = "metrics"), path = "driver/no_metrics.rs")]
 mod metrics;
+mod pending;
+mod queue;
+mod release;
 mod report;
-
-// The shared state.
-mod handle;
-mod leases;
-mod state;
-
-// The operations on that state.
-mod acquisition;
-mod calls;
-mod delayed_release;
-mod keeper;
-mod limits;
-mod release_call;
-mod renewal;
+mod schedule;
 mod shutdown;
-mod tracking;
-mod work;
+pub(crate) mod supervision;
 
-pub(crate) use acquisition::{Acquisition, LockRequest};
-pub(crate) use delayed_release::release_lease_after;
-pub(crate) use handle::Handle;
-pub(crate) use keeper::panic_message;
-pub(crate) use keeper_state::LATE;
-pub(crate) use lease_state::Extended;
-pub(crate) use queue::HeldLease;
-pub(crate) use release_call::release_lease;
-pub(crate) use state::Driver;
+use std::collections::VecDeque;
+use std::fmt;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use tokio::sync::Notify;
+
+pub(crate) use self::acquire::{Acquisition, LockRequest};
+pub(crate) use self::held_lease::HeldLease;
+pub(crate) use self::keeper::panic_message;
+use self::lease_state::PlannedEnd;
+use self::pending::{OrphanFuture, OrphanedCall, PendingRelease, PendingReleases};
+use self::queue::LocalQueue;
+pub(crate) use self::release::{release_lease, release_lease_after};
+use self::report::Reporter;
+use self::schedule::Leases;
+use self::shutdown::Closing;
+pub(crate) use self::shutdown::Shutdown;
+use self::supervision::{KeeperState, Supervisor};
+use crate::backend::{Backend, Expiry, Guarantees};
+use crate::flag::Flag;
+use crate::owner::random_bits;
+use crate::{Effect, Error, ErrorKind, LossReason, Moment, Options, Result};
+
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// What the handles, the guards and the keeper of one `Locks` share.
+pub(crate) struct Driver {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) options: Options,
+    report: Arc<Reporter>,
+    /// The backend's guarantees, once it has granted a lock. One that connects on first use knows them only then.
+    guarantees: OnceLock<Guarantees>,
+    /// Whether sessions keep the backend's entries, as far as is known. The keeper does not call `guarantees`, because
+    /// the call may panic.
+    has_sessions: AtomicBool,
+    queue: Arc<LocalQueue>,
+    closing: Flag,
+    /// The number of acquisitions and releases that callers wait for. A call is counted before it checks for a
+    /// shutdown, so either the call sees the shutdown or the shutdown sees the call.
+    calls: AtomicUsize,
+    state: Mutex<DriverState>,
+    /// Wakes the keeper.
+    wake: Notify,
+    /// Wakes the tasks that can start a keeper.
+    keeper_wanted: Notify,
+    /// Notifies `shutdown` whenever a call or a pending release ends.
+    settled: Notify,
+    /// Counts the steps of calls that are still running, so that `shutdown` does not give up while there is progress.
+    progress: AtomicU64,
+    next_id: AtomicU64,
+    /// Random bits, see [`Driver::new_identity`].
+    identity: u128,
+    #[cfg(test)]
+    pub(crate) hook: Mutex<Option<Box<dyn Fn() + Send>>>,
+}
+
+struct DriverState {
+    leases: Leases,
+    pending_releases: PendingReleases,
+    /// Leases whose loss signals no keeper watches yet.
+    unwatched_signals: Vec<Arc<HeldLease>>,
+    closing: Option<Closing>,
+    keeper: KeeperState,
+    /// Whether anything was scheduled since the keeper last ran.
+    active: bool,
+    handles_gone: bool,
+}
+
+impl Driver {
+    pub(crate) fn new(backend: Arc<dyn Backend>, options: Options) -> Self {
+        let report = Arc::new(Reporter::new(&backend, options.hashed_keys));
+        let [identity] = random_bits();
+        Self {
+            guarantees: OnceLock::new(),
+            has_sessions: AtomicBool::new(backend.guarantees().expiry == Expiry::Session),
+            backend,
+            options,
+            queue: Arc::default(),
+            closing: Flag::default(),
+            calls: AtomicUsize::new(0),
+            state: Mutex::new(DriverState::new(&report)),
+            report,
+            wake: Notify::new(),
+            keeper_wanted: Notify::new(),
+            settled: Notify::new(),
+            progress: AtomicU64::new(0),
+            next_id: AtomicU64::new(1),
+            identity,
+            #[cfg(test)]
+            hook: Mutex::default(),
+        }
+    }
+
+    /// Starts to renew a granted lease, and to end it on time.
+    fn track(self: &Arc<Self>, held: &Arc<HeldLease>, now: Moment) {
+        let mut state = self.state();
+        if let Some(due) = state.leases.insert(held, now) {
+            self.wake_keeper_at(&mut state, due);
+        }
+        if held.grant.loss.is_some() {
+            state.unwatched_signals.push(Arc::clone(held));
+            self.wake_keeper_at(&mut state, now);
+        }
+        let keeper_runs = state.keeper.runs();
+        drop(state);
+        if !keeper_runs {
+            self.supervisor().ensure_keeper();
+        }
+        // A shutdown may have listed the leases just before this one was added.
+        if self.closing.is_raised() {
+            self.lose(held, LossReason::ShutDown);
+        }
+    }
+
+    /// Updates the due time of a lease after its state has changed. A lease that has ended is not handled any more.
+    pub(crate) fn reschedule(&self, held: &Arc<HeldLease>) {
+        self.reschedule_all(std::slice::from_ref(held), Moment::now());
+    }
+
+    /// Does the same for several leases, for a caller that has just read the clock.
+    fn reschedule_all(&self, leases: &[Arc<HeldLease>], now: Moment) {
+        let mut state = self.state();
+        if let Some(due) = state.leases.update(leases, now) {
+            self.wake_keeper_at(&mut state, due);
+        }
+    }
+
+    /// Hands the release of a dropped guard to the keeper. Neither blocks nor spawns.
+    pub(crate) fn drop_guard(&self, held: &Arc<HeldLease>) {
+        let _until_it_is_owed = Call::of(self);
+        self.end_hold(held, None);
+        if held.mark_release_pending() {
+            self.add_pending_release(PendingRelease::of_lease(held));
+        }
+    }
+
+    /// Ends a lease because its holder releases it. No renewal follows. With a planned end, the lock stays held in the
+    /// store until then. Returns false if the lease was already lost.
+    fn end_hold(&self, held: &Arc<HeldLease>, planned_end: Option<PlannedEnd>) -> bool {
+        let now = Moment::now();
+        let was_held = held.mark_released(planned_end, now);
+        self.reschedule_all(std::slice::from_ref(held), now);
+        was_held
+    }
+
+    /// Ends a lease at once, and schedules its release if one is needed.
+    fn lose(&self, held: &Arc<HeldLease>, reason: LossReason) {
+        held.lose(reason);
+        self.finish_if_lost(held);
+    }
+
+    /// If the lease is lost, stops renewing it, lets the next task contend, and schedules a release if the entry in the
+    /// store would outlive the lease.
+    fn finish_if_lost(&self, held: &Arc<HeldLease>) -> bool {
+        let _until_it_is_owed = Call::of(self);
+        let Some(needs_release) = held.take_loss(self.has_sessions()) else { return false };
+        if needs_release {
+            self.add_pending_release(PendingRelease::of_lease(held));
+        }
+        self.reschedule(held);
+        true
+    }
+
+    /// Schedules a release. Without a keeper, it wakes the waiting tasks, so that one of them starts a keeper.
+    fn add_pending_release(&self, pending: PendingRelease) {
+        let mut state = self.state();
+        let due = pending.due;
+        state.pending_releases.insert(self.new_id(), pending);
+        self.wake_keeper_at(&mut state, due);
+    }
+
+    /// Takes over a call whose caller is gone.
+    fn take_over_call(&self, orphaned: OrphanedCall) {
+        let mut state = self.state();
+        state.pending_releases.insert_orphaned(self.new_id(), orphaned);
+        let unrunnable = state.take_unrunnable_calls();
+        self.wake_keeper_at(&mut state, Moment::now());
+        drop(state);
+        drop(unrunnable);
+    }
+
+    /// Makes the keeper run at `at`. Wakes it only if that is earlier than its plan. Without a keeper, it wakes the
+    /// waiting tasks, so that one of them starts a keeper.
+    fn wake_keeper_at(&self, state: &mut DriverState, at: Moment) {
+        state.active = true;
+        if !state.keeper.runs() {
+            self.keeper_wanted.notify_waiters();
+        } else if state.keeper.planned.is_none_or(|planned| at < planned) {
+            state.keeper.planned = Some(at);
+            self.wake.notify_one();
+        }
+    }
+
+    /// Makes the keeper run now, so that a keeper that does not run is replaced.
+    fn wake_keeper_now(&self) {
+        self.wake_keeper_at(&mut self.state(), Moment::now());
+    }
+
+    pub(crate) fn supervisor(self: &Arc<Self>) -> Supervisor<'_> {
+        Supervisor { driver: self }
+    }
+
+    /// Refuses new work after `shutdown` has started.
+    fn check_open(&self, operation: &'static str) -> Result<()> {
+        if self.closing.is_raised() {
+            return Err(self.closed_error(operation));
+        }
+        Ok(())
+    }
+
+    fn closed_error(&self, operation: &'static str) -> Error {
+        self.error(ErrorKind::ShutDown, operation, "this `Locks` is shut down; create a new one")
+    }
+
+    /// Records progress for a waiting shutdown: the store has answered, or a new keeper has started.
+    fn note_progress(&self) {
+        self.progress.fetch_add(1, Ordering::Relaxed);
+        if self.closing.is_raised() {
+            self.settled.notify_waiters();
+        }
+    }
+
+    fn error(&self, kind: ErrorKind, operation: &'static str, message: impl Into<String>) -> Error {
+        Error::new(kind, Effect::None, self.backend.name(), operation, message)
+    }
+
+    /// Returns the guarantees of the backend. They are asked for until the first grant, and are final then.
+    pub(crate) fn guarantees(&self) -> Guarantees {
+        self.guarantees.get().copied().unwrap_or_else(|| self.ask_for_guarantees())
+    }
+
+    /// Returns the guarantees after a grant.
+    fn granted_guarantees(&self) -> &Guarantees {
+        self.guarantees.get_or_init(|| self.ask_for_guarantees())
+    }
+
+    fn ask_for_guarantees(&self) -> Guarantees {
+        let guarantees = self.backend.guarantees();
+        self.has_sessions.store(guarantees.expiry == Expiry::Session, Ordering::Relaxed);
+        guarantees
+    }
+
+    fn has_sessions(&self) -> bool {
+        let known = self.guarantees.get().map(|guarantees| guarantees.expiry == Expiry::Session);
+        known.unwrap_or_else(|| self.has_sessions.load(Ordering::Relaxed))
+    }
+
+    fn new_id(&self) -> u64 {
+        self.next_id.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// Returns the bits of a new owner and of a new claim. No other process has the same ones.
+    ///
+    /// They are always fresh random numbers of the operating system, because a copy of a virtual machine's snapshot
+    /// would continue any sequence in the same way. Only a store in the memory of this process gets a sequence: such a
+    /// copy has its own store. There the system call would take a quarter of the time.
+    fn new_identity(&self) -> [u128; 2] {
+        /// An odd number, so the sequence has no repetition. Its high bits, which are logged, change with each step.
+        const STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
+
+        if !self.guarantees().request_limit.is_zero() {
+            return random_bits();
+        }
+        [self.identity.wrapping_add(u128::from(self.new_id()).wrapping_mul(STEP)); 2]
+    }
+
+    fn state(&self) -> MutexGuard<'_, DriverState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether nothing is held, being acquired or still to be released.
+    #[cfg(test)]
+    pub(crate) fn is_idle(&self) -> bool {
+        let state = self.state();
+        state.leases.len() == 0
+            && state.pending_releases.is_empty()
+            && self.calls.load(Ordering::SeqCst) == 0
+            && self.queue.is_empty()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn keepers_started(&self) -> u64 {
+        self.state().keeper.started
+    }
+}
+
+/// Prints only names and counts, because there may be thousands of leases.
+impl fmt::Debug for Driver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (held, to_release) = {
+            let state = self.state();
+            (state.leases.len(), state.pending_releases.len())
+        };
+        f.debug_struct("Locks")
+            .field("backend", &self.backend.name())
+            .field("held", &held)
+            .field("to_release", &to_release)
+            .field("closing", &self.closing.is_raised())
+            .finish()
+    }
+}
+
+impl DriverState {
+    fn new(report: &Arc<Reporter>) -> Self {
+        Self {
+            leases: Leases::default(),
+            pending_releases: PendingReleases::new(report),
+            unwatched_signals: Vec::new(),
+            closing: None,
+            keeper: KeeperState::default(),
+            active: false,
+            handles_gone: false,
+        }
+    }
+
+    /// Takes the calls that can never run, because there is no keeper and no handle that could start one. They keep the
+    /// driver alive, and the driver keeps them, so they must be dropped.
+    fn take_unrunnable_calls(&mut self) -> VecDeque<(u64, OrphanFuture)> {
+        if self.handles_gone && !self.keeper.runs() {
+            std::mem::take(&mut self.pending_releases.orphaned_calls)
+        } else {
+            VecDeque::new()
+        }
+    }
+}
+
+/// Keeps the keeper alive. The handles and the guards of one `Locks` share it.
+pub(crate) struct Handle {
+    pub(crate) driver: Arc<Driver>,
+}
+
+impl Drop for Handle {
+    /// The last handle or guard is gone: the keeper ends once no release is pending.
+    fn drop(&mut self) {
+        let mut state = self.driver.state();
+        state.handles_gone = true;
+        let unrunnable = state.take_unrunnable_calls();
+        drop(state);
+        drop(unrunnable);
+        self.driver.wake.notify_one();
+    }
+}
+
+/// Counts an acquisition or a release that its caller waits for, until it is dropped.
+#[derive(Debug)]
+struct Call<'a> {
+    driver: &'a Driver,
+}
+
+impl<'a> Call<'a> {
+    /// Counts a call.
+    fn of(driver: &'a Driver) -> Self {
+        driver.calls.fetch_add(1, Ordering::SeqCst);
+        Self { driver }
+    }
+
+    /// Counts a call, or refuses it after `shutdown` has started.
+    fn begin(driver: &'a Driver, operation: &'static str) -> Result<Self> {
+        let call = Self::of(driver);
+        driver.check_open(operation)?;
+        Ok(call)
+    }
+}
+
+impl Drop for Call<'_> {
+    fn drop(&mut self) {
+        self.driver.calls.fetch_sub(1, Ordering::SeqCst);
+        if self.driver.closing.is_raised() {
+            self.driver.settled.notify_waiters();
+        }
+    }
+}

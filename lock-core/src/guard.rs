@@ -3,7 +3,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crate::backend::Grant;
-use crate::driver::{self, Driver, Extended, Handle, HeldLease, LATE};
+use crate::driver::lease_state::Extended;
+use crate::driver::supervision::{self, LATE};
+use crate::driver::{self, Driver, Handle, HeldLease};
 use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result, lease};
 
 /// Proof that you hold a lock. Dropping the guard releases the lock.
@@ -144,7 +146,7 @@ impl LockGuard {
             biased;
             Ok(answer) = answer => answer.map_err(|failed| failed.unwrap_or_else(lost)),
             reason = self.lost() => Err(lost(reason)),
-            never = driver.supervise(Some(LATE)) => match never {},
+            never = driver.supervisor().supervise(Some(LATE)) => match never {},
         }
     }
 
@@ -395,7 +397,7 @@ impl Watch {
     ///
     /// Cancel safe: nothing is lost if the future is dropped.
     pub async fn lost(&self) -> LossReason {
-        Driver::lost(&self.driver, &self.held).await
+        supervision::lost(&self.driver, &self.held).await
     }
 
     /// Waits until at most `margin` is left before the [`deadline`](Watch::deadline), or the lock is lost. Use it to
@@ -409,7 +411,7 @@ impl Watch {
     ///
     /// Cancel safe: nothing is lost if the future is dropped.
     pub async fn expires_within(&self, margin: Duration) {
-        Driver::expires_within(&self.driver, &self.held, margin).await;
+        supervision::expires_within(&self.driver, &self.held, margin).await;
     }
 
     /// Returns why the last renewal failed, or `None` if it succeeded. Use it to explain why

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::Backend;
-use crate::driver::{Driver, Handle};
+use crate::driver::{Driver, Handle, Shutdown};
 use crate::{Lock, LockKey, Options, Result};
 
 /// The locks in one store, and the entry point of this crate. Cheap to clone; all clones share one keeper, the
@@ -115,7 +115,7 @@ impl Locks {
     /// Cancel safe: the keeper continues what has started, and `shutdown` may be called again. The backend is closed
     /// once.
     pub async fn shutdown(&self) -> Result<()> {
-        self.handle.driver.shut_down().await
+        Shutdown::run(&self.handle.driver).await
     }
 
     /// Like [`shutdown`](Locks::shutdown), but waits for at most `limit`: for a program that has limited time after a
@@ -131,7 +131,7 @@ impl Locks {
     ///
     /// As for [`shutdown`](Locks::shutdown).
     pub async fn shutdown_within(&self, limit: Duration) -> Result<()> {
-        self.handle.driver.shut_down_within(limit).await
+        Shutdown::run_within(&self.handle.driver, limit).await
     }
 }
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::backoff::Backoff;
-use super::hold_end::HoldEnd;
-use super::keeper_state::LATE;
+use super::supervision::LATE;
 use crate::backend::{Grant, Renewal};
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result, lease};
 
@@ -51,6 +50,17 @@ pub(super) enum Phase {
     Held,
     Lost(LossReason),
     Released,
+}
+
+/// How a holder's time with a lock has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HoldEnd {
+    Released,
+    /// A fixed lease ended on time.
+    Expired,
+    ShutDown,
+    /// The holder did not expect the end.
+    Lost(LossReason),
 }
 
 /// The end of a lock that stays held in the store without its client.

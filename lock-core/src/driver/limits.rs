@@ -1,7 +1,7 @@
 use std::time::Duration;
 
+use super::Driver;
 use super::queue::Outage;
-use super::state::Driver;
 use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, LockKey, Moment};
 

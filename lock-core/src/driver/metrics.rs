@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, Unit, counter, gauge, histogram};
 
-use super::hold_end::HoldEnd;
+use super::lease_state::HoldEnd;
 use crate::LossReason;
 use crate::backend::Backend;
 

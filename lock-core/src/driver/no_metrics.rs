@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::hold_end::HoldEnd;
+use super::lease_state::HoldEnd;
 use crate::backend::Backend;
 
 #[derive(Debug)]

@@ -1,19 +1,14 @@
 //! The local queue: tasks of one process that want the same key wait in memory, first come, first served, and only the
 //! first contends at the store.
 
-mod held_lease;
-
 use std::collections::{BTreeMap, HashMap};
-use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use tokio::sync::Notify;
 
-use super::lease_state::LeaseState;
-use super::metrics::Gauged;
-use super::report::Reporter;
-use crate::backend::{Grant, Stop};
+use super::HeldLease;
+use crate::backend::Stop;
 use crate::{Error, LockKey, Moment};
 
 /// How many mutexes protect the queues, so that threads with different keys rarely wait for each other.
@@ -54,36 +49,6 @@ struct Crowd {
     contender: Option<Stop>,
 }
 
-/// A grant and the state of its lease. It is defined in this module because a lease has an entry in the queue, and the
-/// queue refers to the leases that hold a key.
-#[derive(Debug)]
-pub(crate) struct HeldLease {
-    pub(crate) id: u64,
-    pub(crate) grant: Grant,
-    /// When the holder got the lock. `grant.sent_at` may be seconds earlier.
-    granted_at: Moment,
-    state: Mutex<HeldState>,
-    pub(crate) changed: Notify,
-    /// Weak, because a `Watch` must not keep the backend.
-    pub(crate) report: Weak<Reporter>,
-}
-
-/// The mutable part of a lease.
-#[derive(Debug)]
-struct HeldState {
-    lease: LeaseState,
-    /// The local queue, until the next task may contend. The lease must leave it.
-    queue: Option<Arc<LocalQueue>>,
-    /// Whether the entry in the queue has the turn.
-    has_turn: bool,
-    /// Until the lease has ended.
-    counted: Option<Gauged>,
-    /// When the lease has ended.
-    ended_at: Option<Moment>,
-    /// The number of the lease's group in the keeper's list.
-    group: Option<NonZeroU32>,
-}
-
 /// A time in which the store does not answer for a key.
 #[derive(Clone, Debug)]
 pub(crate) struct Outage {
@@ -99,7 +64,7 @@ struct WaiterState {
 
 impl LocalQueue {
     /// Returns an entry with the turn, or a waiter if another entry has the turn.
-    pub(crate) fn join(self: &Arc<Self>, key: &LockKey) -> Result<QueueEntry, Waiter> {
+    pub(super) fn join(self: &Arc<Self>, key: &LockKey) -> Result<QueueEntry, Waiter> {
         let mut slots = self.slots(key);
         let (queue, key) = (Arc::clone(self), key.clone());
         let slot = slots.entry(key.clone()).or_default();
@@ -115,12 +80,12 @@ impl LocalQueue {
     }
 
     /// Returns what the backend has named as the reason why the tasks that want `key` must wait.
-    pub(crate) fn blocker(&self, key: &LockKey) -> Option<String> {
+    pub(super) fn blocker(&self, key: &LockKey) -> Option<String> {
         self.slots(key).get(key)?.crowd.as_ref()?.contender.as_ref()?.blocker()
     }
 
     /// Returns an entry that never waits for a turn.
-    pub(crate) fn bypass(self: &Arc<Self>, key: &LockKey) -> QueueEntry {
+    pub(super) fn bypass(self: &Arc<Self>, key: &LockKey) -> QueueEntry {
         let mut slots = self.slots(key);
         let slot = slots.entry(key.clone()).or_default();
         slot.entries += 1;
@@ -129,7 +94,7 @@ impl LocalQueue {
 
     /// Returns an entry for one attempt, with the turn if it is free. Fails with the holders if this process holds or
     /// is releasing the lock.
-    pub(crate) fn try_join(self: &Arc<Self>, key: &LockKey) -> Result<QueueEntry, Vec<Arc<HeldLease>>> {
+    pub(super) fn try_join(self: &Arc<Self>, key: &LockKey) -> Result<QueueEntry, Vec<Arc<HeldLease>>> {
         let mut slots = self.slots(key);
         let slot = slots.entry(key.clone()).or_default();
         if slot.holder.is_some() {
@@ -143,7 +108,7 @@ impl LocalQueue {
 
     /// Records that the store has granted the lock. From now on, attempts in this process know without a request that
     /// it is held.
-    fn hold(&self, held: &Arc<HeldLease>) {
+    pub(super) fn hold(&self, held: &Arc<HeldLease>) {
         if let Some(slot) = self.slots(&held.grant.claim.key).get_mut(&held.grant.claim.key) {
             slot.add_holder(held);
             slot.note_answer();
@@ -152,7 +117,7 @@ impl LocalQueue {
     }
 
     /// Removes an entry, and the lease that it holds.
-    fn leave(&self, key: &LockKey, has_turn: bool, held: Option<&HeldLease>) {
+    pub(super) fn leave(&self, key: &LockKey, has_turn: bool, held: Option<&HeldLease>) {
         let mut slots = self.slots(key);
         let Some(slot) = slots.get_mut(key) else { return };
         slot.entries -= 1;
@@ -168,14 +133,14 @@ impl LocalQueue {
     }
 
     /// Wakes every waiter, to check its state again.
-    pub(crate) fn wake_all(&self) {
+    pub(super) fn wake_all(&self) {
         for part in &self.parts {
             lock(part).values().for_each(Slot::wake);
         }
     }
 
     #[cfg(test)]
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.parts.iter().all(|part| lock(part).is_empty())
     }
 
@@ -299,7 +264,7 @@ pub(crate) enum Ahead {
 
 impl Waiter {
     /// Returns the queue entry if the turn has arrived.
-    pub(crate) fn take_entry(&mut self) -> Option<QueueEntry> {
+    pub(super) fn take_entry(&mut self) -> Option<QueueEntry> {
         let waiter = self.state.as_ref()?;
         if !waiter.has_turn.load(Ordering::Acquire) {
             return None;
@@ -309,7 +274,7 @@ impl Waiter {
     }
 
     /// Waits for a change: the turn arrives, another entry is ahead, an outage starts or ends, or `wake_all` is called.
-    pub(crate) async fn woken(&self) {
+    pub(super) async fn woken(&self) {
         match &self.state {
             Some(waiter) => waiter.wake.notified().await,
             None => std::future::pending().await,
@@ -317,7 +282,7 @@ impl Waiter {
     }
 
     /// Returns what is ahead. The first waiter is woken when it changes.
-    pub(crate) fn ahead(&self) -> Ahead {
+    pub(super) fn ahead(&self) -> Ahead {
         let slots = self.queue.slots(&self.key);
         let Some(slot) = slots.get(&self.key) else { return Ahead::Waiters };
         if !slot.is_first(self.ticket) {
@@ -327,13 +292,13 @@ impl Waiter {
     }
 
     /// Returns the outage that the tasks ahead have seen.
-    pub(crate) fn outage(&self) -> Option<Outage> {
+    pub(super) fn outage(&self) -> Option<Outage> {
         self.queue.outage(&self.key)
     }
 
     /// Whether the lock is known to be held, here or elsewhere, or the store has answered other tasks since this one
     /// arrived.
-    pub(crate) fn is_contended(&self) -> bool {
+    pub(super) fn is_contended(&self) -> bool {
         let contended = |slot: &Slot| slot.answered || slot.holder.is_some() || slot.has_answered_since(self.answers);
         self.queue.slots(&self.key).get(&self.key).is_some_and(contended)
     }
@@ -380,13 +345,13 @@ impl QueueEntry {
     }
 
     /// Returns the queue, and whether this entry has the turn. The caller must leave the queue instead of this entry.
-    fn into_parts(self) -> (Arc<LocalQueue>, bool) {
+    pub(super) fn into_parts(self) -> (Arc<LocalQueue>, bool) {
         self.is_left.store(true, Ordering::Release);
         (Arc::clone(&self.queue), self.has_turn)
     }
 
     /// Records that the store did not answer, at least since `since`. Returns the outage.
-    pub(crate) fn note_failure(&self, since: Moment, error: &Error) -> Outage {
+    pub(super) fn note_failure(&self, since: Moment, error: &Error) -> Outage {
         let mut slots = self.queue.slots(&self.key);
         let slot = slots.entry(self.key.clone()).or_default();
         let since = slot.outage().map_or(since, |outage| outage.since.min(since));
@@ -397,7 +362,7 @@ impl QueueEntry {
     }
 
     /// Records that the store has answered.
-    pub(crate) fn note_answer(&self) {
+    pub(super) fn note_answer(&self) {
         if let Some(slot) = self.queue.slots(&self.key).get_mut(&self.key) {
             slot.answered |= self.has_turn;
             slot.note_answer();
@@ -405,7 +370,7 @@ impl QueueEntry {
     }
 
     /// Records that the store has answered, and that the call with these signals waits for its turn there.
-    pub(crate) fn note_waiting(&self, stop: &Stop) {
+    pub(super) fn note_waiting(&self, stop: &Stop) {
         if let Some(slot) = self.queue.slots(&self.key).get_mut(&self.key) {
             slot.crowd().contender = Some(stop.clone());
         }
@@ -414,17 +379,17 @@ impl QueueEntry {
 
     /// Whether the store has answered other tasks since this one arrived. If so, a wait without an answer means
     /// contention.
-    pub(crate) fn is_contended(&self) -> bool {
+    pub(super) fn is_contended(&self) -> bool {
         self.queue.slots(&self.key).get(&self.key).is_some_and(|slot| slot.has_answered_since(self.answers))
     }
 
     /// Returns the current outage of this key.
-    pub(crate) fn outage(&self) -> Option<Outage> {
+    pub(super) fn outage(&self) -> Option<Outage> {
         self.queue.outage(&self.key)
     }
 
     /// Lets the next waiter continue before the entry is dropped. Only the first call has an effect.
-    pub(crate) fn leave(&self) {
+    pub(super) fn leave(&self) {
         if self.is_left.swap(true, Ordering::AcqRel) {
             return;
         }

@@ -11,7 +11,7 @@ use hmac_sha256::Hash;
 use tracing::field::display;
 use tracing::{Level, Span};
 
-use super::hold_end::HoldEnd;
+use super::lease_state::HoldEnd;
 use super::metrics::{self, Gauged, Metrics};
 use crate::backend::{Backend, Grant};
 use crate::{Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};

@@ -7,33 +7,39 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::Shared;
 
 use super::keeper::panic_message;
-use super::keeper_state::LATE;
-use super::leases::BATCH;
-use super::queue::HeldLease;
-use super::state::{BoxFuture, CloseCall, Closing, Driver};
+use super::schedule::BATCH;
+use super::supervision::LATE;
+use super::{BoxFuture, Driver, HeldLease};
 use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
 
-impl Driver {
+/// A running shutdown.
+pub(crate) struct Shutdown<'a> {
+    driver: &'a Arc<Driver>,
+    /// The leases that it still has to end. If the shutdown is dropped, they end at once.
+    leases: Vec<Arc<HeldLease>>,
+}
+
+impl<'a> Shutdown<'a> {
     /// Ends every lease, waits until every call and every release has ended, and closes the backend.
-    pub(crate) async fn shut_down(self: &Arc<Self>) -> Result<()> {
-        self.begin_shutdown().await;
-        let drained = self.drain().await;
-        let closed = self.begin_close().await;
+    pub(crate) async fn run(driver: &'a Arc<Driver>) -> Result<()> {
+        let drained = Self::begin(driver).await.drain().await;
+        let closed = Closing::begin(driver).await;
         drained.and(closed)
     }
 
-    /// Like `shut_down`, but leaves to the keeper what is not done at the limit.
-    pub(crate) async fn shut_down_within(self: &Arc<Self>, limit: Duration) -> Result<()> {
+    /// Like `run`, but leaves to the keeper what is not done at the limit.
+    pub(crate) async fn run_within(driver: &'a Arc<Driver>, limit: Duration) -> Result<()> {
         let give_up_at = Moment::now().saturating_add(limit);
         tokio::select! {
             biased;
-            answer = self.shut_down() => answer,
+            answer = Self::run(driver) => answer,
             () = sleep_until(give_up_at) => {
-                let (calls, releases) = (self.calls.load(Ordering::SeqCst), self.state().pending_releases.unanswered());
-                drop(self.begin_close());
+                let (calls, releases) = count_left(driver);
+                drop(Closing::begin(driver));
                 let awaited = match releases + calls {
                     0 => "the backend to close".to_owned(),
                     _ => unfinished(releases, calls),
@@ -42,36 +48,46 @@ impl Driver {
                     "after {limit:?}, the shutdown was still waiting for {awaited}; locks that are left in the store \
                      expire with their leases"
                 );
-                Err(self.error(ErrorKind::Unavailable, "shutdown", message).with_effect(Effect::Unknown))
+                Err(driver.error(ErrorKind::Unavailable, "shutdown", message).with_effect(Effect::Unknown))
             }
         }
     }
 
     /// Refuses new calls, and ends every lease. Other tasks run meanwhile.
-    pub(crate) async fn begin_shutdown(&self) {
-        self.closing.raise();
-        self.queue.wake_all();
-        let mut ending = EndingLeases { driver: self, leases: self.state().leases.all() };
-        while ending.end_some(BATCH) {
+    pub(crate) async fn begin(driver: &'a Arc<Driver>) -> Self {
+        driver.closing.raise();
+        driver.queue.wake_all();
+        let mut shutdown = Self { driver, leases: driver.state().leases.all() };
+        while shutdown.end_some(BATCH) {
             tokio::task::yield_now().await;
         }
+        shutdown
+    }
+
+    /// Ends at most `count` leases. Returns whether there are more.
+    fn end_some(&mut self, count: usize) -> bool {
+        for held in self.leases.drain(self.leases.len().saturating_sub(count)..) {
+            self.driver.lose(&held, LossReason::ShutDown);
+        }
+        !self.leases.is_empty()
     }
 
     /// Waits until no call is running and the store has answered every release. Gives up if there is no progress for
     /// twice the backend's request limit, but not before a late keeper has been replaced.
-    async fn drain(self: &Arc<Self>) -> Result<()> {
-        let answer_limit = self.guarantees().request_limit.saturating_mul(2).max(LATE);
+    async fn drain(&self) -> Result<()> {
+        let driver = self.driver;
+        let answer_limit = driver.guarantees().request_limit.saturating_mul(2).max(LATE);
         let (mut least, mut progress) = (usize::MAX, 0);
         let (mut give_up_at, mut at_last) = (Moment::now(), Moment::now());
         loop {
-            let mut settled = pin!(self.settled.notified());
+            let mut settled = pin!(driver.settled.notified());
             settled.as_mut().enable();
-            let (calls, releases) = (self.calls.load(Ordering::SeqCst), self.state().pending_releases.unanswered());
+            let (calls, releases) = count_left(driver);
             let left = calls + releases;
             if left == 0 {
                 return Ok(());
             }
-            let seen = std::mem::replace(&mut progress, self.progress.load(Ordering::Relaxed));
+            let seen = std::mem::replace(&mut progress, driver.progress.load(Ordering::Relaxed));
             if left < least || progress != seen {
                 least = left.min(least);
                 give_up_at = Moment::now().saturating_add(answer_limit);
@@ -81,11 +97,11 @@ impl Driver {
                 biased;
                 () = settled => {}
                 () = sleep_until(give_up_at) => {
-                    let is_late = self.ensure_keeper().is_some() && give_up_at < at_last;
+                    let is_late = driver.supervisor().ensure_keeper().is_some() && give_up_at < at_last;
                     if is_late {
                         give_up_at = at_last;
                     }
-                    if is_late || self.progress.load(Ordering::Relaxed) != progress {
+                    if is_late || driver.progress.load(Ordering::Relaxed) != progress {
                         continue;
                     }
                     let message = format!(
@@ -93,16 +109,33 @@ impl Driver {
                          store; locks that are left in it expire with their leases",
                         unfinished(releases, calls)
                     );
-                    return Err(self.error(ErrorKind::Unavailable, "shutdown", message).with_effect(Effect::Unknown));
+                    return Err(driver.error(ErrorKind::Unavailable, "shutdown", message).with_effect(Effect::Unknown));
                 }
-                never = self.supervise(Some(LATE)) => match never {},
+                never = driver.supervisor().supervise(Some(LATE)) => match never {},
             }
         }
     }
+}
 
+impl Drop for Shutdown<'_> {
+    fn drop(&mut self) {
+        self.end_some(usize::MAX);
+    }
+}
+
+/// The single call of the backend's `close`. All callers of `shutdown` share it with the keeper, which runs it to its
+/// end if they are dropped.
+pub(super) type CloseCall = Shared<BoxFuture<Result<()>>>;
+
+pub(super) struct Closing {
+    call: CloseCall,
+    keeper_has_it: bool,
+}
+
+impl Closing {
     /// Lets the keeper close the backend, once.
-    fn begin_close(self: &Arc<Self>) -> CloseCall {
-        let backend = Arc::clone(&self.backend);
+    fn begin(driver: &Arc<Driver>) -> CloseCall {
+        let backend = Arc::clone(&driver.backend);
         let call: BoxFuture<_> = Box::pin(async move {
             let closed = AssertUnwindSafe(async { backend.close().await }).catch_unwind().await;
             closed.unwrap_or_else(|panic| {
@@ -113,36 +146,23 @@ impl Driver {
                 Err(Error::new(ErrorKind::Backend, Effect::Unknown, backend.name(), "shutdown", message))
             })
         });
-        let mut state = self.state();
-        let closing = state.closing.get_or_insert_with(|| Closing { call: call.shared(), keeper_has_it: false });
+        let mut state = driver.state();
+        let closing = state.closing.get_or_insert_with(|| Self { call: call.shared(), keeper_has_it: false });
         let call = closing.call.clone();
-        self.wake_keeper_at(&mut state, Moment::now());
+        driver.wake_keeper_at(&mut state, Moment::now());
         drop(state);
-        self.ensure_keeper();
+        driver.supervisor().ensure_keeper();
         call
     }
-}
 
-/// The leases that a shutdown still has to end. If the shutdown is dropped, they end at once.
-struct EndingLeases<'a> {
-    driver: &'a Driver,
-    leases: Vec<Arc<HeldLease>>,
-}
-
-impl EndingLeases<'_> {
-    /// Ends at most `count` leases. Returns whether there are more.
-    fn end_some(&mut self, count: usize) -> bool {
-        for held in self.leases.drain(self.leases.len().saturating_sub(count)..) {
-            self.driver.lose(&held, LossReason::ShutDown);
-        }
-        !self.leases.is_empty()
+    pub(super) fn take_for_keeper(&mut self) -> Option<CloseCall> {
+        (!std::mem::replace(&mut self.keeper_has_it, true)).then(|| self.call.clone())
     }
 }
 
-impl Drop for EndingLeases<'_> {
-    fn drop(&mut self) {
-        self.end_some(usize::MAX);
-    }
+/// How many calls are running, and how many releases the store has not answered.
+fn count_left(driver: &Driver) -> (usize, usize) {
+    (driver.calls.load(Ordering::SeqCst), driver.state().pending_releases.unanswered())
 }
 
 /// What a shutdown waits for, such as "1 release and 2 calls".

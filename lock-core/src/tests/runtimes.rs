@@ -85,7 +85,7 @@ fn failed_starts_of_the_keeper_are_followed_by_pauses() {
     drop(ended);
     let _callers = handle.enter();
     for _ in 0..1_000 {
-        assert!(locks.handle.driver.ensure_keeper().is_some(), "it returns when to try again");
+        assert!(locks.handle.driver.supervisor().ensure_keeper().is_some(), "it returns when to try again");
     }
     let started = locks.handle.driver.keepers_started();
     assert!(started <= 4, "the keeper was started {started} times without a pause");
@@ -273,7 +273,7 @@ fn a_shutdown_between_two_steps_of_the_keeper_misses_no_lease() {
         let at = crate::Moment::now().saturating_add(TTL / 3);
         *locks.handle.driver.hook.lock().unwrap() = Some(Box::new(move || {
             if crate::Moment::now() >= at {
-                driver.begin_shutdown().now_or_never().expect("ten leases need no pause");
+                crate::driver::Shutdown::begin(&driver).now_or_never().expect("ten leases need no pause");
             }
         }));
         pass(TTL / 3 + ms(50)).await;

@@ -1,3 +1,5 @@
+//! Acquiring: the turn in the local queue, the calls of the backend, and the retries during an outage.
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,16 +8,15 @@ use tokio::task::coop::consume_budget;
 use tracing::Instrument;
 
 use super::backoff::Backoff;
-use super::calls::Call;
-use super::keeper_state::LATE;
 use super::limits::{LimitCause, Limits, timed_out};
-use super::pending_release::PendingRelease;
-use super::queue::{Ahead, HeldLease, Outage, QueueEntry, Waiter};
+use super::pending::{OrphanedCall, PendingRelease};
+use super::queue::{Ahead, Outage, QueueEntry, Waiter};
 use super::report::Reporter;
-use super::state::{BoxFuture, Driver, OrphanedCall};
+use super::supervision::{self, LATE};
+use super::{BoxFuture, Call, Driver, HeldLease};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
-use crate::{Effect, Error, ErrorKind, Lease, LockKey, LossReason, Moment, Owner, Result, lease, options};
+use crate::{Effect, Error, ErrorKind, Lease, LockKey, Moment, Owner, Result, lease, options};
 
 /// An acquisition: its claim, its entry in the local queue, and the backend call in flight.
 ///
@@ -101,7 +102,7 @@ impl<'a> Acquisition<'a> {
         consume_budget().await;
         let call = Call::begin(driver, operation)?;
         check(driver, request, operation)?;
-        driver.ensure_keeper();
+        driver.supervisor().ensure_keeper();
         let entry = match request.owner {
             None => try_for_turn(driver, request.key),
             Some(_) => Some(driver.queue.bypass(request.key)),
@@ -138,7 +139,7 @@ impl<'a> Acquisition<'a> {
         loop {
             self.driver.check_open("acquire")?;
             let since = Moment::now();
-            self.driver.ensure_keeper_at(since);
+            self.driver.supervisor().ensure_keeper_at(since);
             let error = match self.wait_once(call_limits).await {
                 Ok(grant) => match self.accept_grant(grant) {
                     Ok(held) => return Ok(held),
@@ -277,7 +278,7 @@ impl<'a> Acquisition<'a> {
     fn reject_grant(&mut self, grant: Grant) {
         self.has_effect = true;
         self.driver.add_pending_release(PendingRelease::of_grant(grant, std::mem::take(&mut self.uncertain)));
-        self.driver.ensure_keeper();
+        self.driver.supervisor().ensure_keeper();
         self.claim = claim(self.driver, &self.claim.key, self.owner, self.claim.lease);
     }
 
@@ -305,33 +306,10 @@ impl Event {
                 () = driver.closing.raised() => Self::Closing,
                 () = limits.reached(outage) => Self::LimitReached,
                 // The waiter may depend on a release that only a keeper sends.
-                never = driver.supervise(Some(LATE)), if waiting => match never {},
+                never = driver.supervisor().supervise(Some(LATE)), if waiting => match never {},
             }
         })
         .await
-    }
-}
-
-impl Driver {
-    /// Starts to renew a granted lease, and to end it on time.
-    fn track(self: &Arc<Self>, held: &Arc<HeldLease>, now: Moment) {
-        let mut state = self.state();
-        if let Some(due) = state.leases.insert(held, now) {
-            self.wake_keeper_at(&mut state, due);
-        }
-        if held.grant.loss.is_some() {
-            state.unwatched_signals.push(Arc::clone(held));
-            self.wake_keeper_at(&mut state, now);
-        }
-        let keeper_runs = state.keeper.runs();
-        drop(state);
-        if !keeper_runs {
-            self.ensure_keeper();
-        }
-        // A shutdown may have listed the leases just before this one was added.
-        if self.closing.is_raised() {
-            self.lose(held, LossReason::ShutDown);
-        }
     }
 }
 
@@ -425,7 +403,7 @@ async fn wait_for_turn(driver: &Arc<Driver>, key: &LockKey, limits: Limits) -> R
 
 /// Waits behind other tasks of this process.
 async fn wait_behind(driver: &Arc<Driver>, key: &LockKey, limits: Limits, mut waiter: Waiter) -> Result<QueueEntry> {
-    driver.ensure_keeper();
+    driver.supervisor().ensure_keeper();
     driver.report.waiting(key, "this process");
     loop {
         driver.check_open("acquire")?;
@@ -454,10 +432,10 @@ async fn wait_behind(driver: &Arc<Driver>, key: &LockKey, limits: Limits, mut wa
 async fn supervise_ahead(driver: &Arc<Driver>, ahead: Ahead) -> Infallible {
     let held = match ahead {
         Ahead::Waiters => std::future::pending().await,
-        Ahead::Contender => return driver.supervise(Some(LATE)).await,
+        Ahead::Contender => return driver.supervisor().supervise(Some(LATE)).await,
         Ahead::Holder(held) => held,
     };
-    Driver::lost(&Arc::downgrade(driver), &held).await;
+    supervision::lost(&Arc::downgrade(driver), &held).await;
     driver.finish_if_lost(&held);
-    driver.supervise(Some(LATE)).await
+    driver.supervisor().supervise(Some(LATE)).await
 }

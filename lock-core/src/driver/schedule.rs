@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use super::queue::HeldLease;
+use super::HeldLease;
 use crate::Moment;
 
 /// The maximum number of leases that are renewed together, and that the keeper handles in one step. So a step takes less

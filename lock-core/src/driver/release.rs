@@ -1,14 +1,16 @@
+//! Releasing, at once or after a delay, for a caller that waits for the answer.
+
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::backoff::Backoff;
-use super::calls::Call;
 use super::lease_state::PlannedEnd;
-use super::pending_release::PendingRelease;
-use super::pending_release::attempt::send_release;
-use super::queue::HeldLease;
-use super::state::{BoxFuture, Driver, OrphanedCall};
+use super::pending::{OrphanedCall, PendingRelease};
+use super::supervision::{self, LATE};
+use super::{BoxFuture, Call, Driver, HeldLease};
+use crate::backend::{Grant, Guarantees, Renew};
 use crate::clock::sleep_until;
-use crate::{Effect, ErrorKind, Moment, Release, Result};
+use crate::{Effect, ErrorKind, LossReason, Moment, Release, Result};
 
 /// Releases a lease and returns the store's answer. If the future is dropped, the keeper continues the release. With a
 /// planned end, the lock stays held in the store until then, unless it was lost before.
@@ -26,7 +28,7 @@ pub(crate) async fn release_lease(
     let answer = if planned_end.is_some() && !was_held { answer.map(|_| Release::NotHeld) } else { answer };
     if let Some(pending) = PendingRelease::after_release(&held, &answer) {
         driver.add_pending_release(pending);
-        driver.ensure_keeper();
+        driver.supervisor().ensure_keeper();
     }
     answer
 }
@@ -80,10 +82,7 @@ impl ReleaseCall<'_> {
 
     async fn release_once(&mut self) -> Result<Release> {
         let (driver, held) = (Arc::clone(self.driver), Arc::clone(self.held));
-        let call = async move {
-            driver.renewal_ended(&held).await;
-            send_release(&driver, &held).await
-        };
+        let call = async move { send_release(&driver, &held).await };
         let answer = self.call.insert(Box::pin(call)).await;
         self.call = None;
         answer
@@ -107,5 +106,102 @@ impl Drop for ReleaseCall<'_> {
             }
             None => self.driver.add_pending_release(pending),
         }
+    }
+}
+
+/// Sends one release, or the last renewal if the lock stays held until a planned end. Afterwards the next task of this
+/// process may contend, whatever the result.
+pub(super) async fn send_release(driver: &Arc<Driver>, held: &HeldLease) -> Result<Release> {
+    // A renewal in flight could reach the store after the release.
+    if held.is_renewing() {
+        // The keeper's runtime may not be driven any more.
+        driver.wake_keeper_now();
+        tokio::select! {
+            biased;
+            () = held.renewal_ended() => {}
+            never = driver.supervisor().supervise(Some(LATE)) => match never {},
+        }
+    }
+    let _freed = OnDrop(|| held.leave_queue());
+    match held.planned_end().and_then(PlannedEnd::ttl) {
+        Some(ttl) => renew_last(driver, &held.grant, ttl).await,
+        None => driver.backend.release(&held.grant).await,
+    }
+}
+
+async fn renew_last(driver: &Driver, grant: &Grant, ttl: Duration) -> Result<Release> {
+    match driver.backend.renew(&[Renew::last(grant, ttl)]).await.pop() {
+        Some(Ok(_)) => Ok(Release::Released),
+        Some(Err(error)) if error.kind() == ErrorKind::Lost => Ok(Release::NotHeld),
+        Some(Err(error)) => Err(error),
+        None => {
+            let message = "the backend returned no answer to a renewal; this is a bug in the backend, report it";
+            Err(driver.error(ErrorKind::Backend, "release_after", message).with_effect(Effect::Unknown))
+        }
+    }
+}
+
+/// Releases a lease after `delay`. The store keeps the lock until then, if it can. Otherwise this keeps it, and returns
+/// only after the release.
+pub(crate) async fn release_lease_after(
+    driver: &Arc<Driver>,
+    held: Arc<HeldLease>,
+    delay: Duration,
+    guarantees: Guarantees,
+) -> Result<Release> {
+    let (at, min_ttl) = (Moment::now().saturating_add(delay), guarantees.min_ttl);
+    if delay.is_zero() {
+        release_lease(driver, held, None).await
+    } else if guarantees.outlives_client && delay >= min_ttl {
+        release_lease(driver, held, Some(PlannedEnd { at, min_ttl })).await
+    } else {
+        keep_until(driver, held, at).await
+    }
+}
+
+async fn keep_until(driver: &Arc<Driver>, held: Arc<HeldLease>, end: Moment) -> Result<Release> {
+    held.keep(None);
+    driver.reschedule(&held);
+    let mut kept = KeptLease { driver, held: &held, end, is_over: false };
+    let weak = Arc::downgrade(driver);
+    let lost = tokio::select! {
+        biased;
+        reason = supervision::lost(&weak, &held) => Some(reason),
+        () = sleep_until(end) => None,
+    };
+    kept.is_over = true;
+    drop(kept);
+    if lost == Some(LossReason::ShutDown) {
+        // The keeper releases it.
+        let message = "the lock was released before its delay had passed, because this `Locks` was shut down";
+        return Err(driver.error(ErrorKind::ShutDown, "release_after", message).with_key(&held.grant.claim.key));
+    }
+    let answer = release_lease(driver, held, None).await;
+    if lost.is_some() { answer.map(|_| Release::NotHeld) } else { answer }
+}
+
+/// A lock whose caller waits for the end of the delay. If the caller is gone, the keeper releases the lock at that time.
+struct KeptLease<'a> {
+    driver: &'a Arc<Driver>,
+    held: &'a Arc<HeldLease>,
+    end: Moment,
+    is_over: bool,
+}
+
+impl Drop for KeptLease<'_> {
+    fn drop(&mut self) {
+        if !self.is_over {
+            self.held.keep(Some(self.end));
+            self.driver.reschedule(self.held);
+        }
+    }
+}
+
+/// Runs a closure when it is dropped, even if the backend panics.
+pub(super) struct OnDrop<F: Fn()>(pub(super) F);
+
+impl<F: Fn()> Drop for OnDrop<F> {
+    fn drop(&mut self) {
+        (self.0)();
     }
 }

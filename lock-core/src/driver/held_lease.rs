@@ -2,16 +2,46 @@
 
 use std::num::NonZeroU32;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::{HeldLease, HeldState, LocalQueue, QueueEntry};
+use super::lease_state::{Extended, LeaseState, Phase, PlannedEnd, RenewalId};
+use super::metrics::Gauged;
+use super::queue::{LocalQueue, QueueEntry};
+use super::report::Reporter;
 use crate::backend::{Grant, LossSignal, Renewal};
-use crate::driver::lease_state::{Extended, LeaseState, Phase, PlannedEnd, RenewalId};
-use crate::driver::report::Reporter;
 use crate::{Error, LossReason, Moment, Release, Result};
+
+/// A grant and the state of its lease.
+#[derive(Debug)]
+pub(crate) struct HeldLease {
+    pub(crate) id: u64,
+    pub(crate) grant: Grant,
+    /// When the holder got the lock. `grant.sent_at` may be seconds earlier.
+    granted_at: Moment,
+    state: Mutex<HeldState>,
+    pub(crate) changed: Notify,
+    /// Weak, because a `Watch` must not keep the backend.
+    pub(crate) report: Weak<Reporter>,
+}
+
+/// The mutable part of a lease.
+#[derive(Debug)]
+struct HeldState {
+    lease: LeaseState,
+    /// The local queue, until the next task may contend. The lease must leave it.
+    queue: Option<Arc<LocalQueue>>,
+    /// Whether the entry in the queue has the turn.
+    has_turn: bool,
+    /// Until the lease has ended.
+    counted: Option<Gauged>,
+    /// When the lease has ended.
+    ended_at: Option<Moment>,
+    /// The number of the lease's group in the keeper's list.
+    group: Option<NonZeroU32>,
+}
 
 /// What follows from the answer to a renewal.
 pub(crate) struct EndedRenewal {
@@ -210,7 +240,7 @@ impl HeldLease {
 
     /// Returns when the keeper has to handle this new lease; `None` if it has already ended. One of many leases is
     /// renewed earlier, at a random moment.
-    pub(in crate::driver) fn begin_tracking(&self, now: Moment, is_one_of_many: bool) -> Option<Moment> {
+    pub(super) fn begin_tracking(&self, now: Moment, is_one_of_many: bool) -> Option<Moment> {
         let mut state = self.state();
         if is_one_of_many {
             state.lease.spread(now);
@@ -220,13 +250,13 @@ impl HeldLease {
     }
 
     /// Records the group of the lease in the keeper's list.
-    pub(in crate::driver) fn track_in(&self, group: Option<NonZeroU32>) {
+    pub(super) fn track_in(&self, group: Option<NonZeroU32>) {
         self.state().group = group;
     }
 
     /// Returns the group of the lease, and when the keeper has to handle the lease; `None` if it has ended. Returns
     /// nothing if the lease is not in the keeper's list.
-    pub(in crate::driver) fn tracked(&self, now: Moment) -> Option<(NonZeroU32, Option<Moment>)> {
+    pub(super) fn tracked(&self, now: Moment) -> Option<(NonZeroU32, Option<Moment>)> {
         let state = self.state();
         Some((state.group?, state.lease.next_due(now)))
     }

@@ -1,0 +1,297 @@
+//! Every task that depends on the keeper also makes sure that one runs.
+//!
+//! The runtime of a keeper may have ended, may lack timers, or may not be driven. So a keeper that does not run on time
+//! is replaced; the old one only finishes its calls. A failed start wakes no task: another runtime is tried, and after
+//! that there is a pause.
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::OptionFuture;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::backoff::Backoff;
+use super::keeper::KeeperTask;
+use super::{Driver, HeldLease};
+use crate::backend::LossSignal;
+use crate::clock::sleep_until;
+use crate::{LossReason, Moment};
+
+/// A keeper that is late by this time is replaced. A task that depends on the keeper checks it at this interval.
+pub(crate) const LATE: Duration = Duration::from_secs(1);
+
+/// All events about the keeper have one target, so that one filter selects them.
+const LOG_TARGET: &str = "lock_core::driver::keeper";
+
+/// Starts and replaces the keeper of a driver, from the task that needs it.
+#[derive(Clone, Copy)]
+pub(crate) struct Supervisor<'a> {
+    pub(super) driver: &'a Arc<Driver>,
+}
+
+impl Supervisor<'_> {
+    /// Starts the keeper unless it runs, and replaces a keeper that is late by a second. Without a runtime it does
+    /// nothing: the next call from within a runtime starts the keeper. If a later check is needed, it returns when.
+    pub(crate) fn ensure_keeper(self) -> Option<Instant> {
+        self.ensure_keeper_at(Moment::now())
+    }
+
+    /// Does the same for a caller that has just read the clock.
+    pub(super) fn ensure_keeper_at(self, now: Moment) -> Option<Instant> {
+        let mut state = self.driver.state();
+        if state.keeper.runs() {
+            match state.keeper.check_health(now) {
+                Health::OnTime => return None,
+                Health::Late(until) => {
+                    drop(state);
+                    self.driver.wake.notify_one();
+                    return Some(until);
+                }
+                Health::Stalled => {
+                    // The late keeper will find that it was replaced, and report nothing.
+                    if let Some(planned) = state.keeper.planned {
+                        self.driver.report.keeper_runs(now.saturating_duration_since(planned));
+                    }
+                    tracing::warn!(
+                        target: LOG_TARGET,
+                        "the keeper's runtime is not driven; another runtime renews the leases from now on"
+                    );
+                    // So that the next keeper does not start there again.
+                    state.keeper.configured_runtime_failed = true;
+                    state.keeper.end();
+                }
+            }
+        } else if let Some(until) = state.keeper.no_start_before.filter(|until| *until > now) {
+            return Some(Instant::now() + until.saturating_duration_since(now));
+        }
+        let configured = self.driver.options.keeper_on.clone().filter(|_| !state.keeper.configured_runtime_failed);
+        drop(state);
+        let callers = Handle::try_current().ok();
+        let has_any = configured.is_some() || callers.is_some();
+        if let Some(configured) = configured {
+            if self.start_keeper(&configured) {
+                return None;
+            }
+            self.driver.state().keeper.configured_runtime_failed = true;
+            tracing::warn!(
+                target: LOG_TARGET,
+                "the runtime of `Options::keeper_on` has ended; a caller's runtime renews the leases from now on"
+            );
+        }
+        if callers.is_some_and(|runtime| self.start_keeper(&runtime)) || !has_any {
+            return None;
+        }
+        let until = self.driver.state().keeper.pause_starts(now);
+        Some(Instant::now() + until.saturating_duration_since(now))
+    }
+
+    /// Starts the keeper on a runtime. Returns false if that runtime has ended.
+    fn start_keeper(self, runtime: &Handle) -> bool {
+        let number = {
+            let mut state = self.driver.state();
+            if state.keeper.runs() {
+                return true; // Another task has started it.
+            }
+            state.keeper.begin(Moment::now())
+        };
+        self.driver.note_progress();
+        // If the runtime has ended, the task is dropped at once, and that records its end.
+        drop(runtime.spawn(KeeperTask::new(self.driver, number).run()));
+        let mut state = self.driver.state();
+        state.keeper.starting = false;
+        state.keeper.is_current(number)
+    }
+
+    /// Makes sure that a keeper runs while this future is polled: it starts a missing keeper and replaces a late one.
+    /// `every` is the interval of additional checks, for a caller that needs the keeper's work now.
+    pub(crate) async fn supervise(self, every: Option<Duration>) -> Infallible {
+        // In a box, because many futures have room for this one, and few of them poll it.
+        Box::pin(self.supervise_in_place(every)).await
+    }
+
+    async fn supervise_in_place(self, every: Option<Duration>) -> Infallible {
+        loop {
+            let mut wanted = pin!(self.driver.keeper_wanted.notified());
+            wanted.as_mut().enable();
+            let health_check = self.ensure_keeper();
+            let interval_check = every.map(|every| Instant::now() + every);
+            match health_check.into_iter().chain(interval_check).min() {
+                None => wanted.await,
+                Some(again) => {
+                    tokio::select! {
+                        biased;
+                        () = wanted => {}
+                        () = tokio::time::sleep_until(again) => {}
+                    }
+                }
+            }
+        }
+    }
+
+    /// Records the end of a keeper.
+    pub(super) fn keeper_ended(self, number: u64, panicked: bool) {
+        let mut state = self.driver.state();
+        if !state.keeper.is_current(number) {
+            return;
+        }
+        state.keeper.end();
+        if panicked {
+            // For example because the runtime has no timers.
+            state.keeper.configured_runtime_failed = true;
+            state.keeper.pause_starts(Moment::now());
+        }
+        let unrunnable = state.take_unrunnable_calls();
+        let starting = state.keeper.starting;
+        drop(state);
+        drop(unrunnable);
+        // During a start, only the task that starts the keeper has to react, by trying another runtime. If it were
+        // woken here, it would spin.
+        if !starting {
+            self.driver.keeper_wanted.notify_waiters();
+        }
+    }
+}
+
+/// Waits for the loss of a lease. It uses the caller's clock, so it depends neither on the keeper nor on a reply.
+pub(crate) async fn lost(driver: &Weak<Driver>, held: &HeldLease) -> LossReason {
+    watch(driver, held, || held.loss().ok_or_else(|| held.next_check())).await
+}
+
+/// Waits until at most `margin` is left of a lease, or the lease is lost. Like `lost`, it needs only the clock.
+pub(crate) async fn expires_within(driver: &Weak<Driver>, held: &HeldLease, margin: Duration) {
+    let check = || {
+        let now = Moment::now();
+        let left = held.deadline().saturating_duration_since(now);
+        if left <= margin || held.loss().is_some() {
+            return Ok(());
+        }
+        Err(held.next_check().min(now.saturating_add(left - margin)))
+    };
+    watch(driver, held, check).await;
+}
+
+/// Repeats `check` after each change of the lease, and at the moment that it returns, until it succeeds.
+async fn watch<T>(driver: &Weak<Driver>, held: &HeldLease, check: impl Fn() -> Result<T, Moment>) -> T {
+    loop {
+        let mut changed = pin!(held.changed.notified());
+        changed.as_mut().enable();
+        let next_check = match check() {
+            Ok(answer) => return answer,
+            Err(next_check) => next_check,
+        };
+        let driver = driver.upgrade();
+        let supervise = driver.as_ref().map(|driver| driver.supervisor().supervise(None));
+        let signal = held.grant.loss.as_ref().map(LossSignal::fired);
+        tokio::select! {
+            biased;
+            () = changed => {}
+            Some(()) = OptionFuture::from(signal) => {}
+            () = sleep_until(next_check) => {}
+            Some(never) = OptionFuture::from(supervise) => match never {},
+        }
+    }
+}
+
+/// The state of the keeper, as its users see it.
+pub(super) struct KeeperState {
+    /// The number of the running keeper, if there is one.
+    running: Option<u64>,
+    /// How many keepers have been started.
+    pub(super) started: u64,
+    /// Whether the last start is still in progress.
+    starting: bool,
+    /// When the keeper runs next, by its own plan or because it was woken.
+    pub(super) planned: Option<Moment>,
+    /// Since when the keeper is late. `Instant` does not count suspend, because after a suspend every keeper is late.
+    late_since: Option<Instant>,
+    /// After a failed start, no keeper is started before this moment.
+    no_start_before: Option<Moment>,
+    pause: Backoff,
+    /// How often the running keeper has looked for work.
+    checks: u64,
+    /// Whether the runtime of `Options::keeper_on` has failed.
+    configured_runtime_failed: bool,
+}
+
+impl Default for KeeperState {
+    fn default() -> Self {
+        Self {
+            running: None,
+            started: 0,
+            starting: false,
+            planned: None,
+            late_since: None,
+            no_start_before: None,
+            pause: Backoff::of_outage(),
+            checks: 0,
+            configured_runtime_failed: false,
+        }
+    }
+}
+
+impl KeeperState {
+    pub(super) fn runs(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Whether this keeper is the running one, and has not been replaced.
+    pub(super) fn is_current(&self, number: u64) -> bool {
+        self.running == Some(number)
+    }
+
+    /// Records that the keeper looks for work.
+    pub(super) fn note_check(&mut self) {
+        (self.planned, self.late_since) = (None, None);
+        self.checks += 1;
+        if self.checks == 2 {
+            // The keeper has slept and was woken again, so its runtime works.
+            self.pause = Backoff::of_outage();
+        }
+    }
+
+    /// Records that the keeper has ended.
+    pub(super) fn end(&mut self) {
+        (self.running, self.planned, self.late_since) = (None, None, None);
+    }
+
+    fn begin(&mut self, now: Moment) -> u64 {
+        self.started += 1;
+        self.starting = true;
+        self.running = Some(self.started);
+        (self.planned, self.late_since, self.checks) = (Some(now), None, 0);
+        self.started
+    }
+
+    fn pause_starts(&mut self, now: Moment) -> Moment {
+        let until = now.saturating_add(self.pause.pause());
+        self.no_start_before = Some(until);
+        until
+    }
+
+    /// Checks whether the running keeper is on time.
+    fn check_health(&mut self, now: Moment) -> Health {
+        /// A timer may fire one tick late.
+        const TOLERANCE: Duration = Duration::from_millis(10);
+
+        match (self.planned, self.late_since) {
+            (_, Some(since)) if since.elapsed() >= LATE => Health::Stalled,
+            (_, Some(since)) => Health::Late(since + LATE),
+            (Some(planned), None) if planned.saturating_add(TOLERANCE) < now => {
+                let since = Instant::now();
+                self.late_since = Some(since);
+                Health::Late(since + LATE)
+            }
+            _ => Health::OnTime,
+        }
+    }
+}
+
+enum Health {
+    OnTime,
+    /// It is late, and has to be checked again at this instant.
+    Late(Instant),
+    Stalled,
+}
