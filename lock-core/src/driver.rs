@@ -42,7 +42,7 @@ use self::pending::{OrphanFuture, OrphanedCall, PendingRelease, PendingReleases}
 use self::queue::LocalQueue;
 pub(crate) use self::release::{release_lease, release_lease_after};
 use self::report::Reporter;
-use self::schedule::Leases;
+use self::schedule::Schedule;
 use self::shutdown::Closing;
 pub(crate) use self::shutdown::Shutdown;
 use self::supervision::{KeeperState, Supervisor};
@@ -85,7 +85,7 @@ pub(crate) struct Driver {
 }
 
 struct DriverState {
-    leases: Leases,
+    schedule: Schedule,
     pending_releases: PendingReleases,
     /// Leases whose loss signals no keeper watches yet.
     unwatched_signals: Vec<Arc<HeldLease>>,
@@ -124,7 +124,7 @@ impl Driver {
     /// Starts to renew a granted lease, and to end it on time.
     fn track(self: &Arc<Self>, held: &Arc<HeldLease>, now: Moment) {
         let mut state = self.state();
-        if let Some(due) = state.leases.insert(held, now) {
+        if let Some(due) = state.schedule.insert(held, now) {
             self.wake_keeper_at(&mut state, due);
         }
         if held.grant.loss.is_some() {
@@ -150,14 +150,14 @@ impl Driver {
     /// Does the same for several leases, for a caller that has just read the clock.
     fn reschedule_all(&self, leases: &[Arc<HeldLease>], now: Moment) {
         let mut state = self.state();
-        if let Some(due) = state.leases.update(leases, now) {
+        if let Some(due) = state.schedule.update(leases, now) {
             self.wake_keeper_at(&mut state, due);
         }
     }
 
     /// Hands the release of a dropped guard to the keeper. Neither blocks nor spawns.
     pub(crate) fn drop_guard(&self, held: &Arc<HeldLease>) {
-        let _until_it_is_owed = Call::of(self);
+        let _blocks_shutdown = InFlight::of(self);
         self.end_hold(held, None);
         if held.mark_release_pending() {
             self.add_pending_release(PendingRelease::of_lease(held));
@@ -182,7 +182,7 @@ impl Driver {
     /// If the lease is lost, stops renewing it, lets the next task contend, and schedules a release if the entry in the
     /// store would outlive the lease.
     fn finish_if_lost(&self, held: &Arc<HeldLease>) -> bool {
-        let _until_it_is_owed = Call::of(self);
+        let _blocks_shutdown = InFlight::of(self);
         let Some(needs_release) = held.take_loss(self.has_sessions()) else { return false };
         if needs_release {
             self.add_pending_release(PendingRelease::of_lease(held));
@@ -302,7 +302,7 @@ impl Driver {
     #[cfg(test)]
     pub(crate) fn is_idle(&self) -> bool {
         let state = self.state();
-        state.leases.len() == 0
+        state.schedule.len() == 0
             && state.pending_releases.is_empty()
             && self.calls.load(Ordering::SeqCst) == 0
             && self.queue.is_empty()
@@ -319,7 +319,7 @@ impl fmt::Debug for Driver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (held, to_release) = {
             let state = self.state();
-            (state.leases.len(), state.pending_releases.len())
+            (state.schedule.len(), state.pending_releases.len())
         };
         f.debug_struct("Locks")
             .field("backend", &self.backend.name())
@@ -333,7 +333,7 @@ impl fmt::Debug for Driver {
 impl DriverState {
     fn new(report: &Arc<Reporter>) -> Self {
         Self {
-            leases: Leases::default(),
+            schedule: Schedule::default(),
             pending_releases: PendingReleases::new(report),
             unwatched_signals: Vec::new(),
             closing: None,
@@ -355,11 +355,11 @@ impl DriverState {
 }
 
 /// Keeps the keeper alive. The handles and the guards of one `Locks` share it.
-pub(crate) struct Handle {
+pub(crate) struct KeeperRef {
     pub(crate) driver: Arc<Driver>,
 }
 
-impl Drop for Handle {
+impl Drop for KeeperRef {
     /// The last handle or guard is gone: the keeper ends once no release is pending.
     fn drop(&mut self) {
         let mut state = self.driver.state();
@@ -371,13 +371,14 @@ impl Drop for Handle {
     }
 }
 
-/// Counts an acquisition or a release that its caller waits for, until it is dropped.
+/// Counts a call until it is dropped, so that a shutdown waits for it: an acquisition, a release, or the step from the
+/// end of a lease to its pending release.
 #[derive(Debug)]
-struct Call<'a> {
+struct InFlight<'a> {
     driver: &'a Driver,
 }
 
-impl<'a> Call<'a> {
+impl<'a> InFlight<'a> {
     /// Counts a call.
     fn of(driver: &'a Driver) -> Self {
         driver.calls.fetch_add(1, Ordering::SeqCst);
@@ -386,13 +387,13 @@ impl<'a> Call<'a> {
 
     /// Counts a call, or refuses it after `shutdown` has started.
     fn begin(driver: &'a Driver, operation: &'static str) -> Result<Self> {
-        let call = Self::of(driver);
+        let in_flight = Self::of(driver);
         driver.check_open(operation)?;
-        Ok(call)
+        Ok(in_flight)
     }
 }
 
-impl Drop for Call<'_> {
+impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         self.driver.calls.fetch_sub(1, Ordering::SeqCst);
         if self.driver.closing.is_raised() {

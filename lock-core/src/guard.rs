@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::backend::Grant;
 use crate::driver::lease_state::Extended;
 use crate::driver::supervision::{self, LATE};
-use crate::driver::{self, Driver, Handle, HeldLease};
+use crate::driver::{self, Driver, HeldLease, KeeperRef};
 use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result, lease};
 
 /// Proof that you hold a lock. Dropping the guard releases the lock.
@@ -39,12 +39,12 @@ use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, LossReason, Moment,
 /// ```
 #[must_use = "a guard that is dropped releases its lock at once; bind it to a named variable, such as `_guard`"]
 pub struct LockGuard {
-    handle: Arc<Handle>,
+    handle: Arc<KeeperRef>,
     watch: Option<Watch>,
 }
 
 impl LockGuard {
-    pub(crate) fn new(handle: &Arc<Handle>, held: Arc<HeldLease>) -> Self {
+    pub(crate) fn new(handle: &Arc<KeeperRef>, held: Arc<HeldLease>) -> Self {
         let watch = Watch { driver: Arc::downgrade(&handle.driver), held };
         Self { handle: Arc::clone(handle), watch: Some(watch) }
     }

@@ -2,7 +2,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::driver::{Acquisition, Handle, LockRequest};
+use crate::driver::{Acquisition, KeeperRef, LockRequest};
 use crate::{Lease, LockGuard, LockKey, Owner, Result};
 
 /// One lock: a key, and how to acquire it. Cheap to clone. A `Lock` does not hold anything itself; its guards do.
@@ -38,14 +38,14 @@ use crate::{Lease, LockGuard, LockKey, Owner, Result};
 #[derive(Clone)]
 #[must_use = "this does not acquire the lock; call `acquire`, `acquire_within`, `try_acquire` or `run`"]
 pub struct Lock {
-    handle: Arc<Handle>,
+    handle: Arc<KeeperRef>,
     key: LockKey,
     lease: Lease,
     owner: Option<Owner>,
 }
 
 impl Lock {
-    pub(crate) fn new(handle: &Arc<Handle>, key: LockKey) -> Self {
+    pub(crate) fn new(handle: &Arc<KeeperRef>, key: LockKey) -> Self {
         Self { lease: handle.driver.options.lease, handle: Arc::clone(handle), key, owner: None }
     }
 

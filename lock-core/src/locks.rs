@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::Backend;
-use crate::driver::{Driver, Handle, Shutdown};
+use crate::driver::{Driver, KeeperRef, Shutdown};
 use crate::{Lock, LockKey, Options, Result};
 
 /// The locks in one store, and the entry point of this crate. Cheap to clone; all clones share one keeper, the
@@ -41,7 +41,7 @@ use crate::{Lock, LockKey, Options, Result};
 /// ```
 #[derive(Clone)]
 pub struct Locks {
-    pub(crate) handle: Arc<Handle>,
+    pub(crate) handle: Arc<KeeperRef>,
 }
 
 impl Locks {
@@ -58,7 +58,7 @@ impl Locks {
         // Another `Arc` around a shared backend would cost an allocation for each call.
         let shared = (&backend as &dyn Any).downcast_ref::<Arc<dyn Backend>>().cloned();
         let backend = shared.unwrap_or_else(|| Arc::new(backend));
-        Self { handle: Arc::new(Handle { driver: Arc::new(Driver::new(backend, options)) }) }
+        Self { handle: Arc::new(KeeperRef { driver: Arc::new(Driver::new(backend, options)) }) }
     }
 
     /// Returns the lock with this name, but does not acquire it. No I/O. An unused lock needs no memory: nothing is

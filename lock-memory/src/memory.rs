@@ -149,9 +149,9 @@ impl Backend for Memory {
             if table.renew(&grant.claim, *ttl, now) {
                 return Ok(Renewal::new(now, *ttl));
             }
-            let says = "this claim no longer holds the lock: the lock expired or was released by force; stop the work \
+            let message = "this claim no longer holds the lock: the lock expired or was released by force; stop the work \
                         that it guards";
-            Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", says).with_key(&grant.claim.key))
+            Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message).with_key(&grant.claim.key))
         };
         batch.iter().map(renew).collect()
     }
@@ -219,13 +219,13 @@ fn check_ttl(ttl: Duration, operation: &'static str, key: &LockKey) -> Result<()
     if (Memory::MIN_TTL..=Lease::MAX_TTL).contains(&ttl) {
         return Ok(());
     }
-    let says = format!("a ttl of {ttl:?} is out of range; use {min:?} to 365 days", min = Memory::MIN_TTL);
-    Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, says).with_key(key))
+    let message = format!("a ttl of {ttl:?} is out of range; use {min:?} to 365 days", min = Memory::MIN_TTL);
+    Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message).with_key(key))
 }
 
 fn abandoned(claim: &Claim) -> Error {
-    let says = "the claim was abandoned while it waited; make a new claim";
-    Error::new(ErrorKind::Rejected, Effect::None, NAME, "acquire", says).with_key(&claim.key)
+    let message = "the claim was abandoned while it waited; make a new claim";
+    Error::new(ErrorKind::Rejected, Effect::None, NAME, "acquire", message).with_key(&claim.key)
 }
 
 #[cfg(test)]

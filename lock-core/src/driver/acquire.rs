@@ -13,7 +13,7 @@ use super::pending::{OrphanedCall, PendingRelease};
 use super::queue::{Ahead, Outage, QueueEntry, Waiter};
 use super::report::Reporter;
 use super::supervision::{self, LATE};
-use super::{BoxFuture, Call, Driver, HeldLease};
+use super::{BoxFuture, Driver, HeldLease, InFlight};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, Lease, LockKey, Moment, Owner, Result, lease, options};
@@ -35,7 +35,7 @@ pub(crate) struct Acquisition<'a> {
     /// Whether a request of any claim of this acquisition may have been applied.
     has_effect: bool,
     /// Counts this acquisition as running until it is dropped.
-    _call: Call<'a>,
+    _blocks_shutdown: InFlight<'a>,
 }
 
 /// What a caller wants to lock.
@@ -70,7 +70,7 @@ impl<'a> Acquisition<'a> {
             let held = Self::try_once(driver, request, "acquire").await?;
             return held.ok_or_else(|| timed_out(driver, request.key, Duration::ZERO));
         }
-        let call = Call::begin(driver, "acquire")?;
+        let in_flight = InFlight::begin(driver, "acquire")?;
         check(driver, request, "acquire")?;
         let limits = Limits::new(driver, within);
         let entry = match request.owner {
@@ -78,7 +78,7 @@ impl<'a> Acquisition<'a> {
             // Two tasks of one owner would wait for each other.
             Some(_) => driver.queue.bypass(request.key),
         };
-        let mut acquisition = Self::new(driver, call, request, entry);
+        let mut acquisition = Self::new(driver, in_flight, request, entry);
         let held = acquisition.wait(limits).await;
         held.map_err(|error| acquisition.with_effect(error))
     }
@@ -100,7 +100,7 @@ impl<'a> Acquisition<'a> {
         operation: &'static str,
     ) -> Result<Option<Arc<HeldLease>>> {
         consume_budget().await;
-        let call = Call::begin(driver, operation)?;
+        let in_flight = InFlight::begin(driver, operation)?;
         check(driver, request, operation)?;
         driver.supervisor().ensure_keeper();
         let entry = match request.owner {
@@ -108,7 +108,7 @@ impl<'a> Acquisition<'a> {
             Some(_) => Some(driver.queue.bypass(request.key)),
         };
         let Some(entry) = entry else { return Ok(None) };
-        let mut acquisition = Self::new(driver, call, request, entry);
+        let mut acquisition = Self::new(driver, in_flight, request, entry);
         let (backend, claim) = (Arc::clone(&driver.backend), acquisition.claim.clone());
         let call = async move { backend.try_acquire(&claim).await };
         match acquisition.run(Box::pin(call)).await? {
@@ -117,7 +117,7 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    fn new(driver: &'a Arc<Driver>, call: Call<'a>, request: &LockRequest<'_>, entry: QueueEntry) -> Self {
+    fn new(driver: &'a Arc<Driver>, in_flight: InFlight<'a>, request: &LockRequest<'_>, entry: QueueEntry) -> Self {
         Self {
             driver,
             claim: claim(driver, request.key, request.owner, request.lease),
@@ -127,7 +127,7 @@ impl<'a> Acquisition<'a> {
             entry: Some(entry),
             uncertain: false,
             has_effect: false,
-            _call: call,
+            _blocks_shutdown: in_flight,
         }
     }
 

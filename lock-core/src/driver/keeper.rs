@@ -16,7 +16,7 @@ use super::lease_state::RenewalId;
 use super::pending::{OrphanFuture, PendingRelease, ReleaseAttempt};
 use super::schedule::BATCH;
 use super::shutdown::{CloseCall, Closing};
-use super::{BoxFuture, Call, Driver, HeldLease};
+use super::{BoxFuture, Driver, HeldLease, InFlight};
 use crate::backend::{Renew, Renewal};
 use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
@@ -104,9 +104,9 @@ impl KeeperTask {
         }
         let now = Moment::now();
         state.unwatched_signals.clear();
-        let leases = state.leases.all();
+        let leases = state.schedule.all();
         leases.iter().for_each(|held| held.forget_renewal());
-        if let Some(due) = state.leases.update(&leases, now) {
+        if let Some(due) = state.schedule.update(&leases, now) {
             self.driver.wake_keeper_at(state, due);
         }
         state.unwatched_signals.extend(leases.into_iter().filter(|held| held.grant.loss.is_some() && !held.is_over()));
@@ -132,10 +132,10 @@ impl KeeperTask {
             let Some(pending) = state.pending_releases.take_due(now) else { break };
             work.pending_releases.push(pending);
         }
-        if let Some(first) = state.leases.due(now).next() {
+        if let Some(first) = state.schedule.due(now).next() {
             // Each lease decides by its own ttl whether it is due soon.
             let soon = now.saturating_add(first.longest_ttl() / 30);
-            work.leases.extend(state.leases.due(soon).map(Arc::clone));
+            work.leases.extend(state.schedule.due(soon).map(Arc::clone));
         }
         Some(work)
     }
@@ -189,14 +189,14 @@ impl KeeperTask {
         if !state.keeper.is_current(self.number) {
             return NextStep::Replaced;
         }
-        if idle && state.handles_gone && state.leases.next_due().is_none() && state.pending_releases.is_empty() {
+        if idle && state.handles_gone && state.schedule.next_due().is_none() && state.pending_releases.is_empty() {
             // In the same critical section, so that the next caller starts another keeper.
             state.keeper.end();
             return NextStep::End;
         }
         let was_active = std::mem::take(&mut state.active);
         let pending = state.pending_releases.next_due().filter(|_| self.releases.available_permits() > 0);
-        let due = state.leases.next_due().into_iter().chain(pending).min();
+        let due = state.schedule.next_due().into_iter().chain(pending).min();
         let has_more = !state.pending_releases.orphaned_calls.is_empty() || !state.unwatched_signals.is_empty();
         let at_once = has_more.then(Moment::now);
         let next = at_once.or(due).or_else(|| was_active.then(|| Moment::now().saturating_add(TICK)));
@@ -246,7 +246,7 @@ impl RenewalBatch {
     /// Handles the answers, which are in the order of the leases. Missing answers are errors.
     fn end(&mut self, mut answers: Vec<Result<Renewal>>) {
         let driver = Arc::clone(&self.driver);
-        let (now, _until_all_is_owed) = (Moment::now(), Call::of(&driver));
+        let (now, _blocks_shutdown) = (Moment::now(), InFlight::of(&driver));
         answers.resize_with(self.leases.len(), || Err(unanswered(&driver)));
         let mut ended = Vec::with_capacity(self.leases.len());
         while let Some(((held, id, _), answer)) = self.leases.pop().zip(answers.pop()) {

@@ -7,7 +7,7 @@ use super::backoff::Backoff;
 use super::lease_state::PlannedEnd;
 use super::pending::{OrphanedCall, PendingRelease};
 use super::supervision::{self, LATE};
-use super::{BoxFuture, Call, Driver, HeldLease};
+use super::{BoxFuture, Driver, HeldLease, InFlight};
 use crate::backend::{Grant, Guarantees, Renew};
 use crate::clock::sleep_until;
 use crate::{Effect, ErrorKind, LossReason, Moment, Release, Result};
@@ -19,7 +19,7 @@ pub(crate) async fn release_lease(
     held: Arc<HeldLease>,
     planned_end: Option<PlannedEnd>,
 ) -> Result<Release> {
-    let _call = Call::of(driver);
+    let _blocks_shutdown = InFlight::of(driver);
     let was_held = driver.end_hold(&held, planned_end);
     held.mark_release_pending();
     let mut release = ReleaseCall { driver, held: &held, call: None, is_over: false };

@@ -21,7 +21,7 @@ const MANY: usize = 1_000;
 /// only the time of the group changes. With 100,000 leases, most of the work of a renewal would otherwise be to sort the
 /// lease in again.
 #[derive(Default)]
-pub(super) struct Leases {
+pub(super) struct Schedule {
     /// A lease knows the number of its group: the index plus one. Groups without leases are used again.
     groups: Vec<Group>,
     unused: Vec<NonZeroU32>,
@@ -44,7 +44,7 @@ struct Place {
     count: u64,
 }
 
-impl Leases {
+impl Schedule {
     /// Adds a lease. Returns when the keeper has to handle it.
     pub(super) fn insert(&mut self, held: &Arc<HeldLease>, now: Moment) -> Option<Moment> {
         let due = held.begin_tracking(now, self.len >= MANY)?;

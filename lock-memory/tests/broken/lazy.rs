@@ -144,8 +144,8 @@ impl LazyStore {
     /// The ttl, rounded up to the store's unit.
     fn checked(&self, ttl: Duration, operation: &'static str, key: &LockKey) -> Result<Duration> {
         if !(self.min_ttl()..=Lease::MAX_TTL).contains(&ttl) {
-            let says = format!("a ttl of {ttl:?} is out of range");
-            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, says).with_key(key));
+            let message = format!("a ttl of {ttl:?} is out of range");
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message).with_key(key));
         }
         Ok(Duration::from_millis(ttl.as_nanos().div_ceil(1_000_000).try_into().expect("below a year")))
     }
@@ -201,8 +201,8 @@ impl LazyStore {
         let claim = &grant.claim;
         let mut table = self.table();
         let Some(row) = table.row_of(&claim.key, claim.id, self.has(Flaw::RenewsExpiredLocks)) else {
-            let says = "this claim no longer holds the lock";
-            return Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", says).with_key(&claim.key));
+            let message = "this claim no longer holds the lock";
+            return Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message).with_key(&claim.key));
         };
         row.ends = now.saturating_add(kept);
         Ok(Renewal::new(now, if self.has(Flaw::RenewsForAnHour) { ttl } else { kept }))
