@@ -29,5 +29,7 @@ mod hold;
 mod memory;
 mod queue;
 mod table;
+#[cfg(test)]
+mod tests;
 
 pub use memory::Memory;

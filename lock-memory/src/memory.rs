@@ -1,3 +1,5 @@
+//! The backend: a mutex around the table, and the timers of the waiters. The algorithm is in `table.rs`.
+
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -6,7 +8,7 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{Effect, Error, ErrorKind, Lease, LockKey, Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
 
 use crate::table::{Joined, Queued, Table};
 
@@ -54,8 +56,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// The guarantees.
-    #[doc(hidden)]
+    /// What this strategy promises. [`Backend::guarantees`] returns the same for every instance.
     pub const GUARANTEES: Guarantees = Guarantees {
         exclusion: Exclusion::WhileLeaseHolds,
         fencing: Fencing::ProcessLife,
@@ -86,7 +87,7 @@ impl Memory {
     }
 
     /// Locks the table. A poisoned mutex is no problem, because the table is consistent wherever a panic can happen.
-    fn table(&self) -> MutexGuard<'_, Table> {
+    pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -215,123 +216,12 @@ fn outcome(released: bool) -> Release {
     if released { Release::Released } else { Release::NotHeld }
 }
 
+/// The table counts in nanoseconds, so there is nothing to round.
 fn check_ttl(ttl: Duration, operation: &'static str, key: &LockKey) -> Result<()> {
-    if (Memory::MIN_TTL..=Lease::MAX_TTL).contains(&ttl) {
-        return Ok(());
-    }
-    let message = format!("a ttl of {ttl:?} is out of range; use {min:?} to 365 days", min = Memory::MIN_TTL);
-    Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message).with_key(key))
+    Memory::GUARANTEES.round_ttl(ttl, NAME, operation).map(drop).map_err(|error| error.with_key(key))
 }
 
 fn abandoned(claim: &Claim) -> Error {
     let message = "the claim was abandoned while it waited; make a new claim";
     Error::new(ErrorKind::Rejected, Effect::None, NAME, "acquire", message).with_key(&claim.key)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Waker};
-
-    use lock_testkit::support::{acquire, fixed_claim};
-
-    use super::*;
-
-    const LONG: Duration = Duration::from_secs(30);
-
-    /// Polls `future` once; it must not be ready.
-    fn start<F: Future>(future: std::pin::Pin<&mut F>) {
-        assert!(future.poll(&mut Context::from_waker(Waker::noop())).is_pending());
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_waiter_gets_the_lock_in_the_millisecond_in_which_the_lease_ends() {
-        let memory = Memory::new();
-        let held = acquire(&memory, &fixed_claim("a", Duration::from_millis(12_345))).await;
-        let grant = memory.acquire(&fixed_claim("a", LONG), &Stop::new()).await.unwrap().unwrap();
-        assert_eq!(grant.sent_at.saturating_duration_since(held.sent_at), Duration::from_millis(12_345));
-        assert_eq!(memory.release(&held).await.unwrap(), Release::NotHeld);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_stopped_wait_returns_a_grant_that_has_arrived() {
-        let memory = Memory::new();
-        let held = acquire(&memory, &fixed_claim("a", LONG)).await;
-        let (waiting, stop) = (fixed_claim("a", LONG), Stop::new());
-        let mut wait = pin!(memory.acquire(&waiting, &stop));
-        start(wait.as_mut());
-        stop.fire();
-        assert_eq!(memory.release(&held).await.unwrap(), Release::Released);
-        let grant = wait.await.unwrap().expect("the lock was handed over before the wait ended");
-        assert_eq!(memory.release(&grant).await.unwrap(), Release::Released);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_dropped_wait_releases_the_grant_that_it_has_received() {
-        let memory = Memory::new();
-        let held = acquire(&memory, &fixed_claim("a", LONG)).await;
-        let (first, second, stop) = (fixed_claim("a", LONG), fixed_claim("a", LONG), Stop::new());
-        let mut next = pin!(memory.acquire(&second, &stop));
-        {
-            let mut dropped = pin!(memory.acquire(&first, &stop));
-            start(dropped.as_mut());
-            start(next.as_mut());
-            assert_eq!(memory.release(&held).await.unwrap(), Release::Released);
-            assert_eq!(memory.inspect(&first.key).await.unwrap().waiters, Some(1));
-        }
-        assert_eq!(next.await.unwrap().unwrap().claim.id, second.id);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_dropped_wait_leaves_the_queue() {
-        let memory = Memory::new();
-        let held = acquire(&memory, &fixed_claim("a", LONG)).await;
-        {
-            let (waiting, stop) = (fixed_claim("a", LONG), Stop::new());
-            let mut wait = pin!(memory.acquire(&waiting, &stop));
-            start(wait.as_mut());
-            assert!(stop.is_waiting());
-            assert_eq!(memory.inspect(&waiting.key).await.unwrap().waiters, Some(1));
-        }
-        assert_eq!(memory.inspect(&held.claim.key).await.unwrap().waiters, Some(0));
-        assert_eq!(memory.release(&held).await.unwrap(), Release::Released);
-        assert_eq!(format!("{memory:?}"), "Memory { keys: 0 }");
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_abandoned_claim_stops_waiting() {
-        let memory = Memory::new();
-        let held = acquire(&memory, &fixed_claim("a", LONG)).await;
-        let (waiting, stop) = (fixed_claim("a", LONG), Stop::new());
-        let mut wait = pin!(memory.acquire(&waiting, &stop));
-        start(wait.as_mut());
-        assert_eq!(memory.abandon(&waiting).await.unwrap(), Undone::Settled);
-        assert_eq!(wait.await.unwrap_err().effect(), Effect::None);
-        assert_eq!(memory.release(&held).await.unwrap(), Release::Released);
-        assert_eq!(memory.table().len(), 0);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn fencing_tokens_grow_across_all_keys() {
-        let memory = Memory::new();
-        let mut last = None;
-        for name in 0..100 {
-            let held = acquire(&memory, &fixed_claim(&name.to_string(), LONG)).await;
-            assert!(held.fencing_token > last, "{:?} after {last:?}", held.fencing_token);
-            last = held.fencing_token;
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn ten_thousand_released_locks_leave_no_entries() {
-        let memory = Memory::new();
-        for name in 0..10_000 {
-            let held = acquire(&memory, &fixed_claim(&name.to_string(), LONG)).await;
-            let (waiting, stop) = (fixed_claim(&name.to_string(), LONG), Stop::new());
-            let mut wait = pin!(memory.acquire(&waiting, &stop));
-            start(wait.as_mut());
-            assert_eq!(memory.release(&held).await.unwrap(), Release::Released);
-        }
-        assert_eq!(memory.table().len(), 0);
-    }
 }

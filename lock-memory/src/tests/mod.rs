@@ -1,0 +1,4 @@
+//! Tests that need private items, or paused time.
+
+mod memory;
+mod table;
