@@ -74,30 +74,3 @@ impl Borrow<str> for LockKey {
         &self.0
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_of_1_to_512_bytes_are_keys() {
-        for name in ["a", "a/b", "ab", "{a}", "}", " ", "a b", "schlüssel", "🔒", &"x".repeat(512)] {
-            assert_eq!(LockKey::new(name).unwrap().as_str(), name);
-        }
-    }
-
-    #[test]
-    fn invalid_names_are_refused_with_advice() {
-        for (name, message) in [
-            ("", "the key is empty"),
-            (&*"x".repeat(513), "has 513 bytes, but the maximum is 512"),
-            ("a\nb", "control character at byte 1"),
-            ("\0", "control character at byte 0"),
-            ("a\u{85}", "control character at byte 1"),
-        ] {
-            let error = LockKey::new(name).unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::InvalidInput);
-            assert!(error.to_string().contains(message), "{error}");
-        }
-    }
-}

@@ -123,21 +123,4 @@ mod tests {
             assert_eq!(deadline.saturating_duration_since(sent_at), Duration::from_millis(safe), "{ttl}");
         }
     }
-
-    #[test]
-    fn a_ttl_out_of_range_is_refused_with_the_valid_range() {
-        let min = Duration::from_millis(100);
-        for (ttl, message) in [
-            (Duration::ZERO, "below the minimum of 100ms"),
-            (Duration::from_micros(99_999), "below the minimum of 100ms"),
-            (Duration::MAX, "above the maximum of 365 days"),
-        ] {
-            let error = check_ttl(ttl, min, "redis", "acquire").unwrap_err();
-            assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None));
-            assert!(error.to_string().contains(message), "{error}");
-        }
-        for ttl in [min, Lease::MAX_TTL] {
-            check_ttl(ttl, min, "redis", "acquire").unwrap();
-        }
-    }
 }

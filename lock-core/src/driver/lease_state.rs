@@ -10,8 +10,8 @@ use crate::backend::{Grant, Renewal};
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result, lease};
 
 #[derive(Debug)]
-pub(super) struct LeaseState {
-    pub(super) phase: Phase,
+pub(crate) struct LeaseState {
+    pub(crate) phase: Phase,
     /// The instant until which the holder may act, unless `ends_at` is earlier.
     deadline: Moment,
     /// Until when the store keeps the entry: by its last answer, or by a later extension that may have been applied.
@@ -25,7 +25,7 @@ pub(super) struct LeaseState {
     ttl: Duration,
     /// The longest ttl that was sent to the store. A renewal is never shorter, because a delayed shorter request could
     /// overwrite a newer one.
-    pub(super) longest: Duration,
+    pub(crate) longest: Duration,
     renewed: bool,
     renew_at: Moment,
     /// The number of renewals, which is the id of the last one.
@@ -34,9 +34,9 @@ pub(super) struct LeaseState {
     renewing: bool,
     rare: Option<Box<Rare>>,
     /// Whether a copy of an acquiring request may still be applied.
-    pub(super) uncertain: bool,
+    pub(crate) uncertain: bool,
     /// Whether the keeper already has to release the lease.
-    pub(super) release_pending: bool,
+    pub(crate) release_pending: bool,
     /// Whether the loss was handled.
     finished: bool,
     /// Whether waiting tasks must check the state again.
@@ -46,7 +46,7 @@ pub(super) struct LeaseState {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(crate) enum Phase {
     Held,
     Lost(LossReason),
     Released,
@@ -54,7 +54,7 @@ pub(super) enum Phase {
 
 /// How a holder's time with a lock has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum HoldEnd {
+pub(crate) enum HoldEnd {
     Released,
     /// A fixed lease ended on time.
     Expired,
@@ -102,7 +102,7 @@ struct Failure {
 }
 
 #[derive(Debug)]
-pub(super) struct Extension {
+pub(crate) struct Extension {
     ttl: Duration,
     /// The renewal that carries this extension.
     sent_with: Option<RenewalId>,
@@ -124,7 +124,7 @@ pub(crate) enum Extended {
 }
 
 impl LeaseState {
-    pub(super) fn new(grant: &Grant, max_hold: Option<Duration>, uncertain: bool) -> Self {
+    pub(crate) fn new(grant: &Grant, max_hold: Option<Duration>, uncertain: bool) -> Self {
         let ttl = grant.claim.lease.ttl();
         let given = ttl.min(grant.ttl);
         Self {
@@ -148,12 +148,12 @@ impl LeaseState {
         }
     }
 
-    pub(super) fn deadline(&self) -> Moment {
+    pub(crate) fn deadline(&self) -> Moment {
         self.ends_at.map_or(self.deadline, |(end, _)| end.min(self.deadline))
     }
 
     /// Why the lease is no longer held, as of the last [`expire`](Self::expire).
-    pub(super) fn loss(&self) -> Option<LossReason> {
+    pub(crate) fn loss(&self) -> Option<LossReason> {
         match self.phase {
             Phase::Held => None,
             Phase::Lost(reason) => Some(reason),
@@ -162,7 +162,7 @@ impl LeaseState {
     }
 
     /// Ends the lease if it is over by `now`.
-    pub(super) fn expire(&mut self, signalled: bool, now: Moment) {
+    pub(crate) fn expire(&mut self, signalled: bool, now: Moment) {
         if signalled {
             self.end(Phase::Lost(LossReason::NotHeld));
         } else if let Some((_, reason)) = self.ends_at.filter(|(end, _)| *end <= now) {
@@ -174,7 +174,7 @@ impl LeaseState {
 
     /// Ends the lease because its holder releases it. The release takes care of a loss, too. With a planned end, the
     /// lock stays held in the store until then.
-    pub(super) fn release(&mut self, planned_end: Option<PlannedEnd>) {
+    pub(crate) fn release(&mut self, planned_end: Option<PlannedEnd>) {
         if planned_end.is_some() {
             self.rare().planned_end = planned_end;
         }
@@ -183,7 +183,7 @@ impl LeaseState {
     }
 
     /// Ends the lease, unless it has already ended: the first reason counts.
-    pub(super) fn end(&mut self, phase: Phase) {
+    pub(crate) fn end(&mut self, phase: Phase) {
         if self.phase != Phase::Held {
             return;
         }
@@ -199,7 +199,7 @@ impl LeaseState {
     }
 
     /// Returns whether waiting tasks must check again, and an end to report, with the last error of a renewal.
-    pub(super) fn take_changes(&mut self) -> (bool, Option<(HoldEnd, Option<Error>)>) {
+    pub(crate) fn take_changes(&mut self) -> (bool, Option<(HoldEnd, Option<Error>)>) {
         let changed = std::mem::take(&mut self.changed);
         let end = self.unreported.take().map(|end| match end {
             HoldEnd::Lost(_) => (end, self.last_error().cloned()),
@@ -209,13 +209,13 @@ impl LeaseState {
     }
 
     /// What is left until the deadline, without the limit of `max_hold`, and the ttl that the holder wants.
-    pub(super) fn margin(&self, now: Moment) -> (Duration, Duration) {
+    pub(crate) fn margin(&self, now: Moment) -> (Duration, Duration) {
         (self.deadline.saturating_duration_since(now), self.ttl)
     }
 
     /// When a task that waits for the loss has to check again: at the deadline, or earlier if a renewal or its answer
     /// is late, because then the keeper may not be running.
-    pub(super) fn next_check(&self, now: Moment) -> Moment {
+    pub(crate) fn next_check(&self, now: Moment) -> Moment {
         let end = self.deadline();
         if self.is_renewing() {
             return end.min(now.saturating_add(LATE));
@@ -226,20 +226,20 @@ impl LeaseState {
 
     /// Renews the lease from now on, even a fixed one, and even beyond `max_hold`. With `until`, the lease ends then,
     /// and the keeper releases the lock.
-    pub(super) fn keep(&mut self, until: Option<Moment>) {
+    pub(crate) fn keep(&mut self, until: Option<Moment>) {
         self.renewed = true;
         self.ends_at = until.map(|end| (end, LossReason::Released));
     }
 
     /// Brings the next renewal forward by a random time. So leases that were granted or answered together, for example
     /// after an outage, are not renewed together from then on.
-    pub(super) fn spread(&mut self, now: Moment) {
+    pub(crate) fn spread(&mut self, now: Moment) {
         let left = self.renew_at.saturating_duration_since(now);
         self.renew_at = now.saturating_add(left.mul_f64(0.5 + fastrand::f64() / 2.0));
     }
 
     /// Brings the next renewal forward by at most a thousandth of the ttl, so that many leases share each moment.
-    pub(super) fn round_renewal(&mut self, now: Moment) {
+    pub(crate) fn round_renewal(&mut self, now: Moment) {
         self.renew_at = self.renew_at.rounded_down(self.given() / 1_000).max(now);
     }
 
@@ -248,7 +248,7 @@ impl LeaseState {
         self.ttl.min(self.kept_until.saturating_duration_since(self.answered_at))
     }
 
-    pub(super) fn extend(&mut self, ttl: Duration, now: Moment) -> Extended {
+    pub(crate) fn extend(&mut self, ttl: Duration, now: Moment) -> Extended {
         let deadline = lease::deadline(now, ttl);
         if deadline < self.deadline {
             for earlier in self.rare.iter_mut().flat_map(|rare| &mut rare.extensions) {
@@ -267,7 +267,7 @@ impl LeaseState {
 
     /// Handles a loss. Returns whether a release must be sent, and the extensions that will get no result. The caller
     /// drops these after it has unlocked the mutex.
-    pub(super) fn take_loss(&mut self, has_sessions: bool) -> Option<(bool, Vec<Extension>)> {
+    pub(crate) fn take_loss(&mut self, has_sessions: bool) -> Option<(bool, Vec<Extension>)> {
         let Phase::Lost(reason) = self.phase else { return None };
         let outlives = match reason {
             LossReason::Expired => has_sessions || self.deadline < self.kept_until,
@@ -280,7 +280,7 @@ impl LeaseState {
         Some((needs_release, self.take_extensions()))
     }
 
-    pub(super) fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         match self.phase {
             Phase::Held => false,
             Phase::Lost(_) => self.finished,
@@ -288,24 +288,24 @@ impl LeaseState {
         }
     }
 
-    pub(super) fn is_renewing(&self) -> bool {
+    pub(crate) fn is_renewing(&self) -> bool {
         self.renewing
     }
 
-    pub(super) fn is_renewed_by(&self, id: RenewalId) -> bool {
+    pub(crate) fn is_renewed_by(&self, id: RenewalId) -> bool {
         self.renewing && self.renewals == id.0
     }
 
     /// Why the last renewal failed, if it did.
-    pub(super) fn last_error(&self) -> Option<&Error> {
+    pub(crate) fn last_error(&self) -> Option<&Error> {
         self.rare.as_ref()?.failure.as_ref().map(|failure| &failure.error)
     }
 
-    pub(super) fn planned_end(&self) -> Option<PlannedEnd> {
+    pub(crate) fn planned_end(&self) -> Option<PlannedEnd> {
         self.rare.as_ref()?.planned_end
     }
 
-    pub(super) fn begin_renewal(&mut self, now: Moment) -> Option<(RenewalId, Duration)> {
+    pub(crate) fn begin_renewal(&mut self, now: Moment) -> Option<(RenewalId, Duration)> {
         if let Some(rare) = &mut self.rare {
             // Forget extensions whose callers are gone.
             rare.extensions.retain(|extension| extension.sent_with.is_some() || !extension.answer.is_closed());
@@ -332,7 +332,7 @@ impl LeaseState {
 
     /// Handles the answer to a renewal. Returns whether a release must be sent because a late renewal made the entry
     /// outlive a lost lease, and the results of the extensions that the renewal carried.
-    pub(super) fn end_renewal(
+    pub(crate) fn end_renewal(
         &mut self,
         id: RenewalId,
         answer: Result<Renewal>,
@@ -382,7 +382,7 @@ impl LeaseState {
         (needs_release, answered.into_iter().map(|extension| (extension.answer, outcome.clone())).collect())
     }
 
-    pub(super) fn forget_renewal(&mut self, now: Moment) {
+    pub(crate) fn forget_renewal(&mut self, now: Moment) {
         if !self.renewing {
             return;
         }
@@ -443,7 +443,7 @@ impl LeaseState {
     }
 
     /// When the keeper has to handle the lease next. `None` if it has ended and no renewal is in flight.
-    pub(super) fn next_due(&self, now: Moment) -> Option<Moment> {
+    pub(crate) fn next_due(&self, now: Moment) -> Option<Moment> {
         let end = self.deadline();
         if self.is_over() {
             return self.is_renewing().then_some(Moment::NEVER);
@@ -478,65 +478,5 @@ impl LeaseState {
 
     fn rare(&mut self) -> &mut Rare {
         self.rare.get_or_insert_default()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::backend::Claim;
-    use crate::{Lease, LockKey, Owner};
-
-    const SECOND: Duration = Duration::from_secs(1);
-
-    fn state(lease: Lease, at: Moment) -> LeaseState {
-        let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), lease);
-        LeaseState::new(&Grant::new(claim, at, lease.ttl()), None, false)
-    }
-
-    /// A keeper is replaced during a renewal. The next keeper extends the lease by a minute, and then the store applies
-    /// the first renewal.
-    fn overtaken(lease: Lease, start: Moment) -> LeaseState {
-        let at = |seconds| start.saturating_add(SECOND * seconds);
-        let mut state = state(lease, start);
-        let Extended::Requested(_first) = state.extend(SECOND * 9, at(3)) else {
-            panic!("a longer ttl needs a request")
-        };
-        let (old, ttl) = state.begin_renewal(at(3)).unwrap();
-        assert_eq!(ttl, SECOND * 9);
-        state.forget_renewal(at(5));
-        let Extended::Requested(_second) = state.extend(SECOND * 60, at(5)) else {
-            panic!("a longer ttl needs a request")
-        };
-        let (new, ttl) = state.begin_renewal(at(5)).unwrap();
-        state.end_renewal(new, Ok(Renewal::new(at(5), ttl)), at(5));
-        assert!(state.deadline() > at(60));
-        state.end_renewal(old, Ok(Renewal::new(at(3), SECOND * 9)), at(6));
-        state
-    }
-
-    #[test]
-    fn an_overtaken_renewal_may_have_shortened_the_lease() {
-        let start = Moment::now();
-        let renewed = overtaken(Lease::renewed(SECOND * 8), start);
-        assert_eq!(renewed.next_due(start), Some(start.saturating_add(SECOND * 6)), "it is renewed at once");
-        let fixed = overtaken(Lease::fixed(SECOND * 8), start);
-        assert!(fixed.deadline() <= start.saturating_add(SECOND * 12), "it uses the earlier deadline");
-    }
-
-    /// An extension waits for a renewal in flight while its caller shortens the lease.
-    #[test]
-    fn a_replaced_extension_does_not_move_the_deadline_of_a_fixed_lease() {
-        let start = Moment::now();
-        let mut state = state(Lease::fixed(SECOND * 5), start);
-        let Extended::Requested(_answer) = state.extend(SECOND * 10, start) else {
-            panic!("a longer ttl needs a request")
-        };
-        let Extended::Shortened = state.extend(SECOND, start) else { panic!("a shorter ttl needs no request") };
-        let nearer = state.deadline();
-        let now = start.saturating_add(SECOND / 2);
-        let (id, ttl) = state.begin_renewal(now).unwrap();
-        state.end_renewal(id, Ok(Renewal::new(now, ttl)), now);
-        assert_eq!(state.deadline(), nearer);
     }
 }

@@ -7,6 +7,7 @@ mod granted_ttl;
 mod keeper;
 mod lazy;
 mod lease;
+mod lease_state;
 mod logging;
 #[cfg(feature = "metrics")]
 mod metrics;
@@ -18,10 +19,12 @@ mod scale;
 mod shutdown;
 mod simulation;
 mod store;
+mod values;
 mod wait;
 
 use std::time::Duration;
 
+use proptest::test_runner::{Config as ProptestConfig, RngSeed};
 use store::Store;
 
 use crate::{Lease, Locks, Moment, Options};
@@ -51,6 +54,10 @@ async fn settle() {
     for _ in 0..50 {
         tokio::task::yield_now().await;
     }
+}
+
+fn seeded() -> ProptestConfig {
+    ProptestConfig { cases: 1_000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() }
 }
 
 fn since(start: Moment) -> Duration {

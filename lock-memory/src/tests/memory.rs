@@ -83,17 +83,6 @@ async fn an_abandoned_claim_stops_waiting() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fencing_tokens_grow_across_all_keys() {
-    let memory = Memory::new();
-    let mut last = None;
-    for name in 0..100 {
-        let held = acquire(&memory, &fixed_claim(&name.to_string(), LONG)).await;
-        assert!(held.fencing_token > last, "{:?} after {last:?}", held.fencing_token);
-        last = held.fencing_token;
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn ten_thousand_released_locks_leave_no_entries() {
     let memory = Memory::new();
     for name in 0..10_000 {

@@ -1,4 +1,5 @@
 //! Tests that need private items, or paused time.
 
 mod memory;
+mod model;
 mod table;

@@ -33,30 +33,6 @@ fn a_lock_is_free_at_the_very_end_of_its_ttl() {
 }
 
 #[test]
-fn each_claim_of_an_owner_has_its_own_ttl() {
-    let (mut table, start, owner) = (Table::new(), Moment::now(), Owner::random());
-    let (long, short) = (claim_of(owner, SECOND * 10), claim_of(owner, SECOND));
-    let token = table.try_join(&long, start).unwrap().fencing_token;
-    assert_eq!(table.try_join(&short, start).unwrap().fencing_token, token);
-    assert_eq!(table.inspect(&long.key, start).remaining, Some(SECOND * 10));
-    assert!(table.release(&long, start));
-    assert_eq!(table.inspect(&long.key, start).remaining, Some(SECOND));
-    assert!(!table.inspect(&long.key, start.saturating_add(SECOND)).held);
-    assert_eq!(table.len(), 0);
-}
-
-#[test]
-fn a_hand_over_serves_all_waiters_of_the_next_owner_and_no_others() {
-    let (mut table, now) = (Table::new(), Moment::now());
-    let (next, other) = (Owner::random(), Owner::random());
-    let held = fixed_claim("a", SECOND);
-    assert!(table.try_join(&held, now).is_some());
-    let mut waiters = [next, other, next].map(|owner| queued(table.join(&claim_of(owner, SECOND), now)));
-    assert!(table.release(&held, now));
-    assert_eq!(waiters.each_mut().map(|waiter| waiter.grant.try_recv().is_ok()), [true, false, true]);
-}
-
-#[test]
 fn the_end_of_a_lease_skips_waiters_that_have_left() {
     let (mut table, start) = (Table::new(), Moment::now());
     let held = fixed_claim("a", SECOND);
@@ -66,19 +42,6 @@ fn the_end_of_a_lease_skips_waiters_that_have_left() {
     drop(gone);
     assert_eq!(table.watch(&held.key, next.ticket, start.saturating_add(SECOND)), None);
     assert!(next.grant.try_recv().is_ok());
-}
-
-#[test]
-fn abandoning_a_claim_keeps_the_owners_other_claim_in_the_queue() {
-    let (mut table, now, owner) = (Table::new(), Moment::now(), Owner::random());
-    let held = fixed_claim("a", SECOND);
-    assert!(table.try_join(&held, now).is_some());
-    let [abandoned, kept] = [(); 2].map(|()| claim_of(owner, SECOND));
-    let [mut gone, mut waiting] = [&abandoned, &kept].map(|claim| queued(table.join(claim, now)));
-    table.abandon(&abandoned, now);
-    assert_eq!(table.inspect(&held.key, now).waiters, Some(1));
-    assert!(table.release(&held, now));
-    assert!(gone.grant.try_recv().is_err() && waiting.grant.try_recv().is_ok());
 }
 
 #[test]
