@@ -3,9 +3,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
 use lock_core::backend::timeout;
 use lock_core::{Error, Moment, Result};
 
@@ -39,15 +39,6 @@ pub(crate) struct Tally<T> {
     pub(crate) failures: Vec<(usize, Error)>,
     /// The nodes that did not reply within the limit.
     pub(crate) silent: Vec<usize>,
-}
-
-/// Makes a call to each node.
-pub(crate) fn calls<N, T, F>(nodes: &Arc<[N]>, call: impl Fn(Arc<[N]>, usize) -> F) -> Calls<T>
-where
-    F: Future<Output = Result<T>> + Send + 'static,
-{
-    let one = |at| call(Arc::clone(nodes), at).map(move |answer| (at, answer)).boxed();
-    (0..nodes.len()).map(one).collect()
 }
 
 /// Waits for the verdict of a round, which comes at the round's limit at the latest.
@@ -146,7 +137,7 @@ pub(crate) async fn gather<T>(limit: Moment, calls: &mut Calls<T>) -> Vec<(usize
 }
 
 /// Runs calls to their end and ignores their results: only their effect on the nodes matters.
-pub(crate) async fn run_out<T>(mut calls: Calls<T>) {
+pub(crate) async fn finish<T>(mut calls: Calls<T>) {
     while calls.next().await.is_some() {}
 }
 

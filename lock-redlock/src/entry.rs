@@ -31,8 +31,8 @@ impl Names {
     ) -> Result<Self> {
         let lock = format!("{prefix}{name}");
         if lock.strip_prefix(FENCE).is_some_and(|rest| rest.starts_with(':')) {
-            let says = format!("keys that begin with `{FENCE}:` are reserved; use another name or prefix");
-            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, says).with_key(name));
+            let message = format!("keys that begin with `{FENCE}:` are reserved; use another name or prefix");
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, message).with_key(name));
         }
         let fence = fenced.then(|| key_beside(FENCE, &lock));
         Ok(Self { lock, fence, channel: OnceLock::new() })
@@ -68,6 +68,11 @@ impl Entry {
     pub(crate) fn new(names: Names, claim: &Claim) -> Self {
         let label = claim.label.as_ref().map(|label| format!(":{label}")).unwrap_or_default();
         Self { names, claim: format!("{:032x}", claim.id.bits()), label }
+    }
+
+    /// The value of a vote for this claim in `round`.
+    pub(crate) fn value(&self, round: &str) -> String {
+        [&*self.claim, ":", round, &self.label].concat()
     }
 
     /// The number of the round in a lock's value, if the value is a vote for this claim.

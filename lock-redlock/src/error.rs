@@ -36,13 +36,21 @@ pub(crate) fn explain<T>(
     let decisive = decides.map(Quoted::of);
     let remedy =
         decisive.as_ref().and_then(|error| error.remedy()).unwrap_or("check that the nodes are up and reachable");
-    let says =
+    let message =
         format!("{answered} of {count} nodes answered and {needed} are needed: {}; {remedy}", problems.join(", "));
-    let error = Error::new(kind, effect, backend, operation, says);
+    let error = Error::new(kind, effect, backend, operation, message);
     match refusing.first().copied().or_else(|| failures.first().map(|(_, error)| error)) {
         Some(cause) => error.with_source(cause.clone()),
         None => error,
     }
+}
+
+/// The error of a round whose majority came after the end of the validity.
+pub(crate) fn too_late(ttl: Duration, backend: &str, operation: &'static str) -> Error {
+    let message = format!(
+        "a majority answered after the lease of {ttl:?} had ended; use a longer ttl, or nodes with a lower latency"
+    );
+    Error::new(ErrorKind::Unavailable, Effect::Unknown, backend, operation, message)
 }
 
 /// The text of a node's error without its prefix, which the quoting error has too.
@@ -116,21 +124,21 @@ mod tests {
         use Effect::None;
         use ErrorKind::{Rejected, Unavailable};
 
-        let says = |failures: Vec<(usize, Error)>, silent: Vec<usize>| {
+        let message = |failures: Vec<(usize, Error)>, silent: Vec<usize>| {
             let tally = Tally { verdict: Verdict::Failed, yes: vec![(); 0], no: 1, failures, silent };
             explain(&tally, &nodes(3), Duration::from_millis(50), "redlock", "acquire").to_string()
         };
         let refused = |at: usize| {
-            let says = format!("10.0.0.{at}:6379 refused the connection; check that the server is up");
-            (at, Error::new(Unavailable, None, "redis", "acquire", says))
+            let message = format!("10.0.0.{at}:6379 refused the connection; check that the server is up");
+            (at, Error::new(Unavailable, None, "redis", "acquire", message))
         };
         assert_eq!(
-            says(vec![refused(1)], vec![2]),
+            message(vec![refused(1)], vec![2]),
             "redlock: acquire: 1 of 3 nodes answered and 2 are needed: 10.0.0.1:6379 refused the connection, \
              10.0.0.2:6379 did not answer within 50ms; check that the nodes are up and reachable"
         );
         assert_eq!(
-            says(vec![(0, failure(Rejected, None)), (2, failure(Rejected, None))], vec![]),
+            message(vec![(0, failure(Rejected, None)), (2, failure(Rejected, None))], vec![]),
             "redlock: acquire: 1 of 3 nodes answered and 2 are needed: 10.0.0.0:6379: it said no, \
              10.0.0.2:6379: it said no; ask nicely"
         );

@@ -27,23 +27,36 @@
 //!
 //! `tls`: `rediss://` URLs, with rustls and the system's certificates.
 
+mod algorithm;
 mod ask;
+mod batch;
 mod deprecated;
 mod entry;
 mod error;
-mod lease;
+mod fencing;
+#[cfg(feature = "lab")]
+#[doc(hidden)]
+pub mod lab;
 mod listeners;
 mod merge;
 mod mint;
 mod node;
+mod nodes;
 mod options;
 mod redlock;
+mod reply;
+mod restoration;
 mod round;
 mod scripts;
+mod settings;
 mod stragglers;
 #[cfg(test)]
 mod tests;
 mod votes;
+mod waiter;
+mod won_round;
 
+#[cfg(test)]
+use algorithm as lease;
 pub use options::RedlockOptions;
 pub use redlock::Redlock;

@@ -1,13 +1,44 @@
 //! Merges the reports of several nodes about locks. No I/O.
 
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 
 use lock_core::FencingToken;
 use lock_core::backend::Inspection;
 
 use crate::entry::parse;
-use crate::node::NodeView;
+use crate::reply::{NodeView, Refusal};
 use crate::round::majority;
+
+/// The refusals of a round that was lost.
+#[derive(Debug, Default)]
+pub(crate) struct Refusals {
+    /// The nodes that refused.
+    pub(crate) nodes: Vec<usize>,
+    /// How many clients wait for the lock, as far as the nodes know.
+    pub(crate) waiters: u64,
+    /// The lock, if a majority of the nodes is known to hold it for one claim.
+    pub(crate) held: Option<Inspection>,
+}
+
+/// Collects the refusals of a round as they arrive, each with its node.
+#[derive(Default)]
+pub(crate) struct RefusalLog(Mutex<Vec<(usize, Refusal)>>);
+
+impl RefusalLog {
+    pub(crate) fn add(&self, node: usize, refusal: Refusal) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).push((node, refusal));
+    }
+
+    pub(crate) fn merge(&self, nodes: usize) -> Refusals {
+        let refusals = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let waiters = refusals.iter().map(|(_, refusal)| refusal.waiters).max().unwrap_or_default();
+        let (refusing, holders): (_, Vec<_>) =
+            refusals.into_iter().map(|(node, refusal)| (node, Some(refusal.holder))).unzip();
+        let held = inspection(&holders, nodes).filter(|seen| seen.held);
+        Refusals { nodes: refusing, waiters, held }
+    }
+}
 
 /// Merges the views of the nodes that answered. The lock is held if a majority of all `nodes` holds it for the same
 /// claim. Returns `None` if the nodes that did not answer could change the result.

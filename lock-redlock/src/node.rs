@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use crate::entry::{Entry, Names, channel_of};
 use crate::mint::Reading;
+use crate::reply::{NodeView, Vote, parse_fence, parse_vote, positive};
 use crate::scripts;
 
 /// One node. A node that is down when the program starts is connected on first use.
@@ -67,10 +68,7 @@ pub(crate) struct Ballot {
 impl Ballot {
     pub(crate) fn new(entry: &Arc<Entry>, round: u64, ttl: &Ttl) -> Self {
         let round = round.to_string();
-        let set = entry.names.fence.is_none().then(|| {
-            let value = [&*entry.claim, ":", &round, &entry.label].concat();
-            SetIfAbsent::new(&entry.names.lock, &value, ttl)
-        });
+        let set = entry.names.fence.is_none().then(|| SetIfAbsent::new(&entry.names.lock, &entry.value(&round), ttl));
         Self { entry: Arc::clone(entry), round, ttl: ttl.clone(), set }
     }
 }
@@ -84,39 +82,6 @@ pub(crate) struct VoteRenewal {
     pub(crate) ttl: Ttl,
     /// Whether this is the last renewal of the grant, which may shorten the ttl.
     pub(crate) last: bool,
-}
-
-impl VoteRenewal {
-    pub(crate) fn new(entry: Entry, round: u64, ttl: Ttl) -> Self {
-        Self { entry: Arc::new(entry), round, ttl, last: false }
-    }
-}
-
-/// A held lock, as one node reports it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NodeView {
-    pub(crate) value: String,
-    pub(crate) remaining: Option<Duration>,
-    /// The last token, and the claim that minted it.
-    pub(crate) fence: Option<(u64, String)>,
-}
-
-impl NodeView {
-    fn new(value: &[u8], remaining: u64, fence: Option<(u64, String)>) -> Self {
-        let value = String::from_utf8_lossy(value).into_owned();
-        Self { value, remaining: (remaining > 0).then(|| Duration::from_millis(remaining)), fence }
-    }
-}
-
-/// A node's vote, or why it refuses.
-pub(crate) type Vote = std::result::Result<Reading, Refusal>;
-
-/// The lock that another claim holds on a node.
-#[derive(Debug)]
-pub(crate) struct Refusal {
-    pub(crate) holder: NodeView,
-    /// How many clients wait for the lock, as far as the node knows.
-    pub(crate) waiters: u64,
 }
 
 impl Node {
@@ -162,9 +127,9 @@ impl Node {
         let identity = connection.identity().await?;
         let Some(other) = self.group.assign(self, &identity) else { return Ok((connection, identity)) };
         connection.reconnect();
-        let says =
+        let message =
             format!("{} is the same server as {other}, and each server has one vote; list each server once", self.name);
-        Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", "connect", says))
+        Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", "connect", message))
     }
 
     /// Opens the connection unless the program has passed one, and sends no request about a lock.
@@ -201,8 +166,8 @@ impl Node {
 
     /// The error of a node that has not let the client log in within `limit`.
     pub(crate) fn not_within(&self, limit: Duration) -> Error {
-        let says = format!("{} did not answer within {limit:?}; check that it is up and reachable", self.name);
-        Error::new(ErrorKind::Unavailable, Effect::None, "redis", "connect", says)
+        let message = format!("{} did not answer within {limit:?}; check that it is up and reachable", self.name);
+        Error::new(ErrorKind::Unavailable, Effect::None, "redis", "connect", message)
     }
 
     /// Fails if the connection has changed to another server since the request was sent. That server may belong to
@@ -212,8 +177,8 @@ impl Node {
         if Arc::ptr_eq(asked, &answered) || asked.is_same_as(&answered) {
             return Ok(());
         }
-        let says = format!("the server behind {} changed during the request; try again", self.name);
-        Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, "redis", "connect", says))
+        let message = format!("the server behind {} changed during the request; try again", self.name);
+        Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, "redis", "connect", message))
     }
 
     /// Asks for the node's vote. With fencing, a vote includes the fence and the node's clock.
@@ -239,20 +204,11 @@ impl Node {
         let args = [&*entry.claim, round, &ttl.millis, &entry.label, waiting, count];
         let call = Call { keys: &keys, args: &args };
         let answer: (Vec<u64>, Option<Vec<u8>>) = connection.run_script("acquire", &scripts::ACQUIRE, &call).await?;
-        match (&*answer.0, &answer.1) {
-            (&[0, remaining, waiters], Some(held)) => {
-                Ok(Err(Refusal { holder: NodeView::new(held, remaining, None), waiters }))
-            }
-            ([1], None) => Ok(Ok(Reading::default())),
-            (&[1, last, is_own, seconds, micros], None) => {
-                Ok(Ok(Reading { last, is_own: is_own == 1, time: seconds * 1_000_000 + micros }))
-            }
-            _ => {
-                let says =
-                    format!("a script on {} returned {answer:?}; this is a bug in lock-redlock, report it", self.name);
-                Err(Error::new(ErrorKind::Backend, Effect::Unknown, "redis", "acquire", says))
-            }
-        }
+        parse_vote(&answer.0, answer.1.as_deref()).ok_or_else(|| {
+            let message =
+                format!("a script on {} returned {answer:?}; this is a bug in lock-redlock, report it", self.name);
+            Error::new(ErrorKind::Backend, Effect::Unknown, "redis", "acquire", message)
+        })
     }
 
     /// Stores `token` for the claim. Returns `None` if the node refuses.
@@ -438,15 +394,3 @@ async fn check_rights(connection: &Connection, prefix: &str) -> Result<Channel> 
         join(connection.rehearse(&runs, !prefix.is_empty()), connection.test_channel(&channel)).await;
     checked.and(channel)
 }
-
-fn positive(answer: i64) -> Option<u64> {
-    u64::try_from(answer).ok().filter(|&answer| answer > 0)
-}
-
-fn parse_fence(value: &str) -> Option<(u64, String)> {
-    let (token, claim) = value.split_once(' ')?;
-    Some((token.parse().ok()?, claim.to_owned()))
-}
-
-#[cfg(test)]
-mod tests;

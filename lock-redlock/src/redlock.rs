@@ -1,29 +1,23 @@
-mod acquisition;
-mod backend;
-mod contender;
-mod renewal;
-mod restoration;
-mod vote;
-mod won_round;
+//! The public type: its constructors, and the operations for operators. `algorithm.rs` has the algorithm.
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
-use futures_util::future::join_all;
-use futures_util::{FutureExt, StreamExt};
-use lock_core::backend::{Claim, Exclusion, Expiry, Fencing, Guarantees, NodeFailure, OwnerCheck, WakeUp};
-use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result};
+use lock_core::backend::{
+    Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
+    Stop, Undone, WakeUp, async_trait, timeout,
+};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
 use lock_redis::{Connection, Ttl};
 
-use crate::RedlockOptions;
-use crate::ask::{self, Calls, SharedRound, Tally};
-use crate::entry::{Entry, Names};
+use crate::algorithm::{Algorithm, Outcome};
 use crate::error::explain;
-use crate::node::{Group, Node};
-use crate::round::{Round, RoundKind, Verdict, majority};
-use crate::stragglers::Stragglers;
+use crate::node::Node;
+use crate::nodes::Nodes;
+use crate::round::{Verdict, majority};
+use crate::settings::Settings;
+use crate::waiter::Waiter;
+use crate::{RedlockOptions, merge};
 
 /// A lock on a majority of independent Redis nodes: the algorithm of redis.io's "Distributed Locks with Redis".
 ///
@@ -105,18 +99,13 @@ use crate::stragglers::Stragglers;
 /// ```
 #[derive(Debug)]
 pub struct Redlock {
-    nodes: Arc<[Node]>,
-    options: RedlockOptions,
-    fenced: bool,
-    /// The number of the last round. Numbers increase over all rounds, so that a release of an old round can leave the
-    /// votes of a newer one alone.
-    rounds: Arc<AtomicU64>,
-    stragglers: Stragglers,
+    pub(crate) algorithm: Algorithm,
 }
 
 impl Redlock {
-    /// The guarantees with the default options.
-    #[doc(hidden)]
+    /// The guarantees with the default options. Those of an instance may differ in two fields: `request_limit` is its
+    /// [`node_limit`](field@RedlockOptions::node_limit) if that is set, and `wake_up` is `Poll` unless a majority of
+    /// the nodes wakes waiters.
     pub const GUARANTEES: Guarantees = Guarantees {
         exclusion: Exclusion::WhileLeaseHolds,
         fencing: Fencing::None,
@@ -136,8 +125,8 @@ impl Redlock {
         request_limit: RedlockOptions::LONGEST_LIMIT,
     };
 
-    /// The guarantees of a [`fenced`](Redlock::fenced) lock with the default options.
-    #[doc(hidden)]
+    /// The guarantees of a [`fenced`](Redlock::fenced) lock with the default options. An instance may differ as for
+    /// [`GUARANTEES`](Redlock::GUARANTEES).
     pub const FENCED_GUARANTEES: Guarantees = Guarantees { fencing: Fencing::ServerClock, ..Self::GUARANTEES };
 
     /// Connects to the nodes at `urls` with the default options; see [`Connection::connect_with`] for the forms of a
@@ -220,13 +209,14 @@ impl Redlock {
     /// then the greater one, as long as a node that is in both majorities has kept its data.
     #[must_use]
     pub fn fenced(mut self) -> Self {
-        self.fenced = true;
+        self.algorithm.settings.fenced = true;
         self
     }
 
     async fn connect_nodes(nodes: Vec<Node>, options: RedlockOptions) -> Result<Self> {
         let redlock = Self::from_nodes(nodes, options)?;
-        redlock.check_nodes().await?;
+        let Algorithm { nodes, settings } = &redlock.algorithm;
+        nodes.check(settings.options.connection.request_limit).await?;
         Ok(redlock)
     }
 
@@ -235,171 +225,121 @@ impl Redlock {
         if nodes.is_empty() {
             return Err(invalid("the list of nodes is empty; give at least one node, preferably three or five"));
         }
-        let group = Group::new(&options.prefix);
-        let nodes = nodes.into_iter().enumerate().map(|(number, node)| node.in_group(&group, number)).collect();
-        let (rounds, stragglers) = (Arc::default(), Stragglers::default());
-        Ok(Self { nodes, options, fenced: false, rounds, stragglers })
-    }
-
-    /// Fails if no majority can be reached, or if any node fails for another reason than that it is down.
-    async fn check_nodes(&self) -> Result<()> {
-        let logins = self.log_in().await;
-        // Boxed, because otherwise the type of the caller's future is too large for the compiler.
-        let checks = self.nodes.iter().zip(logins).map(|(node, login)| {
-            async move {
-                login?;
-                node.connection().await
-            }
-            .boxed()
-        });
-        let tried = join_all(checks.collect::<Vec<_>>()).await;
-        let mut failures = Vec::new();
-        for (node, tried) in tried.into_iter().enumerate() {
-            let Err(error) = tried else { continue };
-            if error.kind() != ErrorKind::Unavailable {
-                return Err(error);
-            }
-            tracing::warn!(%error, "a Redlock node is down; it is connected on first use after it is back");
-            failures.push((node, error));
-        }
-        let connected = self.nodes.len() - failures.len();
-        if connected >= majority(self.nodes.len()) {
-            return Ok(());
-        }
-        let (verdict, yes, silent) = (Verdict::Failed, vec![(); connected], Vec::new());
-        let tally = Tally { verdict, yes, no: 0, failures, silent };
-        let limit = self.options.connection.request_limit;
-        Err(explain(&tally, &self.nodes, limit, "redlock", "connect").with_effect(Effect::None))
-    }
-
-    /// Logs in on each node. Only the nodes that a majority needs are awaited for longer than the request limit; the
-    /// other logins continue in the background.
-    async fn log_in(&self) -> Vec<Result<()>> {
-        let (limit, needed) = (self.options.connection.request_limit, majority(self.nodes.len()));
-        let mut calls = self.calls(|nodes, at| async move { nodes[at].log_in().await });
-        let mut ended = ask::gather(Moment::now().saturating_add(limit), &mut calls).await;
-        loop {
-            let connected = ended.iter().filter(|(_, login)| login.is_ok()).count();
-            if connected >= needed || connected + calls.len() < needed {
-                break;
-            }
-            ended.extend(calls.next().await);
-        }
-        self.run_out(calls);
-        let mut logins: Vec<_> = self.nodes.iter().map(|node| Err(node.not_within(limit))).collect();
-        for (node, login) in ended {
-            logins[node] = login;
-        }
-        logins
-    }
-
-    /// Whether a majority of the nodes wakes its waiters. Nodes that were never reached are not counted.
-    fn wake_up(&self) -> WakeUp {
-        let pushing = self.nodes.iter().filter(|node| node.pushes()).count();
-        if pushing >= majority(self.nodes.len()) { WakeUp::Push } else { WakeUp::Poll }
-    }
-
-    fn name(&self) -> &'static str {
-        if self.fenced { "redlock-fenced" } else { "redlock" }
-    }
-
-    fn ttl(&self, ttl: Duration, operation: &'static str, key: &LockKey) -> Result<Ttl> {
-        let ttl = Ttl::new(ttl, self.name(), operation).map_err(|error| error.with_key(key))?;
-        Ok(ttl.with_fence_outlives(self.options.fence_outlives))
-    }
-
-    fn names(&self, key: &LockKey, operation: &'static str) -> Result<Names> {
-        Names::new(&self.options.prefix, key, self.fenced, self.name(), operation)
-    }
-
-    fn entry(&self, claim: &Claim, operation: &'static str) -> Result<Arc<Entry>> {
-        Ok(Arc::new(Entry::new(self.names(&claim.key, operation)?, claim)))
-    }
-
-    /// Makes a call to each node.
-    fn calls<T, F>(&self, call: impl Fn(Arc<[Node]>, usize) -> F) -> Calls<T>
-    where
-        F: Future<Output = Result<T>> + Send + 'static,
-    {
-        ask::calls(&self.nodes, call)
-    }
-
-    /// Runs a round about a lock that this claim holds, with `calls` as its requests.
-    async fn ask<T: Send + 'static>(
-        &self,
-        limit: Duration,
-        valid_until: Option<Moment>,
-        mut calls: Calls<Option<T>>,
-    ) -> Tally<T> {
-        let limit = Moment::now().saturating_add(limit);
-        let round = SharedRound::new(Round::new(RoundKind::Held, self.nodes.len(), limit, valid_until));
-        let tally = ask::ask(&round, &mut calls).await;
-        self.run_out(calls);
-        tally
-    }
-
-    fn too_late(&self, operation: &'static str, ttl: Duration) -> Error {
-        let says = format!(
-            "a majority answered after the lease of {ttl:?} had ended; use a longer ttl, or nodes with a lower latency"
-        );
-        Error::new(ErrorKind::Unavailable, Effect::Unknown, self.name(), operation, says)
-    }
-
-    fn run_out<T: Send + 'static>(&self, calls: Calls<T>) {
-        if !calls.is_empty() {
-            self.stragglers.spawn(ask::run_out(calls));
-        }
-    }
-
-    /// Deletes the claim's key on every node. Each node reports whether the key existed, and `vote` turns that into its
-    /// vote. `won` is the round that won the lock, if it is known.
-    async fn release_all(
-        &self,
-        claim: &Claim,
-        ttl: Duration,
-        operation: &'static str,
-        won: Option<SharedRound>,
-        vote: fn(Option<()>) -> Option<()>,
-    ) -> Result<(Tally<()>, Duration)> {
-        let entry = self.entry(claim, operation)?;
-        let limit = self.options.node_limit(ttl);
-        let calls = self.calls(|nodes, at| {
-            let (entry, won) = (Arc::clone(&entry), won.clone());
-            async move {
-                let mut released = nodes[at].release(&entry, operation).await;
-                if let Some(won) = won
-                    && won.lock().release_ended(at, matches!(released, Ok(Some(()))))
-                {
-                    released = Box::pin(nodes[at].release(&entry, operation)).await;
-                }
-                released.map(vote)
-            }
-        });
-        Ok((self.ask(limit, None, calls).await, limit))
-    }
-
-    /// Returns the replies that arrive within the limit. Fails if they are not from a majority.
-    async fn read<T: Send + 'static>(&self, operation: &'static str, mut calls: Calls<T>) -> Result<Vec<T>> {
-        let limit = self.options.read_limit();
-        let answers = ask::gather(Moment::now().saturating_add(limit), &mut calls).await;
-        self.run_out(calls);
-        let (mut said, mut failures) = (Vec::new(), Vec::new());
-        let mut silent: Vec<_> = (0..self.nodes.len()).collect();
-        for (node, answer) in answers {
-            silent.retain(|&silent| silent != node);
-            match answer {
-                Ok(one) => said.push(one),
-                Err(error) => failures.push((node, error)),
-            }
-        }
-        if said.len() >= majority(self.nodes.len()) {
-            return Ok(said);
-        }
-        let tally = Tally { verdict: Verdict::Failed, yes: said, no: 0, failures, silent };
-        Err(explain(&tally, &self.nodes, limit, self.name(), operation).with_effect(Effect::None))
+        let nodes = Nodes::new(nodes, &options.prefix);
+        Ok(Self { algorithm: Algorithm { nodes, settings: Settings { options, fenced: false } } })
     }
 }
 
-fn invalid(says: &str) -> Error {
-    Error::new(ErrorKind::InvalidInput, Effect::None, "redlock", "connect", says)
+#[async_trait]
+impl Backend for Redlock {
+    fn name(&self) -> &str {
+        self.algorithm.settings.name()
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        let Algorithm { nodes, settings } = &self.algorithm;
+        let promised = if settings.fenced { Self::FENCED_GUARANTEES } else { Self::GUARANTEES };
+        Guarantees { wake_up: nodes.wake_up(), request_limit: settings.options.read_limit(), ..promised }
+    }
+
+    async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        let ttl = self.algorithm.settings.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
+        let entry = self.algorithm.settings.entry(claim, "acquire")?;
+        match self.algorithm.acquire(claim, &ttl, &entry).await? {
+            Outcome::Granted(grant) => Ok(Some(grant)),
+            Outcome::Refused(_) => Ok(None),
+        }
+    }
+
+    async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        let ttl = self.algorithm.settings.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
+        let entry = self.algorithm.settings.entry(claim, "acquire")?;
+        match self.algorithm.acquire(claim, &ttl, &entry).await? {
+            Outcome::Granted(grant) => Ok(Some(grant)),
+            Outcome::Refused(refusals) => {
+                let waiter = Waiter { algorithm: &self.algorithm, claim, ttl: &ttl, entry: &entry, stop };
+                // Boxed, so that the future of a waiter does not enlarge that of an acquisition that need not wait.
+                Box::pin(waiter.wait(refusals)).await
+            }
+        }
+    }
+
+    async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        self.algorithm.renew(batch).await
+    }
+
+    async fn release(&self, grant: &Grant) -> Result<Release> {
+        self.algorithm.release(grant).await
+    }
+
+    async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        self.algorithm.abandon(claim).await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
+        let Algorithm { nodes, settings } = &self.algorithm;
+        let names = Arc::new(settings.names(key, "inspect")?);
+        let calls = nodes.calls(|nodes, at| {
+            let names = Arc::clone(&names);
+            async move { nodes[at].inspect(&names).await }
+        });
+        let seen = nodes
+            .read(settings.options.read_limit(), self.name(), "inspect", calls)
+            .await
+            .map_err(|error| error.with_key(key))?;
+        merge::inspection(&seen, nodes.len()).ok_or_else(|| {
+            let message = "too few nodes answered to decide whether the lock is held; try again when all nodes are up";
+            Error::new(ErrorKind::Unavailable, Effect::None, self.name(), "inspect", message).with_key(key)
+        })
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
+        let Algorithm { nodes, settings } = &self.algorithm;
+        if settings.options.prefix.is_empty() {
+            let message =
+                "without a prefix, locks cannot be distinguished from other keys; set `RedlockOptions::prefix`";
+            return Err(Error::new(ErrorKind::Unsupported, Effect::None, self.name(), "list", message));
+        }
+        let prefix: Arc<str> = format!("{}{prefix}", settings.options.prefix).into();
+        let calls = nodes.calls(|nodes, at| {
+            let prefix = Arc::clone(&prefix);
+            async move { nodes[at].list(&prefix).await }
+        });
+        let found = nodes.read(settings.options.read_limit(), self.name(), "list", calls).await?;
+        let held = merge::held_keys(&found, nodes.len()).into_iter();
+        // A name that is not a valid `LockKey` does not belong to a lock.
+        Ok(held.filter_map(|key| LockKey::new(key.strip_prefix(&settings.options.prefix)?).ok()).collect())
+    }
+
+    async fn force_release(&self, key: &LockKey) -> Result<Release> {
+        let Algorithm { nodes, settings } = &self.algorithm;
+        let names = Arc::new(settings.names(key, "force_release")?);
+        let limit = settings.options.read_limit();
+        let calls = nodes.calls(|nodes, at| {
+            let names = Arc::clone(&names);
+            async move { nodes[at].force_release(&names).await }
+        });
+        let tally = nodes.ask(limit, None, calls).await;
+        match tally.verdict {
+            Verdict::Won => Ok(Release::Released),
+            Verdict::Refused => Ok(Release::NotHeld),
+            // The lock is now free on a majority, and at least one of these nodes held it.
+            Verdict::Failed if tally.yes.len() + tally.no >= majority(nodes.len()) => Ok(Release::Released),
+            Verdict::Failed | Verdict::TooLate => {
+                Err(explain(&tally, nodes, limit, self.name(), "force_release").with_key(key))
+            }
+        }
+    }
+
+    async fn close(&self) -> Result<()> {
+        let Algorithm { nodes, settings } = &self.algorithm;
+        // Connections close with their last clone. A node that answers within its limit gets its pending undo in this
+        // time. The calls to the others continue, and their votes end with their ttl if the program ends first.
+        let _ended_or_late = timeout(settings.options.read_limit(), nodes.stragglers.ended()).await;
+        Ok(())
+    }
+}
+
+fn invalid(message: &str) -> Error {
+    Error::new(ErrorKind::InvalidInput, Effect::None, "redlock", "connect", message)
 }

@@ -144,8 +144,8 @@ impl Round {
     }
 
     /// Records that the release request to a node has ended, and whether it has deleted a vote. Returns true if it has
-    /// missed a vote that is known by now. The caller must then repeat it. A vote that is answered later is undone in any
-    /// case, because the release may have deleted the vote of an earlier round.
+    /// missed a vote that is known by now. The caller must then repeat it. A vote that is answered later is undone in
+    /// any case, because the release may have deleted the vote of an earlier round.
     pub(crate) fn release_ended(&mut self, node: usize, has_deleted: bool) -> bool {
         std::mem::take(&mut self.crossing[node]) && !has_deleted && self.may_have_voted(node)
     }
@@ -222,6 +222,3 @@ impl Round {
 pub(crate) const fn majority(nodes: usize) -> usize {
     nodes / 2 + 1
 }
-
-#[cfg(test)]
-mod tests;

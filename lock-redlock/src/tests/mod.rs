@@ -1,3 +1,6 @@
 //! Tests that need the crate's private items.
 
+mod mint;
+mod round;
+mod scripts;
 mod simulation;

@@ -30,7 +30,7 @@ async fn without_one_vote(fixture: &Fixture) -> (Redlock, Grant) {
 
 /// This is the case of a woken waiter: the release of the former holder has not reached every node yet.
 #[tokio::test]
-async fn a_lock_that_one_node_has_refused_survives_the_end_of_another_before_its_first_renewal() {
+async fn a_refused_vote_is_restored_before_the_first_renewal() {
     let play = async |fenced: bool| {
         let fixture = Fixture::new(3);
         let redlock = if fenced { fixture.fenced(LIMIT).await } else { fixture.redlock(LIMIT).await };

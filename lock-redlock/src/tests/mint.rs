@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use fastrand::Rng;
 
-use super::*;
+use crate::mint::{Reading, proposal};
 use crate::round::majority;
 
 const NODES: usize = 5;

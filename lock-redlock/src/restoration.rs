@@ -1,54 +1,32 @@
 //! How a holder gets the votes that it lacks, so that its lock survives the failure of another node.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::{FencingToken, Moment};
-use lock_redis::Ttl;
+use lock_core::Moment;
 
-use super::Redlock;
-use super::won_round::WonRound;
+use crate::algorithm::valid_until;
 use crate::ask::{self, Calls, SharedRound};
-use crate::entry::Entry;
-use crate::lease::valid_until;
-use crate::node::Node;
+use crate::nodes::Nodes;
 use crate::round::{Round, RoundKind};
-use crate::stragglers::Stragglers;
-
-/// A lease that a majority has granted or renewed.
-pub(super) struct WonLease {
-    pub(super) won: Arc<WonRound>,
-    pub(super) entry: Arc<Entry>,
-    pub(super) token: Option<FencingToken>,
-    pub(super) ttl: Ttl,
-    pub(super) sent_at: Moment,
-}
+use crate::won_round::WonLease;
 
 /// Restores the votes of one lease, in the background. [`crate::votes`] has the rule that makes this safe.
-pub(super) struct Restoration {
+pub(crate) struct Restoration {
     lease: WonLease,
-    nodes: Arc<[Node]>,
-    rounds: Arc<AtomicU64>,
-    stragglers: Stragglers,
+    nodes: Nodes,
     node_limit: Duration,
 }
 
 impl Restoration {
-    pub(super) fn new(redlock: &Redlock, lease: WonLease) -> Self {
-        Self {
-            nodes: Arc::clone(&redlock.nodes),
-            rounds: Arc::clone(&redlock.rounds),
-            stragglers: redlock.stragglers.clone(),
-            node_limit: redlock.options.node_limit(lease.ttl.given),
-            lease,
-        }
+    pub(crate) fn new(nodes: &Nodes, node_limit: Duration, lease: WonLease) -> Self {
+        Self { lease, nodes: nodes.clone(), node_limit }
     }
 
     /// Restores the votes of the nodes that have refused the acquisition, after the limit per node. By then the former
     /// holder's release has reached them, and a lock that is held only briefly is released and costs no request.
-    pub(super) fn after_acquisition(self) {
+    pub(crate) fn after_acquisition(self) {
         let refusing = self.lease.won.round.lock().refusing();
         if refusing.is_empty() {
             return;
@@ -56,16 +34,16 @@ impl Restoration {
         // Not a straggler yet, so that `close` does not wait for the pause.
         drop(tokio::spawn(async move {
             tokio::time::sleep(self.node_limit).await;
-            self.stragglers.clone().spawn(async move {
+            self.nodes.stragglers.clone().spawn(async move {
                 join_all(refusing.into_iter().map(|node| self.restore(node))).await;
             });
         }));
     }
 
     /// Restores the vote of a node, and checks it. If this fails, the next renewal starts it again.
-    pub(super) async fn restore(&self, node: usize) {
+    pub(crate) async fn restore(&self, node: usize) {
         let WonLease { won, entry, token, ttl, sent_at } = &self.lease;
-        let number = self.rounds.fetch_add(1, Ordering::Relaxed) + 1;
+        let number = self.nodes.next_round();
         if !self.is_valid() || !won.votes().begin_restoration(number) {
             return;
         }
@@ -82,7 +60,7 @@ impl Restoration {
         if needs_undo && let Err(error) = self.nodes[node].undo(entry, number, true).await {
             tracing::debug!(error = ?error.kind(), "a vote could not be released; it ends with its ttl");
         }
-        ask::run_out(checks).await;
+        ask::finish(checks).await;
     }
 
     /// Asks all nodes whether the claim has a majority without the vote of `round` on `node`. Returns the calls that
@@ -92,7 +70,7 @@ impl Restoration {
         if won.votes().needs_undo() {
             return Calls::new();
         }
-        let mut calls = ask::calls(&self.nodes, |nodes, at| {
+        let mut calls = self.nodes.calls(|nodes, at| {
             let (won, entry) = (Arc::clone(won), Arc::clone(entry));
             async move { Ok(nodes[at].vote_of(&entry).await?.filter(|&round| won.votes().counts(at, round)).map(drop)) }
         });

@@ -3,7 +3,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::*;
+use lock_core::{Effect, Moment};
+use lock_redis::Ttl;
+
+use crate::algorithm::valid_until;
+use crate::round::{Reply, Round, RoundKind, Verdict, majority};
 
 /// An event of a round. A node without an event never replies.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -264,4 +268,11 @@ fn silent_nodes_fail_only_when_the_limit_has_passed() {
 #[test]
 fn a_majority_is_more_than_half() {
     assert_eq!([1, 2, 3, 4, 5, 6, 7].map(majority), [1, 2, 2, 3, 3, 4, 4]);
+}
+
+#[test]
+fn the_validity_is_the_ttl_minus_the_drift() {
+    let sent_at = Moment::now();
+    let ttl = Ttl::new(Duration::from_secs(10), "redlock", "acquire").unwrap();
+    assert_eq!(valid_until(&ttl, sent_at).saturating_duration_since(sent_at), Duration::from_millis(9_898));
 }

@@ -3,17 +3,16 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Stop, WakeUp};
 use lock_core::{Moment, Result};
 use lock_redis::Ttl;
 
-use super::Redlock;
-use super::acquisition::{Outcome, Refusals};
+use crate::algorithm::{Algorithm, Outcome};
 use crate::ask::{self, Calls};
 use crate::entry::Entry;
 use crate::listeners::Listeners;
+use crate::merge::Refusals;
 
 /// The range of the pause before a woken waiter tries, in rounds per waiter. Measured with 10 clients: with a shorter
 /// one, more rounds are lost; with a longer one, fewer clients get their turn.
@@ -22,13 +21,18 @@ const ROUNDS_PER_WAITER: u32 = 8;
 /// The range of the pause after a split vote, in rounds. Most of the other waiters have not tried.
 const ROUNDS_AFTER_SPLIT: u32 = 4;
 
-/// A waiter, and what it has learnt from its last round.
+/// A claim that waits for its lock.
+pub(crate) struct Waiter<'a> {
+    pub(crate) algorithm: &'a Algorithm,
+    pub(crate) claim: &'a Claim,
+    pub(crate) ttl: &'a Ttl,
+    pub(crate) entry: &'a Arc<Entry>,
+    pub(crate) stop: &'a Stop,
+}
+
+/// A waiter that messages wake, and what it has learnt from its last round.
 struct Contender<'a> {
-    redlock: &'a Redlock,
-    claim: &'a Claim,
-    ttl: &'a Ttl,
-    entry: &'a Arc<Entry>,
-    stop: &'a Stop,
+    waiter: &'a Waiter<'a>,
     listeners: &'a Listeners<'a>,
     last: Mutex<LastRound>,
 }
@@ -40,21 +44,15 @@ struct LastRound {
     is_new: bool,
 }
 
-impl Redlock {
+impl Waiter<'_> {
     /// Waits for a lock after a first round that the nodes have refused.
-    pub(super) async fn wait(
-        &self,
-        claim: &Claim,
-        ttl: &Ttl,
-        entry: &Arc<Entry>,
-        stop: &Stop,
-        refusals: Refusals,
-    ) -> Result<Option<Grant>> {
-        if self.wake_up() == WakeUp::Push {
-            let node_limit = self.options.node_limit(ttl.given);
-            let listeners = &Listeners::new(&self.nodes, &self.options, node_limit, entry.names.channel());
+    pub(crate) async fn wait(self, refusals: Refusals) -> Result<Option<Grant>> {
+        let Self { algorithm, claim, ttl, entry, stop } = self;
+        let (nodes, options) = (&algorithm.nodes, &algorithm.settings.options);
+        if nodes.wake_up() == WakeUp::Push {
+            let listeners = &Listeners::new(nodes, options, options.node_limit(ttl.given), entry.names.channel());
             let last = Mutex::new(LastRound { took: Duration::ZERO, refusals, is_new: true });
-            let contender = Contender { redlock: self, claim, ttl, entry, stop, listeners, last };
+            let contender = Contender { waiter: &self, listeners, last };
             return wait::notified(stop, || contender.attempt(), || contender.listen()).await;
         }
         // Not `wait::poll`: after a split vote, the clients' pauses must differ by more than its jitter.
@@ -63,9 +61,9 @@ impl Redlock {
             tokio::select! {
                 biased;
                 () = stop.fired() => return Ok(None),
-                () = tokio::time::sleep(self.options.retry_delay()) => {}
+                () = tokio::time::sleep(options.retry_delay()) => {}
             }
-            if let Outcome::Granted(grant) = self.attempt(claim, ttl, entry).await? {
+            if let Outcome::Granted(grant) = algorithm.acquire(claim, ttl, entry).await? {
                 return Ok(Some(grant));
             }
         }
@@ -81,6 +79,7 @@ impl Contender<'_> {
         if std::mem::take(&mut self.last().is_new) {
             return Ok(Attempt::Busy { remaining: None });
         }
+        let Waiter { algorithm, claim, ttl, entry, stop } = *self.waiter;
         let others = self.last().refusals.waiters.saturating_sub(1);
         let others = u32::try_from(others).unwrap_or(u32::MAX);
         let mut pause = (self.listeners.take_woken() && others > 0)
@@ -90,10 +89,10 @@ impl Contender<'_> {
                 && !self.is_free_after(rounds).await
             {
                 // The node may hold a vote that is about to be undone, so do not sleep for long.
-                return Ok(Attempt::Busy { remaining: Some(self.redlock.options.retry_delay()) });
+                return Ok(Attempt::Busy { remaining: Some(algorithm.settings.options.retry_delay()) });
             }
             let sent_at = Moment::now();
-            let refusals = match self.redlock.attempt(self.claim, self.ttl, self.entry).await? {
+            let refusals = match algorithm.acquire(claim, ttl, entry).await? {
                 Outcome::Granted(grant) => return Ok(Attempt::Granted(grant)),
                 Outcome::Refused(refusals) => refusals,
             };
@@ -103,7 +102,7 @@ impl Contender<'_> {
             if let Some(remaining) = remaining {
                 return Ok(Attempt::Busy { remaining });
             }
-            self.stop.report_waiting();
+            stop.report_waiting();
             pause = Some(ROUNDS_AFTER_SPLIT);
         }
     }
@@ -121,19 +120,22 @@ impl Contender<'_> {
 
     /// Pauses for up to the duration of this many rounds, and returns whether one node says that the lock is free.
     async fn is_free_after(&self, rounds: u32) -> bool {
+        let Waiter { algorithm: Algorithm { nodes, settings }, ttl, entry, stop, .. } = *self.waiter;
         let longest = self.last().took.saturating_mul(rounds);
-        let pause = longest.mul_f64(fastrand::f64()).min(self.redlock.options.retry_delay());
+        let pause = longest.mul_f64(fastrand::f64()).min(settings.options.retry_delay());
         tokio::select! {
             biased;
-            () = self.stop.fired() => return false,
+            () = stop.fired() => return false,
             () = tokio::time::sleep(pause) => {}
         }
-        let (nodes, entry) = (Arc::clone(&self.redlock.nodes), Arc::clone(self.entry));
         let at = fastrand::usize(..nodes.len());
-        let mut calls = Calls::from_iter([async move { (at, nodes[at].inspect(&entry.names).await) }.boxed()]);
-        let limit = Moment::now().saturating_add(self.redlock.options.node_limit(self.ttl.given));
+        let mut calls = Calls::from_iter([nodes.call(at, |nodes, at| {
+            let entry = Arc::clone(entry);
+            async move { nodes[at].inspect(&entry.names).await }
+        })]);
+        let limit = Moment::now().saturating_add(settings.options.node_limit(ttl.given));
         let seen = ask::gather(limit, &mut calls).await;
-        self.redlock.run_out(calls);
+        nodes.finish_in_background(calls);
         // If the node fails or is silent, the next round decides.
         !matches!(*seen, [(_, Ok(Some(_)))])
     }

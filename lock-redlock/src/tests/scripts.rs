@@ -1,9 +1,15 @@
 //! Tests the scripts on a real server.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::{Effect, ErrorKind, FencingToken};
+use lock_redis::{ConnectionOptions, Ttl};
 use lock_testkit::RedisServer;
 use lock_testkit::support::fixed_claim;
 
-use super::*;
+use crate::entry::{Entry, Names};
+use crate::node::{Ballot, Node, VoteRenewal};
 
 const LOCK: &str = "hasp:a";
 const FENCE: &str = "hasp-redlock-fence:{hasp:a}";
@@ -34,6 +40,10 @@ fn entry(fenced: bool) -> Entry {
     let claim = fixed_claim("a", Duration::from_secs(60)).with_label("host:1");
     let names = Names::new("hasp:", &claim.key, fenced, "redlock", "acquire").unwrap();
     Entry::new(names, &claim)
+}
+
+fn vote_renewal(entry: Entry, round: u64, ttl: Ttl) -> VoteRenewal {
+    VoteRenewal { entry: Arc::new(entry), round, ttl, last: false }
 }
 
 fn ballot(entry: &Entry, round: u64, ttl: &Ttl) -> Ballot {
@@ -71,14 +81,14 @@ async fn undoing_an_old_round_keeps_a_vote_that_a_renewal_has_counted() {
     let entry = entry(false);
     // A request of a lost round arrives late. Round 5 has won the lock, and the renewal counts this vote.
     assert!(fixture.node.acquire(&ballot(&entry, 3, &fixture.ttl)).await.unwrap().is_ok());
-    let answers = fixture.node.renew(&[VoteRenewal::new(entry.clone(), 5, fixture.ttl.clone())]).await;
+    let answers = fixture.node.renew(&[vote_renewal(entry.clone(), 5, fixture.ttl.clone())]).await;
     assert!(matches!(*answers, [Ok(Some(5))]), "{answers:?}");
     assert_eq!(fixture.node.undo(&entry, 4, false).await.unwrap(), None);
     assert_eq!(fixture.value().unwrap(), format!("{}:5:host:1", entry.claim));
     let left: u64 = fixture.server.command(&["PTTL", LOCK]).unwrap();
     assert!((30_000..=60_000).contains(&left), "{left}");
     // A renewal never lowers the round of a vote.
-    fixture.node.renew(&[VoteRenewal::new(entry.clone(), 4, fixture.ttl.clone())]).await;
+    fixture.node.renew(&[vote_renewal(entry.clone(), 4, fixture.ttl.clone())]).await;
     assert_eq!(fixture.value().unwrap(), format!("{}:5:host:1", entry.claim));
 }
 
@@ -93,10 +103,7 @@ async fn another_claim_is_refused_and_changes_nothing() {
     assert_eq!(fixture.node.release(&theirs, "release").await.unwrap(), None);
     let answers = fixture
         .node
-        .renew(&[
-            VoteRenewal::new(theirs, 2, fixture.ttl.clone()),
-            VoteRenewal::new(ours.clone(), 1, fixture.ttl.clone()),
-        ])
+        .renew(&[vote_renewal(theirs, 2, fixture.ttl.clone()), vote_renewal(ours.clone(), 1, fixture.ttl.clone())])
         .await;
     assert!(matches!(*answers, [Ok(None), Ok(Some(1))]), "{answers:?}");
     assert_eq!(fixture.fence(), None);
@@ -110,7 +117,7 @@ async fn only_the_last_renewal_shortens_a_ttl() {
     let shorter = Ttl::new(Duration::from_secs(1), "redlock", "renew").unwrap();
     fixture.node.acquire(&ballot(&entry, 1, &fixture.ttl)).await.unwrap().unwrap();
     fixture.node.acquire(&ballot(&entry, 2, &shorter)).await.unwrap().unwrap();
-    let renewal = VoteRenewal::new(entry, 2, shorter);
+    let renewal = vote_renewal(entry, 2, shorter);
     fixture.node.renew(std::slice::from_ref(&renewal)).await;
     let left: u64 = fixture.server.command(&["PTTL", LOCK]).unwrap();
     assert!((30_000..=60_000).contains(&left), "{left}");
@@ -182,10 +189,7 @@ async fn a_node_without_memory_releases_and_renews_but_does_not_vote() {
     let (ours, other) = (entry(false), entry(false));
     fixture.node.acquire(&ballot(&ours, 1, &fixture.ttl)).await.unwrap().unwrap();
     fixture.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
-    assert!(matches!(
-        *fixture.node.renew(&[VoteRenewal::new(ours.clone(), 1, fixture.ttl.clone())]).await,
-        [Ok(Some(1))]
-    ));
+    assert!(matches!(*fixture.node.renew(&[vote_renewal(ours.clone(), 1, fixture.ttl.clone())]).await, [Ok(Some(1))]));
     assert_eq!(fixture.node.release(&ours, "release").await.unwrap(), Some(()));
     let error = fixture.node.acquire(&ballot(&other, 2, &fixture.ttl)).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None));

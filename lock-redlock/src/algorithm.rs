@@ -1,0 +1,215 @@
+//! The Redlock algorithm. Source: redis.io, "Distributed Locks with Redis".
+//!
+//! There are N independent nodes. To acquire a lock, the client
+//!
+//! 1. reads its clock;
+//! 2. asks each node to set the lock's key, if it is free, to a value that only this claim uses
+//!    (`SET key value NX PX ttl`). It waits for a node for much less than the ttl;
+//! 3. has the lock if a majority, N / 2 + 1, has set the key, and the lease is still valid;
+//! 4. may use the lock for the ttl, minus the time that has passed since step 1, minus an allowance for clock drift;
+//! 5. otherwise releases the lock on the nodes, including those that have not answered.
+//!
+//! To renew a lock, the client restarts the ttl on each node where the key still has its value. This needs a majority
+//! within the validity, too. To release a lock, it deletes the key on each such node.
+//!
+//! One request to all nodes is a *round*, and [`Round`] counts its votes. These parts are elsewhere:
+//!
+//! | part | file |
+//! | --- | --- |
+//! | the requests to one node | `node.rs` and the Lua scripts |
+//! | trying again, after a random pause or a message | `waiter.rs` |
+//! | getting the votes that a holder lacks | `restoration.rs` |
+//! | fencing tokens, which the published algorithm does not have | `fencing.rs` |
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::backend::{Claim, Grant, Renew, Renewal, Undone, drift};
+use lock_core::{Effect, Error, ErrorKind, Moment, Release, Result};
+use lock_redis::Ttl;
+
+use crate::ask::{self, SharedRound, Tally};
+use crate::batch::Batch;
+use crate::entry::Entry;
+use crate::error::{explain, too_late};
+use crate::fencing;
+use crate::merge::{RefusalLog, Refusals};
+use crate::node::{Ballot, VoteRenewal};
+use crate::nodes::Nodes;
+use crate::restoration::Restoration;
+use crate::round::{Round, RoundKind, Verdict};
+use crate::settings::Settings;
+use crate::votes::End;
+use crate::won_round::{WonLease, WonRound};
+
+/// Acquires, renews and releases locks on a majority of the nodes.
+#[derive(Debug)]
+pub(crate) struct Algorithm {
+    pub(crate) nodes: Nodes,
+    pub(crate) settings: Settings,
+}
+
+/// The result of a round that acquires a lock.
+pub(crate) enum Outcome {
+    Granted(Grant),
+    /// Another claim has the lock, or the clients have split the votes.
+    Refused(Refusals),
+}
+
+impl Algorithm {
+    /// Runs one round to acquire the lock.
+    pub(crate) async fn acquire(&self, claim: &Claim, ttl: &Ttl, entry: &Arc<Entry>) -> Result<Outcome> {
+        let Self { nodes, settings } = self;
+        let number = nodes.next_round();
+
+        // Step 1: read the clock.
+        let sent_at = Moment::now();
+        let (limit, valid_until) = (settings.options.node_limit(ttl.given), valid_until(ttl, sent_at));
+        let round = Round::new(RoundKind::Acquire, nodes.len(), sent_at.saturating_add(limit), Some(valid_until));
+        let round = SharedRound::new(round);
+
+        // Step 2: ask all nodes at the same time.
+        let (refusals, ballot) = (Arc::new(RefusalLog::default()), Arc::new(Ballot::new(entry, number, ttl)));
+        let mut calls = nodes.calls(|nodes, at| {
+            let (ballot, refusals) = (Arc::clone(&ballot), Arc::clone(&refusals));
+            async move { Ok(nodes[at].acquire(&ballot).await?.map_err(|refusal| refusals.add(at, refusal)).ok()) }
+        });
+
+        // Step 3: count the votes, until the missing ones cannot change the verdict.
+        let tally = ask::ask(&round, &mut calls).await;
+        let mut restoration = None;
+        let outcome = match tally.verdict {
+            Verdict::Won => {
+                // Step 4: the driver counts the holder's deadline from `sent_at`, and subtracts the drift.
+                let won = WonRound::new(number, round.clone());
+                let grant = Grant::new(claim.clone(), sent_at, ttl.given).with_state(Arc::<WonRound>::clone(&won));
+                let grant = if settings.fenced {
+                    let token = fencing::mint_token(nodes, settings, entry, ttl, valid_until, &tally.yes).await;
+                    token.map(|token| grant.with_fencing_token(token)).inspect_err(|_| round.lock().revoke())
+                } else {
+                    Ok(grant)
+                };
+                grant.map(|grant| {
+                    let (entry, token, ttl) = (Arc::clone(entry), grant.fencing_token, ttl.clone());
+                    restoration = Some(Restoration::new(nodes, limit, WonLease { won, entry, token, ttl, sent_at }));
+                    Outcome::Granted(grant)
+                })
+            }
+            Verdict::Refused => Ok(Outcome::Refused(refusals.merge(nodes.len()))),
+            Verdict::TooLate => Err(too_late(ttl.given, settings.name(), "acquire")),
+            Verdict::Failed => Err(explain(&tally, nodes, limit, settings.name(), "acquire")),
+        };
+
+        // Step 5: undo the votes of a lost round, also those that arrive late.
+        nodes.settle(round, calls, entry, number, move || {
+            if let Some(restoration) = restoration {
+                restoration.after_acquisition();
+            }
+        });
+        outcome.map_err(|error| error.with_key(&claim.key))
+    }
+
+    /// Renews each lock in a round of its own. Each node gets one batch of requests.
+    pub(crate) async fn renew(&self, renewals: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let Self { nodes, settings } = self;
+        let mut batch = Batch::default();
+        let items: Vec<_> = renewals.iter().map(|renew| batch.add(settings, renew)).collect();
+        let (batch, sent_at) = (Arc::new(batch), Moment::now());
+        let round = |VoteRenewal { ttl, .. }: &VoteRenewal| {
+            let limit = sent_at.saturating_add(settings.options.node_limit(ttl.given));
+            Round::new(RoundKind::Held, nodes.len(), limit, Some(valid_until(ttl, sent_at)))
+        };
+        let mut sent = batch.send(nodes);
+        let tallies = ask::ask_batch(batch.requests.iter().map(round).collect(), &mut sent.calls).await;
+        let answers = items.into_iter().zip(renewals).map(|(item, renew)| {
+            let item = item?;
+            let answer = self.renewed(&batch, item, &tallies[item], sent_at);
+            answer.map_err(|error| error.with_key(&renew.grant.claim.key))
+        });
+        let answers = answers.collect();
+        batch.restore_missing_votes(sent, &tallies, sent_at, nodes, &settings.options);
+        answers
+    }
+
+    /// The result of one renewal. The lock is lost only if the nodes say so; silent nodes may still hold it.
+    fn renewed(&self, batch: &Batch, item: usize, tally: &Tally<()>, sent_at: Moment) -> Result<Renewal> {
+        let (ttl, name) = (batch.requests[item].ttl.given, self.settings.name());
+        match tally.verdict {
+            Verdict::Won => Ok(Renewal::new(sent_at, ttl)),
+            Verdict::TooLate => Err(too_late(ttl, name, "renew")),
+            Verdict::Failed => Err(explain(tally, &self.nodes, self.settings.options.node_limit(ttl), name, "renew")),
+            Verdict::Refused => {
+                batch.mark_lost(item);
+                let message = "a majority of the nodes no longer holds the lock for this claim: it expired or was \
+                               removed; stop the work that it guards";
+                Err(Error::new(ErrorKind::Lost, Effect::None, name, "renew", message))
+            }
+        }
+    }
+
+    /// Releases a lock. It was still held if a majority of the nodes has deleted the key.
+    pub(crate) async fn release(&self, grant: &Grant) -> Result<Release> {
+        let won = WonRound::of(grant).map(|won| {
+            won.votes().end(End::Released);
+            won.round.lock().mark_released();
+            won.round.clone()
+        });
+        let (tally, limit) = self.release_all(&grant.claim, grant.ttl, "release", won, |was_there| was_there).await?;
+        match tally.verdict {
+            Verdict::Won => Ok(Release::Released),
+            Verdict::Refused => Ok(Release::NotHeld),
+            Verdict::Failed | Verdict::TooLate => {
+                let error = explain(&tally, &self.nodes, limit, self.settings.name(), "release");
+                Err(error.with_key(&grant.claim.key))
+            }
+        }
+    }
+
+    /// Removes the votes of a claim whose acquisition had an unknown outcome.
+    pub(crate) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        // A node's reply counts as a yes whether the key existed or not, because it does not exist now. A majority of
+        // such nodes is enough: the votes that may remain on a minority are not a lock.
+        let (tally, limit) = self.release_all(claim, claim.lease.ttl(), "abandon", None, |_| Some(())).await?;
+        match tally.verdict {
+            // An acquiring request that the network has delayed may still arrive.
+            Verdict::Won => Ok(Undone::MayStillLand),
+            Verdict::Failed | Verdict::Refused | Verdict::TooLate => {
+                Err(explain(&tally, &self.nodes, limit, self.settings.name(), "abandon").with_key(&claim.key))
+            }
+        }
+    }
+
+    /// Deletes the claim's key on every node. Each node reports whether the key existed, and `vote` turns that into its
+    /// vote. `won` is the round that won the lock, if it is known.
+    async fn release_all(
+        &self,
+        claim: &Claim,
+        ttl: Duration,
+        operation: &'static str,
+        won: Option<SharedRound>,
+        vote: fn(Option<()>) -> Option<()>,
+    ) -> Result<(Tally<()>, Duration)> {
+        let entry = self.settings.entry(claim, operation)?;
+        let limit = self.settings.options.node_limit(ttl);
+        let calls = self.nodes.calls(|nodes, at| {
+            let (entry, won) = (Arc::clone(&entry), won.clone());
+            async move {
+                let mut released = nodes[at].release(&entry, operation).await;
+                // The release may have overtaken a vote that was still on its way.
+                if let Some(won) = won
+                    && won.lock().release_ended(at, matches!(released, Ok(Some(()))))
+                {
+                    released = Box::pin(nodes[at].release(&entry, operation)).await;
+                }
+                released.map(vote)
+            }
+        });
+        Ok((self.nodes.ask(limit, None, calls).await, limit))
+    }
+}
+
+/// When the validity of a round ends whose first request was sent at `sent_at`. The validity is the ttl minus 1 % and 2
+/// ms, because clocks run at different rates. These are redis.io's own figures.
+pub(crate) fn valid_until(ttl: &Ttl, sent_at: Moment) -> Moment {
+    sent_at.saturating_add(ttl.given.saturating_sub(drift(ttl.given)))
+}

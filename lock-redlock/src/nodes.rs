@@ -1,0 +1,209 @@
+//! All nodes of one Redlock: sends a request to each of them, and finishes the calls that outlast their round.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::{FutureExt, StreamExt};
+use lock_core::backend::WakeUp;
+use lock_core::{Effect, ErrorKind, Moment, Result};
+
+use crate::ask::{self, Calls, SharedRound, Tally};
+use crate::entry::Entry;
+use crate::error::explain;
+use crate::mint::Reading;
+use crate::node::{Group, Node};
+use crate::round::{Round, RoundKind, Verdict, majority};
+use crate::stragglers::Stragglers;
+
+/// The nodes, and what their rounds share. A clone is a handle for a task in the background.
+#[derive(Clone, Debug)]
+pub(crate) struct Nodes {
+    nodes: Arc<[Node]>,
+    /// The number of the last round. Numbers increase over all rounds, so that a release of an old round can leave the
+    /// votes of a newer one alone.
+    rounds: Arc<AtomicU64>,
+    pub(crate) stragglers: Stragglers,
+}
+
+impl Nodes {
+    pub(crate) fn new(nodes: Vec<Node>, prefix: &str) -> Self {
+        let group = Group::new(prefix);
+        let nodes = nodes.into_iter().enumerate().map(|(number, node)| node.in_group(&group, number)).collect();
+        Self { nodes, rounds: Arc::default(), stragglers: Stragglers::default() }
+    }
+
+    /// The number of a new round.
+    pub(crate) fn next_round(&self) -> u64 {
+        self.rounds.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Makes a call to each node.
+    pub(crate) fn calls<T, F>(&self, call: impl Fn(Arc<[Node]>, usize) -> F) -> Calls<T>
+    where
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        (0..self.len()).map(|at| self.call(at, &call)).collect()
+    }
+
+    /// Makes a call to the node with the index `at`.
+    pub(crate) fn call<T, F>(
+        &self,
+        at: usize,
+        call: impl Fn(Arc<[Node]>, usize) -> F,
+    ) -> BoxFuture<'static, (usize, Result<T>)>
+    where
+        F: Future<Output = Result<T>> + Send + 'static,
+    {
+        call(Arc::clone(&self.nodes), at).map(move |answer| (at, answer)).boxed()
+    }
+
+    /// Runs a round about a lock that this claim holds, with `calls` as its requests.
+    pub(crate) async fn ask<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        valid_until: Option<Moment>,
+        mut calls: Calls<Option<T>>,
+    ) -> Tally<T> {
+        let limit = Moment::now().saturating_add(limit);
+        let round = SharedRound::new(Round::new(RoundKind::Held, self.len(), limit, valid_until));
+        let tally = ask::ask(&round, &mut calls).await;
+        self.finish_in_background(calls);
+        tally
+    }
+
+    /// Returns the replies that arrive within `limit`. Fails if they are not from a majority.
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        backend: &str,
+        operation: &'static str,
+        mut calls: Calls<T>,
+    ) -> Result<Vec<T>> {
+        let answers = ask::gather(Moment::now().saturating_add(limit), &mut calls).await;
+        self.finish_in_background(calls);
+        let (mut replies, mut failures) = (Vec::new(), Vec::new());
+        let mut silent: Vec<_> = (0..self.len()).collect();
+        for (node, answer) in answers {
+            silent.retain(|&silent| silent != node);
+            match answer {
+                Ok(one) => replies.push(one),
+                Err(error) => failures.push((node, error)),
+            }
+        }
+        if replies.len() >= majority(self.len()) {
+            return Ok(replies);
+        }
+        let tally = Tally { verdict: Verdict::Failed, yes: replies, no: 0, failures, silent };
+        Err(explain(&tally, self, limit, backend, operation).with_effect(Effect::None))
+    }
+
+    pub(crate) fn finish_in_background<T: Send + 'static>(&self, calls: Calls<T>) {
+        if !calls.is_empty() {
+            self.stragglers.spawn(ask::finish(calls));
+        }
+    }
+
+    /// Runs the remaining calls of a round in the background, and releases the votes that must be undone. Calls `then`
+    /// when all that has ended.
+    pub(crate) fn settle(
+        &self,
+        round: SharedRound,
+        calls: Calls<Option<Reading>>,
+        entry: &Arc<Entry>,
+        number: u64,
+        then: impl FnOnce() + Send + 'static,
+    ) {
+        if calls.is_empty() && !round.lock().has_undo() {
+            then();
+            return;
+        }
+        // Otherwise, other clients may have seen this claim as the holder, and wait for its release.
+        let is_refused = round.lock().verdict() == Some(Verdict::Refused);
+        let (nodes, entry) = (Arc::clone(&self.nodes), Arc::clone(entry));
+        let undo = move |at: usize| -> BoxFuture<'static, ()> {
+            let (nodes, entry) = (Arc::clone(&nodes), Arc::clone(&entry));
+            Box::pin(async move {
+                if let Err(error) = nodes[at].undo(&entry, number, !is_refused).await {
+                    // Only the kind, because the text may contain the key.
+                    tracing::debug!(error = ?error.kind(), "a vote could not be released; it ends with its ttl");
+                }
+            })
+        };
+        let mut rest = Box::pin(async move {
+            ask::settle(round, calls, undo).await;
+            then();
+        });
+        // Send the releases that are due now, before the caller's next requests to these nodes.
+        if (&mut rest).now_or_never().is_none() {
+            self.stragglers.spawn(rest);
+        }
+    }
+
+    /// Whether a majority of the nodes wakes its waiters. Nodes that were never reached are not counted.
+    pub(crate) fn wake_up(&self) -> WakeUp {
+        let pushing = self.iter().filter(|node| node.pushes()).count();
+        if pushing >= majority(self.len()) { WakeUp::Push } else { WakeUp::Poll }
+    }
+
+    /// Fails if no majority can be reached, or if any node fails for another reason than that it is down.
+    pub(crate) async fn check(&self, request_limit: Duration) -> Result<()> {
+        let logins = self.log_in(request_limit).await;
+        // Boxed, because otherwise the type of the caller's future is too large for the compiler.
+        let checks = self.iter().zip(logins).map(|(node, login)| {
+            async move {
+                login?;
+                node.connection().await
+            }
+            .boxed()
+        });
+        let tried = join_all(checks.collect::<Vec<_>>()).await;
+        let mut failures = Vec::new();
+        for (node, tried) in tried.into_iter().enumerate() {
+            let Err(error) = tried else { continue };
+            if error.kind() != ErrorKind::Unavailable {
+                return Err(error);
+            }
+            tracing::warn!(%error, "a Redlock node is down; it is connected on first use after it is back");
+            failures.push((node, error));
+        }
+        let connected = self.len() - failures.len();
+        if connected >= majority(self.len()) {
+            return Ok(());
+        }
+        let (verdict, yes, silent) = (Verdict::Failed, vec![(); connected], Vec::new());
+        let tally = Tally { verdict, yes, no: 0, failures, silent };
+        Err(explain(&tally, self, request_limit, "redlock", "connect").with_effect(Effect::None))
+    }
+
+    /// Logs in on each node. Only the nodes that a majority needs are awaited for longer than the request limit; the
+    /// other logins continue in the background.
+    async fn log_in(&self, limit: Duration) -> Vec<Result<()>> {
+        let needed = majority(self.len());
+        let mut calls = self.calls(|nodes, at| async move { nodes[at].log_in().await });
+        let mut ended = ask::gather(Moment::now().saturating_add(limit), &mut calls).await;
+        loop {
+            let connected = ended.iter().filter(|(_, login)| login.is_ok()).count();
+            if connected >= needed || connected + calls.len() < needed {
+                break;
+            }
+            ended.extend(calls.next().await);
+        }
+        self.finish_in_background(calls);
+        let mut logins: Vec<_> = self.iter().map(|node| Err(node.not_within(limit))).collect();
+        for (node, login) in ended {
+            logins[node] = login;
+        }
+        logins
+    }
+}
+
+impl Deref for Nodes {
+    type Target = [Node];
+
+    fn deref(&self) -> &[Node] {
+        &self.nodes
+    }
+}
