@@ -1,6 +1,22 @@
+//! A lock that is acquired correctly, and released whichever client holds it.
+//!
+//! | step | commands |
+//! | --- | --- |
+//! | acquire | `SET key id NX PX ms` |
+//! | renew | `PEXPIRE key ms`, without an owner check |
+//! | release | `DEL key`, without an owner check |
+//! | wait | try again every 100 ms |
+//!
+//! # Source
+//!
+//! The section "Patterns" on the Redis documentation's page for SET. It shows this acquire with a DEL as the release,
+//! and then advises against that release, for the reason above. Articles often copy only the first half, with a
+//! constant as the value. Here the value is the claim's id. The release does not check the id, but an undo does.
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
@@ -11,19 +27,11 @@ use redis::cmd;
 
 use crate::connection::{Connection, id};
 use crate::error::lost;
-use crate::ttl::round_up;
-use crate::{NaiveOptions, poll};
+use crate::options::{NaiveOptions, POLL_INTERVAL};
 
 const NAME: &str = "naive-blind-delete";
 
 /// Acquires with SET NX PX, and releases with a DEL that does not check the owner.
-///
-/// | step | commands |
-/// | --- | --- |
-/// | acquire | `SET key id NX PX ms` |
-/// | renew | `PEXPIRE key ms`, without an owner check |
-/// | release | `DEL key`, without an owner check |
-/// | wait | try again every 100 ms |
 ///
 /// # What breaks it
 ///
@@ -34,20 +42,96 @@ const NAME: &str = "naive-blind-delete";
 /// - **S04**: a retry after a lost reply finds the client's own entry and treats it as another client's.
 ///
 /// To fix this, compare the value and delete the key in one atomic step, as the script of `lock_redis::Token` does.
-///
-/// # Source
-///
-/// The section "Patterns" on the Redis documentation's page for SET. It shows this acquire with a DEL as the release,
-/// and then advises against that release, for the reason above. Articles often copy only the first half, with a
-/// constant as the value. Here the value is the claim's id. The release does not check the id, but an undo does.
 #[derive(Clone, Debug)]
 pub struct BlindDelete {
     pub(crate) redis: Connection,
 }
 
+#[async_trait]
+impl Backend for BlindDelete {
+    fn name(&self) -> &str {
+        NAME
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        Guarantees { request_limit: self.redis.request_limit(), ..Self::GUARANTEES }
+    }
+
+    async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        let key = &claim.key;
+        let ttl = Self::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(|e| e.with_key(key))?;
+        let set =
+            cmd("SET").arg(self.redis.wire_key(key)).arg(id(claim)).arg("NX").arg("PX").arg(ttl.as_millis()).to_owned();
+        let sent_at = Moment::now();
+        if self.redis.ask("acquire", key, &set).await? {
+            return Ok(Some(Grant::new(claim.clone(), sent_at, ttl)));
+        }
+        self.redis.refuse_foreign_type("acquire", key).await?;
+        Ok(None)
+    }
+
+    async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        let outcome = |grant: Option<Grant>| grant.map_or(Attempt::Busy { remaining: None }, Attempt::Granted);
+        wait::poll(stop, POLL_INTERVAL, || async { self.try_acquire(claim).await.map(outcome) }).await
+    }
+
+    async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let renewals = batch.iter().map(|renew| async move {
+            let key = &renew.grant.claim.key;
+            let ttl = Self::GUARANTEES.round_ttl(renew.ttl, NAME, "renew").map_err(|error| error.with_key(key))?;
+            let pexpire = cmd("PEXPIRE").arg(self.redis.wire_key(key)).arg(ttl.as_millis()).to_owned();
+            let sent_at = Moment::now();
+            if self.redis.ask("renew", key, &pexpire).await? {
+                Ok(Renewal::new(sent_at, ttl))
+            } else {
+                Err(lost(key, NAME))
+            }
+        });
+        join_all(renewals).await
+    }
+
+    async fn release(&self, grant: &Grant) -> Result<Release> {
+        // If the lease has ended, this deletes the lock of the next holder (S18).
+        self.delete("release", &grant.claim.key).await
+    }
+
+    async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        // The undo is not part of the published algorithm. It compares first, because the claim may never have held.
+        let key = &claim.key;
+        let value = self.redis.read_string("abandon", key, cmd("GET").arg(self.redis.wire_key(key))).await?;
+        if value.is_some_and(|value| value.ends_with(id(claim).as_bytes())) {
+            let _ = self.delete("abandon", key).await?;
+        }
+        Ok(Undone::MayStillLand)
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
+        self.redis.inspect(key).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
+        self.redis.list(prefix).await
+    }
+
+    async fn force_release(&self, key: &LockKey) -> Result<Release> {
+        self.redis.refuse_foreign_type("force_release", key).await?;
+        self.delete("force_release", key).await
+    }
+
+    async fn close(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
 impl BlindDelete {
-    /// The guarantees with the default options.
-    #[doc(hidden)]
+    /// Deletes the key without an owner check.
+    async fn delete(&self, operation: &'static str, key: &LockKey) -> Result<Release> {
+        let deleted: bool = self.redis.ask(operation, key, cmd("DEL").arg(self.redis.wire_key(key))).await?;
+        Ok(if deleted { Release::Released } else { Release::NotHeld })
+    }
+
+    /// The guarantees with the default options. Those of an instance differ only in `request_limit`, which is that of
+    /// its [`NaiveOptions`].
     pub const GUARANTEES: Guarantees = Guarantees {
         exclusion: Exclusion::BestEffort,
         fencing: Fencing::None,
@@ -107,78 +191,4 @@ impl BlindDelete {
     pub async fn from_manager(manager: ConnectionManager, options: NaiveOptions) -> Result<Self> {
         Ok(Self { redis: Connection::from_manager(manager, options, NAME).await? })
     }
-
-    async fn renew_one(&self, renew: &Renew<'_>) -> Result<Renewal> {
-        let key = &renew.grant.claim.key;
-        let ttl = round_up(renew.ttl, &Self::GUARANTEES, NAME, "renew").map_err(|error| error.with_key(key))?;
-        let pexpire = cmd("PEXPIRE").arg(self.redis.wire_key(key)).arg(millis(ttl)).to_owned();
-        let sent_at = Moment::now();
-        if self.redis.ask("renew", key, &pexpire).await? {
-            Ok(Renewal::new(sent_at, ttl))
-        } else {
-            Err(lost(key, NAME))
-        }
-    }
-}
-
-#[async_trait]
-impl Backend for BlindDelete {
-    fn name(&self) -> &str {
-        NAME
-    }
-
-    fn guarantees(&self) -> Guarantees {
-        Guarantees { request_limit: self.redis.request_limit(), ..Self::GUARANTEES }
-    }
-
-    async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        let key = &claim.key;
-        let ttl = round_up(claim.lease.ttl(), &Self::GUARANTEES, NAME, "acquire").map_err(|e| e.with_key(key))?;
-        let set =
-            cmd("SET").arg(self.redis.wire_key(key)).arg(id(claim)).arg("NX").arg("PX").arg(millis(ttl)).to_owned();
-        let sent_at = Moment::now();
-        if self.redis.ask("acquire", key, &set).await? {
-            return Ok(Some(Grant::new(claim.clone(), sent_at, ttl)));
-        }
-        self.redis.refuse_foreign_type("acquire", key).await?;
-        Ok(None)
-    }
-
-    async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        poll::acquire(self, claim, stop).await
-    }
-
-    async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        join_all(batch.iter().map(|renew| self.renew_one(renew))).await
-    }
-
-    async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.redis.delete("release", &grant.claim.key).await
-    }
-
-    async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        let _ = self.redis.compare_then_delete("abandon", claim).await?;
-        Ok(Undone::MayStillLand)
-    }
-
-    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        self.redis.inspect(key).await
-    }
-
-    async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        self.redis.list(prefix).await
-    }
-
-    async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        self.redis.force_delete(key).await
-    }
-
-    async fn close(&self) -> Result<()> {
-        Ok(())
-    }
-}
-
-/// The ttl in the unit of PX and PEXPIRE. `round_up` has already rounded it to whole milliseconds.
-fn millis(ttl: Duration) -> u128 {
-    ttl.as_millis()
 }

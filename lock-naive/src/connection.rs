@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::{Claim, Inspection};
-use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result};
 use redis::aio::ConnectionManager;
 use redis::{Client, Cmd, ConnectionAddr, FromRedisValue, cmd};
 use tokio::time::timeout;
 
 use crate::NaiveOptions;
 use crate::error::{foreign, from_redis, is_wrong_type, unanswered, wrong_url};
+use crate::keys::Keys;
 use crate::link::{Link, Own};
 
 /// One connection to one Redis, with what the three strategies share: key names, limits and errors.
@@ -50,7 +51,7 @@ impl Connection {
         let opened = timeout(limit, connection.link.open(limit)).await;
         let opened = opened.map_err(|_elapsed| unanswered(limit, server, strategy, "connect"))?;
         opened.map_err(|error| from_redis(error, server, strategy, "connect"))?;
-        let key = format!("{}connect", connection.namespace());
+        let key = connection.keys().wire_key("connect");
         let read = connection.send::<Option<Vec<u8>>>("connect", cmd("GET").arg(key)).await;
         read.map(|_| connection)
     }
@@ -59,10 +60,9 @@ impl Connection {
         self.options.request_limit
     }
 
-    /// The name of a lock's key in Redis. It contains the strategy, because a strategy cannot read another strategy's
-    /// values.
+    /// The name of a lock's key in Redis.
     pub(crate) fn wire_key(&self, key: &LockKey) -> String {
-        format!("{}{key}", self.namespace())
+        self.keys().wire_key(key.as_str())
     }
 
     /// Sends `command` and reads the reply.
@@ -75,48 +75,34 @@ impl Connection {
         self.send(operation, command).await.map_err(|error| error.with_key(key))
     }
 
-    /// The value of the key.
-    pub(crate) async fn value(&self, operation: &'static str, key: &LockKey) -> Result<Option<Vec<u8>>> {
-        let answer = self.ask(operation, key, cmd("GET").arg(self.wire_key(key))).await;
-        // The request only reads, so it has no effect even if its outcome is unknown.
-        answer.map_err(|error| error.with_effect(Effect::None))
+    /// As [`ask`](Self::ask), for a command that only reads: it has no effect even if its outcome is unknown.
+    pub(crate) async fn read<T: FromRedisValue>(
+        &self,
+        operation: &'static str,
+        key: &LockKey,
+        command: &Cmd,
+    ) -> Result<T> {
+        self.ask(operation, key, command).await.map_err(|error| error.with_effect(Effect::None))
     }
 
-    /// Deletes the key without an owner check.
-    pub(crate) async fn delete(&self, operation: &'static str, key: &LockKey) -> Result<Release> {
-        let deleted: bool = self.ask(operation, key, cmd("DEL").arg(self.wire_key(key))).await?;
-        Ok(if deleted { Release::Released } else { Release::NotHeld })
-    }
-
-    /// Deletes the key without an owner check, but refuses a key that is not a lock.
-    pub(crate) async fn force_delete(&self, key: &LockKey) -> Result<Release> {
-        self.refuse_foreign_type("force_release", key).await?;
-        self.delete("force_release", key).await
-    }
-
-    /// The value of the key. Returns `None` if another program has replaced the lock by a value of another type.
-    pub(crate) async fn own_value(&self, operation: &'static str, key: &LockKey) -> Result<Option<Vec<u8>>> {
-        match self.value(operation, key).await {
+    /// As [`read`](Self::read), for a GET. Returns `None` if another program has replaced the lock by a value of
+    /// another type.
+    pub(crate) async fn read_string(
+        &self,
+        operation: &'static str,
+        key: &LockKey,
+        get: &Cmd,
+    ) -> Result<Option<Vec<u8>>> {
+        match self.read(operation, key, get).await {
             Err(error) if is_wrong_type(&error) => Ok(None),
             value => value,
         }
     }
 
-    /// Deletes the key if its value is this claim's. These are two steps: a client that acquires the lock between them
-    /// loses it (S19).
-    pub(crate) async fn compare_then_delete(&self, operation: &'static str, claim: &Claim) -> Result<Release> {
-        let id = id(claim);
-        match self.own_value(operation, &claim.key).await? {
-            Some(value) if value.ends_with(id.as_bytes()) => self.delete(operation, &claim.key).await,
-            Some(_) | None => Ok(Release::NotHeld),
-        }
-    }
-
-    /// Fails if the key is not a string. To SETNX and SET NX, a list looks like a held lock.
+    /// Sends TYPE, and fails if the key is not a string. To SETNX and SET NX, a list looks like a held lock.
     pub(crate) async fn refuse_foreign_type(&self, operation: &'static str, key: &LockKey) -> Result<()> {
         let wire_key = self.wire_key(key);
-        let answer: Result<String> = self.ask(operation, key, cmd("TYPE").arg(&wire_key)).await;
-        match answer.map_err(|error| error.with_effect(Effect::None))?.as_str() {
+        match self.read::<String>(operation, key, cmd("TYPE").arg(&wire_key)).await?.as_str() {
             "string" | "none" => Ok(()),
             other => Err(foreign(&wire_key, &format!("a {other}"), self.strategy, operation).with_key(key)),
         }
@@ -125,7 +111,8 @@ impl Connection {
     /// Inspects a lock that ends when its key expires.
     pub(crate) async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let mut found = Inspection::default();
-        if let Some(value) = self.value("inspect", key).await? {
+        let value: Option<Vec<u8>> = self.read("inspect", key, cmd("GET").arg(self.wire_key(key))).await?;
+        if let Some(value) = value {
             let pttl: i64 = self.ask("inspect", key, cmd("PTTL").arg(self.wire_key(key))).await?;
             // -2: the key does not exist. -1: the key has no ttl.
             found.held = pttl != -2;
@@ -137,8 +124,7 @@ impl Connection {
 
     /// The locks of this strategy whose keys exist and begin with `prefix`.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        let namespace = self.namespace();
-        let pattern = format!("{}*", escape_glob(&format!("{namespace}{prefix}")));
+        let pattern = self.keys().pattern(prefix);
         // SCAN may return a key more than once.
         let mut found = HashSet::new();
         let mut cursor = 0_u64;
@@ -146,14 +132,7 @@ impl Connection {
             let mut scan = cmd("SCAN");
             scan.arg(cursor).arg("MATCH").arg(&pattern).arg("COUNT").arg(1_000).arg("TYPE").arg("string");
             let (next, page): (u64, Vec<Vec<u8>>) = self.send("list", &scan).await?;
-            for wire_key in page {
-                // A key whose name is not valid does not belong to a lock.
-                let name = String::from_utf8(wire_key).ok();
-                let key = name.as_deref().and_then(|name| name.strip_prefix(&namespace)).map(LockKey::new);
-                if let Some(Ok(key)) = key {
-                    found.insert(key);
-                }
-            }
+            found.extend(page.iter().filter_map(|wire_key| self.keys().lock_at(wire_key)));
             if next == 0 {
                 return Ok(found.into_iter().collect());
             }
@@ -161,12 +140,12 @@ impl Connection {
         }
     }
 
-    fn namespace(&self) -> String {
-        format!("{}{}:", self.options.prefix, self.strategy)
+    fn keys(&self) -> Keys<'_> {
+        Keys { prefix: &self.options.prefix, strategy: self.strategy }
     }
 
     fn check_options(&self, operation: &'static str) -> Result<()> {
-        let refused = |says| Error::new(ErrorKind::InvalidInput, Effect::None, self.strategy, operation, says);
+        let refused = |message| Error::new(ErrorKind::InvalidInput, Effect::None, self.strategy, operation, message);
         self.options.problem().map(refused).map_or(Ok(()), Err)
     }
 
@@ -214,18 +193,6 @@ fn shown_address(shown: &str) -> Option<String> {
     Some(format!("{host}:{}", rest.split_once(')')?.0))
 }
 
-/// A pattern that matches only `literal`.
-fn escape_glob(literal: &str) -> String {
-    let mut pattern = String::with_capacity(literal.len());
-    for c in literal.chars() {
-        if matches!(c, '*' | '?' | '[' | ']' | '\\') {
-            pattern.push('\\');
-        }
-        pattern.push(c);
-    }
-    pattern
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -235,10 +202,5 @@ mod tests {
         for (url, expected) in [("redis://[::1]:7000", "[::1]:7000"), ("redis://10.0.0.7", "10.0.0.7:6379")] {
             assert_eq!(name(Client::open(url).unwrap().get_connection_info().addr()), expected);
         }
-    }
-
-    #[test]
-    fn a_pattern_matches_its_own_text_only() {
-        assert_eq!(escape_glob("hasp:a*b?[c]\\d{e}"), "hasp:a\\*b\\?\\[c\\]\\\\d{e}");
     }
 }

@@ -15,7 +15,7 @@ pub(crate) fn from_redis(source: RedisError, server: &str, strategy: &str, opera
 /// Removes the arguments that Redis quotes when it does not know a command: those of HELLO and AUTH are credentials.
 fn without_arguments(error: RedisError) -> RedisError {
     match error.detail().and_then(|detail| detail.split_once(", with args beginning with")) {
-        Some((says, _)) => (Kind::Server(ServerErrorKind::ResponseError), "refused", says.to_owned()).into(),
+        Some((message, _)) => (Kind::Server(ServerErrorKind::ResponseError), "refused", message.to_owned()).into(),
         None => error,
     }
 }
@@ -25,7 +25,7 @@ fn without_arguments(error: RedisError) -> RedisError {
 pub(crate) fn wrong_url(url: &str, strategy: &str) -> Option<Error> {
     let (_, rest) = url.split_once("://").unwrap_or_default();
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let says = if !url.starts_with("unix") && !url.starts_with("redis+unix") && rest[end..].contains('@') {
+    let message = if !url.starts_with("unix") && !url.starts_with("redis+unix") && rest[end..].contains('@') {
         "the URL has an `@` after its first `/`, `?` or `#`, so the password seems to contain one of these characters; \
          percent-encode the password: `%23` for `#`, `%2F` for `/`, `%3F` for `?`, `%40` for `@`"
     } else if redis::parse_redis_url(url).is_none() {
@@ -34,7 +34,7 @@ pub(crate) fn wrong_url(url: &str, strategy: &str) -> Option<Error> {
     } else {
         return None;
     };
-    Some(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", says))
+    Some(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", message))
 }
 
 /// Whether the server refused the command because the key has another type.
@@ -50,24 +50,24 @@ pub(crate) fn blames_server(error: &RedisError) -> bool {
 
 /// The error of a request that had no answer within its limit.
 pub(crate) fn unanswered(limit: Duration, server: &str, strategy: &str, operation: &'static str) -> Error {
-    let says = format!(
+    let message = format!(
         "{server} did not answer within {limit:?}; check that it is up and reachable, and that a Redis server listens \
          on this port"
     );
     let effect = if operation == "connect" { Effect::None } else { Effect::Unknown };
-    Error::new(ErrorKind::Unavailable, effect, strategy, operation, says)
+    Error::new(ErrorKind::Unavailable, effect, strategy, operation, message)
 }
 
 /// The error for a key whose value this strategy did not write.
 pub(crate) fn foreign(wire_key: &str, holds: &str, strategy: &str, operation: &'static str) -> Error {
-    let says = format!("the key `{wire_key}` holds {holds}, not a lock; delete it, or set another prefix");
-    Error::new(ErrorKind::Rejected, Effect::None, strategy, operation, says)
+    let message = format!("the key `{wire_key}` holds {holds}, not a lock; delete it, or set another prefix");
+    Error::new(ErrorKind::Rejected, Effect::None, strategy, operation, message)
 }
 
 /// The error of a renewal that found no entry.
 pub(crate) fn lost(key: &LockKey, strategy: &str) -> Error {
-    let says = "the lock's key no longer exists: it expired or was deleted; stop the work that the lock guards";
-    Error::new(ErrorKind::Lost, Effect::None, strategy, "renew", says).with_key(key)
+    let message = "the lock's key no longer exists: it expired or was deleted; stop the work that the lock guards";
+    Error::new(ErrorKind::Lost, Effect::None, strategy, "renew", message).with_key(key)
 }
 
 /// The kind of an error, whether the request may have been applied, what went wrong, and what to do.
@@ -83,12 +83,17 @@ fn classify(error: &RedisError, server: &str) -> (ErrorKind, Effect, String, &'s
     }
     match error.kind() {
         // An error of the resolver can be recognized only by its text.
-        _ if ["failed to lookup address", "No address found"].iter().any(|says| error.to_string().contains(says)) => (
-            ErrorKind::Unavailable,
-            Effect::None,
-            format!("the host name of {server} cannot be resolved ({error})"),
-            "check its spelling and the DNS server",
-        ),
+        _ if ["failed to lookup address", "No address found"]
+            .iter()
+            .any(|message| error.to_string().contains(message)) =>
+        {
+            (
+                ErrorKind::Unavailable,
+                Effect::None,
+                format!("the host name of {server} cannot be resolved ({error})"),
+                "check its spelling and the DNS server",
+            )
+        }
         Kind::Io if error.is_connection_refusal() => (
             ErrorKind::Unavailable,
             Effect::None,

@@ -1,8 +1,28 @@
+//! A lock whose value, the *stamp*, says when it expires.
+//!
+//! | step | commands |
+//! | --- | --- |
+//! | acquire | `SETNX key stamp`; if it returns 0, `GET key`; if that stamp has passed, `GETSET key stamp`; the lock is ours only if GETSET returns the stamp that GET has read |
+//! | renew | `SET key stamp XX`, without an owner check |
+//! | release | `GET key`; if the value is our stamp, `DEL key` |
+//! | wait | try again every 100 ms |
+//!
+//! # Source
+//!
+//! The design pattern "Locking with SETNX" on the Redis documentation's page for SETNX. The page now advises against
+//! it, and keeps it because old code refers to it. On that page, the winner tests whether the stamp that GETSET returns
+//! *has passed*. The blog articles, and this type, test whether it *is the stamp that GET has read*. The page also says
+//! that the loser's stamp does no harm. This is true only for a release that does not compare.
+//!
+//! This type adds two things. The claim's id follows the stamp (`1767225600000:4f3a...`): it distinguishes clients that
+//! write within the same millisecond, and an undo finds its own entry by it. And the original has no renewal.
+
 use std::fmt;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::{join_all, try_join_all};
+use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{
     Backend, Claim, Grant, Guarantees, Inspection, OwnerCheck, Renew, Renewal, Stop, Undone, async_trait,
 };
@@ -13,8 +33,8 @@ use redis::cmd;
 use crate::blind_delete::BlindDelete;
 use crate::connection::{Connection, id};
 use crate::error::{foreign, lost};
-use crate::ttl::round_up;
-use crate::{NaiveOptions, poll};
+use crate::options::{NaiveOptions, POLL_INTERVAL};
+use crate::stamp::{self, WallClock};
 
 const NAME: &str = "naive-getset";
 
@@ -23,13 +43,6 @@ const NAME: &str = "naive-getset";
 ///
 /// The key never expires in Redis. Its value is a stamp: the time at which the lock ends, by the wall clock of the
 /// client that wrote it. Every other client compares the stamp with its own wall clock.
-///
-/// | step | commands |
-/// | --- | --- |
-/// | acquire | `SETNX key stamp`; if it returns 0, `GET key`; if that stamp has passed, `GETSET key stamp`; the lock is ours only if GETSET returns the stamp that GET has read |
-/// | renew | `SET key stamp XX`, without an owner check |
-/// | release | `GET key`; if the value is our stamp, `DEL key` |
-/// | wait | try again every 100 ms |
 ///
 /// # What breaks it
 ///
@@ -44,25 +57,142 @@ const NAME: &str = "naive-getset";
 /// - **S04**: a retry after a lost reply finds the client's own entry and treats it as another client's.
 ///
 /// If a holder dies, the lock is free when its stamp has passed. The key itself stays in Redis.
-///
-/// # Source
-///
-/// The design pattern "Locking with SETNX" on the Redis documentation's page for SETNX. The page now advises against
-/// it, and keeps it because old code refers to it. On that page, the winner tests whether the stamp that GETSET returns
-/// *has passed*. The blog articles, and this type, test whether it *is the stamp that GET has read*. The page also says
-/// that the loser's stamp does no harm. This is true only for a release that does not compare.
-///
-/// This type adds two things. The claim's id follows the stamp (`1767225600000:4f3a...`): it distinguishes clients that
-/// write within the same millisecond, and an undo finds its own entry by it. And the original has no renewal.
 #[derive(Clone)]
 pub struct GetSet {
     pub(crate) redis: Connection,
-    clock: Arc<dyn Fn() -> SystemTime + Send + Sync>,
+    clock: WallClock,
+}
+
+#[async_trait]
+impl Backend for GetSet {
+    fn name(&self) -> &str {
+        NAME
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        Guarantees { request_limit: self.redis.request_limit(), ..Self::GUARANTEES }
+    }
+
+    async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        let key = &claim.key;
+        let ttl = Self::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(|e| e.with_key(key))?;
+        let wire_key = self.redis.wire_key(key);
+
+        // Read `sent_at` before the wall clock, so that the deadline is never after the stamp.
+        let sent_at = Moment::now();
+        let setnx = cmd("SETNX").arg(&wire_key).arg(self.clock.stamp(claim, ttl)).to_owned();
+        if self.redis.ask("acquire", key, &setnx).await? {
+            return Ok(Some(Grant::new(claim.clone(), sent_at, ttl)));
+        }
+
+        // If the lock has been released since the SETNX, the next try acquires it.
+        let Some(seen) = self.get("acquire", key).await? else { return Ok(None) };
+        if self.remaining("acquire", key, &seen)?.is_some() {
+            return Ok(None);
+        }
+
+        // The client whose GETSET returns the expired stamp has the lock. The others have overwritten its stamp (S12).
+        let sent_at = Moment::now();
+        let getset = cmd("GETSET").arg(&wire_key).arg(self.clock.stamp(claim, ttl)).to_owned();
+        let replaced: Option<Vec<u8>> = self.redis.ask("acquire", key, &getset).await?;
+        Ok((replaced == Some(seen)).then(|| Grant::new(claim.clone(), sent_at, ttl)))
+    }
+
+    async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        let outcome = |grant: Option<Grant>| grant.map_or(Attempt::Busy { remaining: None }, Attempt::Granted);
+        wait::poll(stop, POLL_INTERVAL, || async { self.try_acquire(claim).await.map(outcome) }).await
+    }
+
+    async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let renewals = batch.iter().map(|renew| async move {
+            let claim = &renew.grant.claim;
+            let key = &claim.key;
+            let ttl = Self::GUARANTEES.round_ttl(renew.ttl, NAME, "renew").map_err(|error| error.with_key(key))?;
+            let sent_at = Moment::now();
+            // XX is required by the contract of `Backend`: without it, a renewal would recreate a released lock.
+            let set = cmd("SET").arg(self.redis.wire_key(key)).arg(self.clock.stamp(claim, ttl)).arg("XX").to_owned();
+            if self.redis.ask("renew", key, &set).await? {
+                Ok(Renewal::new(sent_at, ttl))
+            } else {
+                Err(lost(key, NAME))
+            }
+        });
+        join_all(renewals).await
+    }
+
+    async fn release(&self, grant: &Grant) -> Result<Release> {
+        let key = &grant.claim.key;
+        let Some(value) = self.get_own("release", &grant.claim).await? else { return Ok(Release::NotHeld) };
+        let held = self.remaining("release", key, &value)?.is_some();
+        // A client that has acquired the lock since the GET loses it here (S19).
+        let deleted = self.delete("release", key).await?;
+        // If the stamp had passed, the entry was still ours, but every other client could already acquire the lock.
+        Ok(if held { deleted } else { Release::NotHeld })
+    }
+
+    async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        if self.get_own("abandon", claim).await?.is_some() {
+            let _ = self.delete("abandon", &claim.key).await?;
+        }
+        Ok(Undone::MayStillLand)
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
+        let mut found = Inspection::default();
+        if let Some(value) = self.get("inspect", key).await? {
+            found.remaining = self.remaining("inspect", key, &value)?;
+            found.held = found.remaining.is_some();
+            found.holder = found.held.then(|| String::from_utf8_lossy(&value).into_owned());
+        }
+        Ok(found)
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
+        let keys = self.redis.list(prefix).await?;
+        // The keys of expired locks stay in Redis, so the stamps decide which locks are held.
+        let values = try_join_all(keys.iter().map(|key| self.get("list", key))).await?;
+        let held = |value: Option<Vec<u8>>| value.and_then(|value| self.clock.until(stamp::parse(&value)?)).is_some();
+        Ok(keys.into_iter().zip(values).filter_map(|(key, value)| held(value).then_some(key)).collect())
+    }
+
+    async fn force_release(&self, key: &LockKey) -> Result<Release> {
+        let getdel = cmd("GETDEL").arg(self.redis.wire_key(key)).to_owned();
+        let deleted: Option<Vec<u8>> = self.redis.ask("force_release", key, &getdel).await?;
+        let held = deleted.and_then(|value| self.clock.until(stamp::parse(&value)?)).is_some();
+        Ok(if held { Release::Released } else { Release::NotHeld })
+    }
+
+    async fn close(&self) -> Result<()> {
+        Ok(())
+    }
 }
 
 impl GetSet {
-    /// The guarantees with the default options.
-    #[doc(hidden)]
+    async fn get(&self, operation: &'static str, key: &LockKey) -> Result<Option<Vec<u8>>> {
+        self.redis.read(operation, key, cmd("GET").arg(self.redis.wire_key(key))).await
+    }
+
+    /// The value of the key, if this claim has written it.
+    async fn get_own(&self, operation: &'static str, claim: &Claim) -> Result<Option<Vec<u8>>> {
+        let key = &claim.key;
+        let value = self.redis.read_string(operation, key, cmd("GET").arg(self.redis.wire_key(key))).await?;
+        Ok(value.filter(|value| value.ends_with(id(claim).as_bytes())))
+    }
+
+    async fn delete(&self, operation: &'static str, key: &LockKey) -> Result<Release> {
+        let deleted: bool = self.redis.ask(operation, key, cmd("DEL").arg(self.redis.wire_key(key))).await?;
+        Ok(if deleted { Release::Released } else { Release::NotHeld })
+    }
+
+    /// The remaining time of an entry by this client's clock; `None` if its stamp has passed.
+    fn remaining(&self, operation: &'static str, key: &LockKey, value: &[u8]) -> Result<Option<Duration>> {
+        stamp::parse(value)
+            .map(|stamp| self.clock.until(stamp))
+            .ok_or_else(|| foreign(&self.redis.wire_key(key), "no expiry stamp", NAME, operation).with_key(key))
+    }
+
+    /// The guarantees with the default options. Those of an instance differ only in `request_limit`, which is that of
+    /// its [`NaiveOptions`].
     pub const GUARANTEES: Guarantees =
         Guarantees { release_check: OwnerCheck::Racy, trusts_client_clock: true, ..BlindDelete::GUARANTEES };
 
@@ -110,165 +240,16 @@ impl GetSet {
     /// Replaces the wall clock, to test a client whose clock is wrong. The default is [`SystemTime::now`].
     #[must_use]
     pub fn with_clock(self, clock: Arc<dyn Fn() -> SystemTime + Send + Sync>) -> Self {
-        Self { clock, ..self }
+        Self { clock: WallClock(clock), ..self }
     }
 
     fn on(redis: Connection) -> Self {
-        Self { redis, clock: Arc::new(SystemTime::now) }
-    }
-
-    /// The time by this client's wall clock, in milliseconds since 1970.
-    fn now(&self) -> u64 {
-        let since = (self.clock)().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-    }
-
-    /// The value of an entry that ends `ttl` from now.
-    fn value(&self, claim: &Claim, ttl: Duration) -> String {
-        let ttl = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        format!("{}:{}", self.now().saturating_add(ttl), id(claim))
-    }
-
-    /// The remaining time of an entry by this client's clock; `None` if its stamp has passed.
-    fn remaining(&self, operation: &'static str, key: &LockKey, value: &[u8]) -> Result<Option<Duration>> {
-        stamp(value)
-            .map(|stamp| self.until(stamp))
-            .ok_or_else(|| foreign(&self.redis.wire_key(key), "no expiry stamp", NAME, operation).with_key(key))
-    }
-
-    fn until(&self, stamp: u64) -> Option<Duration> {
-        stamp.checked_sub(self.now()).filter(|left| *left > 0).map(Duration::from_millis)
-    }
-
-    async fn renew_one(&self, renew: &Renew<'_>) -> Result<Renewal> {
-        let claim = &renew.grant.claim;
-        let key = &claim.key;
-        let ttl = round_up(renew.ttl, &Self::GUARANTEES, NAME, "renew").map_err(|error| error.with_key(key))?;
-        let sent_at = Moment::now();
-        // XX is required by the contract of `Backend`: without it, a renewal would recreate a released lock.
-        let set = cmd("SET").arg(self.redis.wire_key(key)).arg(self.value(claim, ttl)).arg("XX").to_owned();
-        if self.redis.ask("renew", key, &set).await? { Ok(Renewal::new(sent_at, ttl)) } else { Err(lost(key, NAME)) }
+        Self { redis, clock: WallClock(Arc::new(SystemTime::now)) }
     }
 }
 
 impl fmt::Debug for GetSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("GetSet").field("redis", &self.redis).finish_non_exhaustive()
-    }
-}
-
-#[async_trait]
-impl Backend for GetSet {
-    fn name(&self) -> &str {
-        NAME
-    }
-
-    fn guarantees(&self) -> Guarantees {
-        Guarantees { request_limit: self.redis.request_limit(), ..Self::GUARANTEES }
-    }
-
-    async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        let key = &claim.key;
-        let ttl = round_up(claim.lease.ttl(), &Self::GUARANTEES, NAME, "acquire").map_err(|e| e.with_key(key))?;
-        let wire_key = self.redis.wire_key(key);
-
-        // Read `sent_at` before the wall clock, so that the deadline is never after the stamp.
-        let sent_at = Moment::now();
-        let setnx = cmd("SETNX").arg(&wire_key).arg(self.value(claim, ttl)).to_owned();
-        if self.redis.ask("acquire", key, &setnx).await? {
-            return Ok(Some(Grant::new(claim.clone(), sent_at, ttl)));
-        }
-
-        // If the lock has been released since the SETNX, the next try acquires it.
-        let Some(seen) = self.redis.value("acquire", key).await? else { return Ok(None) };
-        if self.remaining("acquire", key, &seen)?.is_some() {
-            return Ok(None);
-        }
-
-        // The client whose GETSET returns the expired stamp has the lock. The others have overwritten its stamp (S12).
-        let sent_at = Moment::now();
-        let getset = cmd("GETSET").arg(&wire_key).arg(self.value(claim, ttl)).to_owned();
-        let replaced: Option<Vec<u8>> = self.redis.ask("acquire", key, &getset).await?;
-        Ok((replaced == Some(seen)).then(|| Grant::new(claim.clone(), sent_at, ttl)))
-    }
-
-    async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        poll::acquire(self, claim, stop).await
-    }
-
-    async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        join_all(batch.iter().map(|renew| self.renew_one(renew))).await
-    }
-
-    async fn release(&self, grant: &Grant) -> Result<Release> {
-        let key = &grant.claim.key;
-        let Some(value) = self.redis.own_value("release", key).await? else { return Ok(Release::NotHeld) };
-        if !value.ends_with(id(&grant.claim).as_bytes()) {
-            return Ok(Release::NotHeld);
-        }
-        let held = self.remaining("release", key, &value)?.is_some();
-        let deleted = self.redis.delete("release", key).await?;
-        // If the stamp had passed, the entry was still ours, but every other client could already acquire the lock.
-        Ok(if held { deleted } else { Release::NotHeld })
-    }
-
-    async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        let _ = self.redis.compare_then_delete("abandon", claim).await?;
-        Ok(Undone::MayStillLand)
-    }
-
-    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        let mut found = Inspection::default();
-        if let Some(value) = self.redis.value("inspect", key).await? {
-            found.remaining = self.remaining("inspect", key, &value)?;
-            found.held = found.remaining.is_some();
-            found.holder = found.held.then(|| String::from_utf8_lossy(&value).into_owned());
-        }
-        Ok(found)
-    }
-
-    async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        let keys = self.redis.list(prefix).await?;
-        // The keys of expired locks stay in Redis, so the stamps decide which locks are held.
-        let values = try_join_all(keys.iter().map(|key| self.redis.value("list", key))).await?;
-        let held = |value: Option<Vec<u8>>| value.and_then(|value| self.until(stamp(&value)?)).is_some();
-        Ok(keys.into_iter().zip(values).filter_map(|(key, value)| held(value).then_some(key)).collect())
-    }
-
-    async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        let getdel = cmd("GETDEL").arg(self.redis.wire_key(key)).to_owned();
-        let deleted: Option<Vec<u8>> = self.redis.ask("force_release", key, &getdel).await?;
-        let held = deleted.and_then(|value| self.until(stamp(&value)?)).is_some();
-        Ok(if held { Release::Released } else { Release::NotHeld })
-    }
-
-    async fn close(&self) -> Result<()> {
-        Ok(())
-    }
-}
-
-/// The time at which an entry ends, in milliseconds since 1970 by its writer's clock; `None` if this type did not write
-/// the value.
-fn stamp(value: &[u8]) -> Option<u64> {
-    let (stamp, _id) = str::from_utf8(value).ok()?.split_once(':')?;
-    stamp.parse().ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_value_is_a_number_a_colon_and_an_id() {
-        for (value, reads) in [
-            (&b"1767225600000:4f3a"[..], Some(1_767_225_600_000)),
-            (b"1767225600000", None),
-            (b"soon:4f3a", None),
-            (b"-1:4f3a", None),
-            (b"\xff:4f3a", None),
-            (b"", None),
-        ] {
-            assert_eq!(stamp(value), reads, "{value:?}");
-        }
     }
 }

@@ -1,8 +1,9 @@
 //! Three widespread but flawed Redis locks, implemented as published, including their mistakes.
 //!
-//! Use them to learn, and to compare other locks with them. Each type documents its algorithm, the source, and what
-//! breaks it. A number such as **S19** is that of a fault: in Hasp's repository, `docs/faults.md` describes it, and
-//! `./x timeline S19 --strategy naive-getset` plays it. For production use `lock-redis`.
+//! Use them to learn, and to compare other locks with them. Each type documents what breaks it, and its source file
+//! begins with the published steps. A number such as **S19** is that of a fault: in Hasp's repository,
+//! `docs/faults.md` describes it, and `./x timeline S19 --strategy naive-getset` plays it. For production use
+//! `lock-redis`.
 //!
 //! | type | acquire | release | fails when |
 //! | --- | --- | --- | --- |
@@ -40,11 +41,11 @@ mod connection;
 mod deprecated;
 mod error;
 mod getset;
+mod keys;
 mod link;
 mod options;
-mod poll;
 mod setnx_expire;
-mod ttl;
+mod stamp;
 
 pub use blind_delete::BlindDelete;
 #[doc(hidden)]

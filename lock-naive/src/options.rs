@@ -1,5 +1,8 @@
 use std::time::Duration;
 
+/// How long a waiter sleeps between two tries. Most published versions use this value.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 /// The options of the naive locks: the prefix of their keys, and the limits of a request and of a login.
 ///
 /// # Examples

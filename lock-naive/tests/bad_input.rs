@@ -76,13 +76,13 @@ async fn a_key_of_another_type_is_an_error_and_not_a_lock() {
 #[tokio::test]
 async fn invalid_options_are_refused() {
     let options = NaiveOptions::new;
-    for (options, says) in [
+    for (options, message) in [
         (options().with_request_limit(Duration::ZERO), "`request_limit` is zero"),
         (options().with_prefix("a\nb"), "control character"),
     ] {
         let error = BlindDelete::connect_with("redis://127.0.0.1:1", options).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
     }
 }
 
@@ -142,10 +142,10 @@ async fn each_error_of_connecting_names_the_server() {
         ("redis://:secret/x@127.0.0.1:1".to_owned(), ErrorKind::InvalidInput, "`%2F` for `/`".to_owned()),
         ("redis://127.0.0.1:secret".to_owned(), ErrorKind::InvalidInput, "its port is not a number".to_owned()),
     ];
-    for (url, kind, says) in table {
-        let limit = if says.ends_with("did not answer") { SECOND } else { SECOND * 10 };
+    for (url, kind, message) in table {
+        let limit = if message.ends_with("did not answer") { SECOND } else { SECOND * 10 };
         let error = BlindDelete::connect_with(&url, NaiveOptions::new().with_connect_limit(limit)).await.unwrap_err();
-        check(&error, kind, Effect::None, &says);
+        check(&error, kind, Effect::None, &message);
     }
 }
 
@@ -173,10 +173,10 @@ async fn each_error_of_a_request_names_the_server() {
 
 /// Checks an error and the words that its text must contain. No text may contain the password, or repeat its prefix or
 /// its advice.
-fn check(error: &lock_core::Error, kind: ErrorKind, effect: Effect, says: &str) {
+fn check(error: &lock_core::Error, kind: ErrorKind, effect: Effect, message: &str) {
     let text = error.to_string();
     assert_eq!((error.kind(), error.effect()), (kind, effect), "{text}");
-    assert!(text.contains(says), "`{says}` is missing: {text}");
+    assert!(text.contains(message), "`{message}` is missing: {text}");
     assert!(!format!("{text} {error:?}").contains("secret"), "{text}");
     assert_eq!(text.matches("naive-blind-delete: ").count(), 1, "{text}");
     assert_eq!(text.matches("; ").count(), 1, "the text gives advice once: {text}");
