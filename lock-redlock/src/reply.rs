@@ -39,7 +39,8 @@ pub(crate) fn parse_vote(numbers: &[u64], held: Option<&[u8]>) -> Option<Vote> {
         }
         ([1], None) => Some(Ok(Reading::default())),
         (&[1, last, is_own, seconds, micros], None) => {
-            Some(Ok(Reading { last, is_own: is_own == 1, time: seconds * 1_000_000 + micros }))
+            let time = seconds.checked_mul(1_000_000)?.checked_add(micros)?;
+            Some(Ok(Reading { last, is_own: is_own == 1, time }))
         }
         _ => None,
     }
