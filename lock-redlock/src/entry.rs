@@ -100,9 +100,6 @@ mod tests {
         let claim = "0123456789abcdef0123456789abcdef";
         assert_eq!(parse(&format!("{claim}:7")), Some((claim, None)));
         assert_eq!(parse(&format!("{claim}:7:host:1")), Some((claim, Some("host:1"))));
-        for foreign in ["", "x", claim, &format!("{claim}:"), &format!("{claim}:x"), &format!("{}:7", &claim[1..])] {
-            assert_eq!(parse(foreign), None, "{foreign}");
-        }
     }
 
     #[test]

@@ -1,11 +1,16 @@
-//! Tests rounds with every possible order of replies, against an oracle that tries every possible continuation.
+//! Tests rounds with every possible order of replies, against an oracle that tries every possible continuation, and
+//! with random delays, against a model of the nodes.
 
+use std::cell::RefCell;
 use std::collections::HashMap;
 use std::time::Duration;
 
 use lock_core::{Effect, Moment};
 use lock_redis::Ttl;
+use proptest::prelude::*;
+use proptest::sample::select;
 
+use super::seeded;
 use crate::algorithm::valid_until;
 use crate::round::{Reply, Round, RoundKind, Verdict, majority};
 
@@ -254,18 +259,6 @@ fn a_majority_after_the_end_of_the_validity_never_wins() {
 }
 
 #[test]
-fn silent_nodes_fail_only_when_the_limit_has_passed() {
-    let start = Moment::now();
-    let mut round = Round::new(RoundKind::Acquire, 3, at(start, 10), None);
-    round.answered(0, Reply::Yes, start);
-    round.time_passed(at(start, 9));
-    assert_eq!(round.verdict(), None);
-    round.time_passed(at(start, 10));
-    assert_eq!(round.verdict(), Some(Verdict::Failed));
-    assert_eq!(round.next_undo(), Some(0));
-}
-
-#[test]
 fn a_majority_is_more_than_half() {
     assert_eq!([1, 2, 3, 4, 5, 6, 7].map(majority), [1, 2, 2, 3, 3, 4, 4]);
 }
@@ -275,4 +268,108 @@ fn the_validity_is_the_ttl_minus_the_drift() {
     let sent_at = Moment::now();
     let ttl = Ttl::new(Duration::from_secs(10), "redlock", "acquire").unwrap();
     assert_eq!(valid_until(&ttl, sent_at).saturating_duration_since(sent_at), Duration::from_millis(9_898));
+}
+
+/// What happens to the requests to one node. Times are milliseconds.
+#[derive(Clone, Debug)]
+struct Call {
+    reply: Reply,
+    /// When the node runs the request for a vote, and how much later the call ends.
+    arrives_at: usize,
+    reply_takes: usize,
+    /// The node runs the release after half of this time.
+    release_takes: usize,
+}
+
+/// What the caller does with a round that was won.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Ending {
+    Kept,
+    Released,
+    Revoked,
+}
+
+/// From 1 to 9 calls. The share of positive replies varies, so that large rounds are won, too.
+fn calls() -> impl Strategy<Value = Vec<Call>> {
+    (1..8_u32).prop_flat_map(|weight| {
+        let reply = prop_oneof![weight => Just(Reply::Yes), 3 => select(&REPLIES[1..])];
+        let call =
+            (reply, 0..8_usize, 0..8_usize, 0..8_usize).prop_map(|(reply, arrives_at, reply_takes, release_takes)| {
+                Call { reply, arrives_at, reply_takes, release_takes }
+            });
+        prop::collection::vec(call, 1..=9)
+    })
+}
+
+/// Plays a round millisecond by millisecond, beside a model of the nodes. A grant ends `held_for` after the verdict.
+fn play(
+    kind: RoundKind,
+    calls: &[Call],
+    limit: usize,
+    valid_for: usize,
+    (ending, held_for): (Ending, usize),
+    oracle: &mut Oracle,
+) {
+    let start = Moment::now();
+    let mut round = Round::new(kind, calls.len(), at(start, limit), Some(at(start, valid_for)));
+    // The model: the replies so far, the nodes that hold a vote, and the verdict with its time.
+    let (mut replies, mut votes, mut decided) = (vec![None; calls.len()], vec![false; calls.len()], None);
+    let mut deleted = vec![false; calls.len()];
+    // A call with an unknown outcome has voted, in the worst case.
+    let has_effect =
+        |call: &Call| kind == RoundKind::Acquire && matches!(call.reply, Reply::Yes | Reply::Failed(Effect::Unknown));
+    for now in 0..32 {
+        // The replies of this millisecond one by one, and then the timer.
+        for node in (0..calls.len()).map(Some).chain([None]) {
+            match node.map(|node| (node, &calls[node])) {
+                Some((node, call)) => {
+                    votes[node] |= call.arrives_at == now && has_effect(call);
+                    if call.arrives_at + call.reply_takes != now {
+                        continue;
+                    }
+                    replies[node] = Some(call.reply);
+                    round.answered(node, call.reply, at(start, now));
+                }
+                None => round.time_passed(at(start, now)),
+            }
+            decided = decided.or_else(|| {
+                let verdict = oracle.certain(kind, &replies, node.is_none() && now >= limit)?;
+                Some((if verdict == Verdict::Won && now >= valid_for { Verdict::TooLate } else { verdict }, now))
+            });
+            assert_eq!(round.verdict(), decided.map(|(verdict, _)| verdict));
+        }
+        if let Some((Verdict::Won, won_at)) = decided {
+            let ends_at = won_at + held_for;
+            match ending {
+                Ending::Released if now == ends_at => round.mark_released(),
+                Ending::Revoked if now == ends_at => round.revoke(),
+                _ => {}
+            }
+            for (node, call) in calls.iter().enumerate() {
+                if ending == Ending::Released && now == ends_at + call.release_takes / 2 {
+                    deleted[node] = std::mem::take(&mut votes[node]);
+                }
+                if ending == Ending::Released && now == ends_at + call.release_takes {
+                    votes[node] &= !round.release_ended(node, deleted[node]);
+                }
+            }
+        }
+        while let Some(node) = round.next_undo() {
+            assert!(replies[node].is_some(), "the undo could overtake the vote");
+            assert!(std::mem::take(&mut votes[node]) || ending == Ending::Released, "a needless undo");
+        }
+    }
+    let is_held = matches!(decided, Some((Verdict::Won, _))) && ending == Ending::Kept;
+    assert!(decided.is_some_and(|(_, decided_at)| decided_at <= limit));
+    assert_eq!(votes, calls.iter().map(|call| is_held && has_effect(call)).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_round_decides_as_soon_as_it_is_certain_and_leaves_only_a_holders_votes() {
+    let oracle = RefCell::new(Oracle::default());
+    let kinds = select(&[RoundKind::Acquire, RoundKind::Acquire, RoundKind::Held][..]);
+    let ends = (select(&[Ending::Kept, Ending::Released, Ending::Revoked][..]), 0..4_usize);
+    proptest!(seeded(), |(kind in kinds, calls in calls(), limit in 0..20_usize, valid in 0..24_usize, end in ends)| {
+        play(kind, &calls, limit, valid, end, &mut oracle.borrow_mut());
+    });
 }
