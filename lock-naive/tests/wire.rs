@@ -103,3 +103,16 @@ async fn an_existing_connection_manager_can_be_used() {
         assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     }
 }
+
+/// This is why these locks do not use the connection of `lock-redis`, which needs HELLO.
+#[tokio::test]
+async fn a_server_without_hello_and_a_user_with_the_published_commands_are_enough() {
+    let server = RedisServer::builder().config("rename-command", "HELLO \"\"").start().unwrap();
+    let rights = "ACL SETUSER default -@all +setnx +expire +set +pexpire +getset +get +del";
+    server.command::<()>(&rights.split(' ').collect::<Vec<_>>()).unwrap();
+    for backend in strategies(&server.url()).await {
+        let grant = acquire(&*backend, &fixed_claim("a", MINUTE)).await;
+        backend.renew(&[Renew::new(&grant, MINUTE)]).await.remove(0).unwrap();
+        assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
+    }
+}
