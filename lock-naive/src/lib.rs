@@ -46,6 +46,8 @@ mod link;
 mod options;
 mod setnx_expire;
 mod stamp;
+#[cfg(test)]
+mod tests;
 
 pub use blind_delete::BlindDelete;
 #[doc(hidden)]
