@@ -1,3 +1,5 @@
+mod sessions;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +14,13 @@ use sqlx::postgres::PgRow;
 use sqlx::{Executor as _, PgPool, Row as _};
 use tokio::sync::Mutex;
 
+use self::sessions::{IdleSessions, Session};
 use crate::LeaseOptions;
 use crate::error::{self, Failure, explain};
-use crate::login::{Limits, log_in};
-use crate::row::id;
-use crate::server::Server;
-use crate::sessions::{IdleSessions, Session};
 use crate::ttl::{self, check};
-use crate::value::literal;
+use crate::wire::login::{Limits, Server, log_in};
+use crate::wire::row::id;
+use crate::wire::value::literal;
 
 const NAME: &str = "postgres-advisory";
 
@@ -291,8 +292,8 @@ impl Backend for Advisory {
     }
 
     async fn list(&self, _prefix: &str) -> Result<Vec<LockKey>> {
-        let says = "the server knows only the hashes of the names; use `lock_postgres::Lease` to list locks";
-        Err(Error::new(ErrorKind::Unsupported, Effect::None, NAME, "list", says))
+        let message = "the server knows only the hashes of the names; use `lock_postgres::Lease` to list locks";
+        Err(Error::new(ErrorKind::Unsupported, Effect::None, NAME, "list", message))
     }
 
     /// Ends the connection of the holder, as there is no other way.

@@ -1,10 +1,13 @@
+mod diagnosis;
+
 use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind};
 use sqlx::Error as SqlError;
 use sqlx::postgres::PgConnectOptions;
 
-use crate::meaning::{FULL_POOLER, Meaning, PROTOCOL, meaning};
+pub(crate) use self::diagnosis::FENCE_LOST;
+use self::diagnosis::{Diagnosis, FULL_POOLER, PROTOCOL, diagnose};
 
 /// The name in the errors that concern no strategy.
 pub(crate) const NAME: &str = "postgres";
@@ -17,7 +20,7 @@ pub(crate) enum Failure {
     /// There was no connection within this time, so the request was not sent.
     SlowLogin(Duration),
     /// The login for which several requests waited has failed. Only one of them gets the client's error.
-    SharedLogin(Meaning),
+    SharedLogin(Diagnosis),
     /// The client or the server returned an error.
     Request(SqlError),
     /// There was no answer within the limit.
@@ -72,7 +75,7 @@ impl Failure {
     /// says something unknown, the next request looks for the primary again.
     pub(crate) fn keeps_connection(&self) -> bool {
         let Self::Request(SqlError::Database(error)) = self else { return false };
-        let Meaning { kind, effect, .. } = self.meaning();
+        let Diagnosis { kind, effect, .. } = self.diagnosis();
         effect == Effect::None
             && kind != ErrorKind::Backend
             && !matches!(error.code().as_deref(), Some("25006" | PROTOCOL))
@@ -80,53 +83,53 @@ impl Failure {
 
     /// The same failure for a further request.
     pub(crate) fn without_source(&self) -> Self {
-        Self::SharedLogin(self.meaning())
+        Self::SharedLogin(self.diagnosis())
     }
 
-    fn meaning(&self) -> Meaning {
+    fn diagnosis(&self) -> Diagnosis {
         match self {
-            Self::Connect(error) => Meaning { effect: Effect::None, ..meaning(error) },
-            Self::SlowLogin(limit) => Meaning::outage(
+            Self::Connect(error) => Diagnosis { effect: Effect::None, ..diagnose(error) },
+            Self::SlowLogin(limit) => Diagnosis::outage(
                 Effect::None,
                 format!("the server did not answer a new connection within {limit:?}"),
                 "check that the server is up and reachable, or raise the connect limit",
             ),
-            Self::SharedLogin(meaning) => meaning.clone(),
-            Self::Request(error) => meaning(error),
-            Self::Limit(limit) => Meaning::outage(
+            Self::SharedLogin(diagnosis) => diagnosis.clone(),
+            Self::Request(error) => diagnose(error),
+            Self::Limit(limit) => Diagnosis::outage(
                 Effect::Unknown,
                 format!("the server did not answer within {limit:?}"),
                 "check that the server is up and reachable, or raise the request limit",
             ),
             Self::PoolerLimit(limit) => {
-                Meaning::outage(Effect::Unknown, format!("the pooler did not answer within {limit:?}"), FULL_POOLER)
+                Diagnosis::outage(Effect::Unknown, format!("the pooler did not answer within {limit:?}"), FULL_POOLER)
             }
-            Self::AllInUse(count) => Meaning::outage(
+            Self::AllInUse(count) => Diagnosis::outage(
                 Effect::None,
                 format!("all {count} connections for locks were in use"),
                 "raise `LeaseOptions::connections`, or check the server's load",
             ),
-            Self::Repeated(Some(failure)) => Meaning { effect: Effect::Unknown, ..failure.meaning() },
-            Self::Repeated(None) => Meaning::outage(
+            Self::Repeated(Some(failure)) => Diagnosis { effect: Effect::Unknown, ..failure.diagnosis() },
+            Self::Repeated(None) => Diagnosis::outage(
                 Effect::Unknown,
                 "the connection to the server was lost".to_owned(),
                 "check the network and the server's log",
             ),
-            Self::Locked => Meaning::outage(
+            Self::Locked => Diagnosis::outage(
                 Effect::None,
                 "another transaction has locked the row of this lock".to_owned(),
                 "end that transaction (see pg_locks)",
             ),
-            Self::Blocked { by, remedy } => Meaning {
+            Self::Blocked { by, remedy } => Diagnosis {
                 kind: ErrorKind::Rejected,
                 effect: Effect::Unknown,
                 problem: format!("{by} blocks the lock, and this client cannot end it"),
                 remedy: remedy.clone().into(),
             },
             Self::Replica => {
-                Meaning::outage(Effect::None, "the server is a replica".to_owned(), "connect to the primary")
+                Diagnosis::outage(Effect::None, "the server is a replica".to_owned(), "connect to the primary")
             }
-            Self::Pooler => Meaning::new(
+            Self::Pooler => Diagnosis::new(
                 ErrorKind::InvalidInput,
                 Effect::None,
                 "this address belongs to a pooler, which may give the server's session to another client".to_owned(),
@@ -146,19 +149,19 @@ impl Failure {
 
 /// Turns a failure into an error: its kind, its effect, and what to do. All errors of requests are made here.
 pub(crate) fn explain(failure: Failure, backend: &str, operation: &'static str) -> Error {
-    let Meaning { kind, effect, problem, remedy } = failure.meaning();
+    let Diagnosis { kind, effect, problem, remedy } = failure.diagnosis();
     with_source(Error::new(kind, effect, backend, operation, format!("{problem}; {remedy}")), failure)
 }
 
 /// As [`explain`], for a constructor: names the server.
 pub(crate) fn explain_connect(failure: Failure, backend: &str, server: &PgConnectOptions) -> Error {
-    let Meaning { kind, problem, remedy, .. } = failure.meaning();
+    let Diagnosis { kind, problem, remedy, .. } = failure.diagnosis();
     let address = match server.get_socket() {
         Some(path) => path.display().to_string(),
         None => format!("{}:{}", server.get_host(), server.get_port()),
     };
-    let says = format!("{problem} ({address}); {remedy}");
-    with_source(Error::new(kind, Effect::None, backend, "connect", says), failure)
+    let message = format!("{problem} ({address}); {remedy}");
+    with_source(Error::new(kind, Effect::None, backend, "connect", message), failure)
 }
 
 fn with_source(error: Error, failure: Failure) -> Error {
@@ -171,13 +174,13 @@ fn with_source(error: Error, failure: Failure) -> Error {
 /// Reads a URL. The client crate accepts every scheme, and connects to port 5432 of the host.
 pub(crate) fn server(url: &str, backend: &str) -> lock_core::Result<PgConnectOptions> {
     if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
-        let says = "this is not a URL of PostgreSQL; use one such as postgres://user:password@host:5432/database";
-        return Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, "connect", says));
+        let message = "this is not a URL of PostgreSQL; use one such as postgres://user:password@host:5432/database";
+        return Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, "connect", message));
     }
     url.parse().map_err(|error| explain(Failure::Connect(error), backend, "connect"))
 }
 
 /// An error about an argument of the caller.
-pub(crate) fn invalid(operation: &'static str, says: impl Into<String>) -> Error {
-    Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, says)
+pub(crate) fn invalid(operation: &'static str, message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message)
 }

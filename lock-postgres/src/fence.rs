@@ -1,10 +1,15 @@
+mod begin;
+mod statement;
+
 use lock_core::{Effect, Error, ErrorKind, LockGuard, Result};
 use sqlx::postgres::PgTransactionManager;
 use sqlx::{Executor as _, PgConnection, Postgres, Transaction, TransactionManager as _};
 
-use crate::begin::begin;
+use self::begin::begin;
+pub(crate) use self::statement::FenceFunction;
+pub use self::statement::FenceStatement;
+use self::statement::NAME;
 use crate::error::{Failure, explain};
-use crate::fence_statement::{FenceStatement, NAME};
 
 /// Makes a transaction fail. It needs none of our functions, because the guard may belong to another store.
 const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction was refused'; END $$";
@@ -107,9 +112,9 @@ impl FenceTransaction for LockGuard {
     async fn fenced(&self, transaction: &mut Transaction<'_, Postgres>) -> Result<()> {
         let refusal = match fence(self) {
             Ok(_) if depth(transaction) > 1 => {
-                let says = "the transaction is inside another one, and a rollback to its savepoint would remove the \
+                let message = "the transaction is inside another one, and a rollback to its savepoint would remove the \
                             fence; fence the outer transaction";
-                error(self, ErrorKind::InvalidInput, says)
+                error(self, ErrorKind::InvalidInput, message)
             }
             Ok(fence) => {
                 transaction.execute(fence.as_str()).await.map_err(|failure| refused(self, failure))?;
@@ -124,8 +129,8 @@ impl FenceTransaction for LockGuard {
 
     async fn begin_fenced<'c>(&self, connection: &'c mut PgConnection) -> Result<Transaction<'c, Postgres>> {
         if depth(connection) > 0 {
-            let says = "the connection is inside a transaction; fence that one with `fenced`";
-            return Err(error(self, ErrorKind::InvalidInput, says));
+            let message = "the connection is inside a transaction; fence that one with `fenced`";
+            return Err(error(self, ErrorKind::InvalidInput, message));
         }
         // The server runs both in one transaction. If the fence fails, BEGIN does not run, and no transaction is left open.
         begin(connection, format!("{}; BEGIN", fence(self)?)).await.map_err(|failure| refused(self, failure))
@@ -146,6 +151,6 @@ fn refused(guard: &LockGuard, failure: sqlx::Error) -> Error {
     explain(Failure::Request(failure), NAME, "fence").with_key(guard.key())
 }
 
-fn error(guard: &LockGuard, kind: ErrorKind, says: &str) -> Error {
-    Error::new(kind, Effect::None, NAME, "fence", says).with_key(guard.key())
+fn error(guard: &LockGuard, kind: ErrorKind, message: &str) -> Error {
+    Error::new(kind, Effect::None, NAME, "fence", message).with_key(guard.key())
 }

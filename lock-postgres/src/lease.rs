@@ -1,5 +1,10 @@
 mod acquisition;
 mod backend;
+mod blockers;
+mod migration;
+mod statements;
+mod upkeep;
+mod wake_ups;
 
 use std::fmt;
 use std::sync::Arc;
@@ -9,19 +14,18 @@ use lock_core::backend::{Exclusion, Expiry, Fencing, Guarantees, NodeFailure, Ow
 use lock_core::{LockKey, Release, Result};
 use sqlx::{PgPool, Row as _};
 
-use crate::blockers::Blockers;
-use crate::connections::{Answer, Connections};
+use self::blockers::Blockers;
+use self::statements::Statements;
+use self::upkeep::{RETENTIONS, Upkeep};
+use self::wake_ups::WakeUps;
 use crate::error::{self, Failure, explain, invalid};
-use crate::fence_function::FenceFunction;
-use crate::login::Limits;
-use crate::names::Names;
-use crate::server::Server;
-use crate::statement::Statement;
-use crate::statements::Statements;
-use crate::upkeep::{RETENTIONS, Upkeep};
-use crate::value::Value;
-use crate::wake_ups::WakeUps;
-use crate::{LeaseOptions, migration, ttl};
+use crate::fence::FenceFunction;
+use crate::wire::connections::{Answer, Connections};
+use crate::wire::login::{Limits, Server};
+use crate::wire::names::Names;
+use crate::wire::statement::Statement;
+use crate::wire::value::Value;
+use crate::{LeaseOptions, ttl};
 
 const NAME: &str = "postgres-lease";
 
@@ -167,12 +171,12 @@ impl Lease {
             retention,
         } = options;
         if request_limit.is_zero() || connect_limit.is_zero() || connections == 0 {
-            let says = "`request_limit`, `connect_limit` or `connections` is zero; leave it out or set it higher";
-            return Err(invalid("connect", says));
+            let message = "`request_limit`, `connect_limit` or `connections` is zero; leave it out or set it higher";
+            return Err(invalid("connect", message));
         }
         if !RETENTIONS.contains(&retention) {
-            let says = format!("a retention of {retention:?} is not valid; use one from a minute to a year");
-            return Err(invalid("connect", says));
+            let message = format!("a retention of {retention:?} is not valid; use one from a minute to a year");
+            return Err(invalid("connect", message));
         }
         let limits = Limits { request: request_limit, connect: connect_limit.max(request_limit) };
         let names = Names::new(&prefix, schema.as_deref())?;

@@ -48,33 +48,15 @@
 //! to the URL.
 
 mod advisory;
-mod begin;
-mod blockers;
-mod connections;
 mod error;
 mod fence;
-mod fence_function;
-mod fence_statement;
 mod lease;
-mod login;
-mod meaning;
-mod migration;
-mod names;
 mod options;
-mod pool;
-mod row;
-mod server;
-mod sessions;
-mod statement;
-mod statements;
 mod ttl;
-mod upkeep;
-mod value;
-mod wake_ups;
+mod wire;
 
 pub use advisory::Advisory;
-pub use fence::{FenceTransaction, was_idle_too_long};
-pub use fence_statement::FenceStatement;
+pub use fence::{FenceStatement, FenceTransaction, was_idle_too_long};
 pub use lease::Lease;
 pub use options::LeaseOptions;
 /// The client library, in the version whose pools and transactions this crate takes.

@@ -13,7 +13,7 @@ pub(crate) fn micros(ttl: Duration, strategy: &str, operation: &'static str) -> 
 
 /// Refuses a ttl out of range.
 pub(crate) fn check(ttl: Duration, strategy: &str, operation: &'static str) -> Result<()> {
-    let refuse = |says| Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, operation, says));
+    let refuse = |message| Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, operation, message));
     if ttl < MIN {
         return refuse(format!("a ttl of {ttl:?} is below the minimum of {MIN:?}; use at least that"));
     }

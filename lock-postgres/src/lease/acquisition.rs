@@ -9,12 +9,12 @@ use lock_core::backend::{Claim, Grant, Stop};
 use lock_core::{Effect, Moment, Result};
 use tokio::time::sleep;
 
+use super::wake_ups::{Waiter, WakeUps};
 use super::{Lease, NAME};
 use crate::error::{Failure, explain};
-use crate::row::{Reply, id};
 use crate::ttl::micros;
-use crate::value::Value;
-use crate::wake_ups::{Waiter, WakeUps};
+use crate::wire::row::{Reply, id};
+use crate::wire::value::Value;
 
 /// How often one attempt looks at a row that another transaction has locked for a moment.
 const LOOKS: u32 = 5;

@@ -13,11 +13,11 @@ use sqlx::postgres::PgRow;
 
 use super::acquisition::Caller;
 use super::{Lease, NAME};
-use crate::connections::Answer;
 use crate::error::{Failure, explain};
-use crate::row::{duration, id, token};
 use crate::ttl::micros;
-use crate::value::Value;
+use crate::wire::connections::Answer;
+use crate::wire::row::{duration, id, token};
+use crate::wire::value::Value;
 
 /// How many leases one statement renews, so that it ends well before its limit.
 const BATCH: usize = 1_000;

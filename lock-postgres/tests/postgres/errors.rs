@@ -13,9 +13,9 @@ use crate::fixture::Fixture;
 
 const LONG: Duration = Duration::from_secs(30);
 
-fn assert_says(error: &Error, kind: ErrorKind, says: &str) {
+fn assert_says(error: &Error, kind: ErrorKind, message: &str) {
     assert_eq!((error.kind(), error.effect()), (kind, Effect::None), "{error}");
-    assert!(error.to_string().contains(says), "{error}");
+    assert!(error.to_string().contains(message), "{error}");
 }
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn a_wrong_address_is_an_error_of_the_constructor() {
     let (url, addr) = (fixture.server.url(), fixture.server.addr());
     fixture.server.query("CREATE ROLE someone").unwrap();
     fixture.server.query("CREATE DATABASE closed ALLOW_CONNECTIONS false").unwrap();
-    for (url, kind, says) in [
+    for (url, kind, message) in [
         ("redis://127.0.0.1".to_owned(), InvalidInput, "use one such as postgres://"),
         ("postgres://host:port/hasp".to_owned(), InvalidInput, "use a URL such as postgres://"),
         ("postgres://hasp@127.0.0.1:1/hasp".to_owned(), Unavailable, "check that the server is up"),
@@ -35,8 +35,8 @@ async fn a_wrong_address_is_an_error_of_the_constructor() {
         (format!("postgres://someone@{addr}/hasp"), Rejected, "check user and password"),
         (format!("postgres://nobody@{addr}/hasp"), Rejected, "check user and password"),
     ] {
-        assert_says(&Lease::connect(&url).await.unwrap_err(), kind, says);
-        assert_says(&Advisory::connect(&url).await.unwrap_err(), kind, says);
+        assert_says(&Lease::connect(&url).await.unwrap_err(), kind, message);
+        assert_says(&Advisory::connect(&url).await.unwrap_err(), kind, message);
     }
     for options in [
         LeaseOptions::new().with_prefix("no prefix"),

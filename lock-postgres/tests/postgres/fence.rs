@@ -95,7 +95,7 @@ async fn nobody_gets_the_lock_before_a_fenced_transaction_ends() {
 }
 
 #[tokio::test]
-async fn a_client_that_stops_inside_a_fenced_transaction_delays_the_next_holder_for_a_limited_time() {
+async fn a_client_that_stops_in_a_fenced_transaction_delays_the_next_holder_for_a_while() {
     let fixture = Fixture::start().await;
     let mut connection = fixture.connection().await;
     orders(&mut connection).await;

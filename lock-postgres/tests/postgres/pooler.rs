@@ -137,13 +137,13 @@ async fn a_refused_login_is_rejected() {
     let fixture = Fixture { server };
     let pooler = fixture.pooler().start().unwrap();
     let url = pooler.url();
-    for (url, says) in [
+    for (url, message) in [
         (url.replace(":right@", ":wrong@"), "check user and password"),
         (url.replace(":right@", "x:right@"), "check user and password"),
         (url.clone() + "x", "check the name of the database"),
     ] {
         let error = Lease::connect_with(&url, pooled()).await.unwrap_err();
-        assert!(error.kind() == ErrorKind::Rejected && error.to_string().contains(says), "{error}");
+        assert!(error.kind() == ErrorKind::Rejected && error.to_string().contains(message), "{error}");
     }
 }
 

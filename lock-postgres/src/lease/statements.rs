@@ -1,5 +1,5 @@
-use crate::names::Names;
-use crate::statement::Statement;
+use crate::wire::names::Names;
+use crate::wire::statement::Statement;
 
 /// The function that acquires a lock. A migration of version 0.1.0 writes a text into `hasp_acquire` with which a late
 /// request shortens a lease, and may do so at any time. It does not know this name.
@@ -34,23 +34,23 @@ impl Statements {
             let function = function.filter(|_| template == original);
             Statement::new(names, template, function)
         };
-        let release = include_str!("sql/release.sql");
-        let blockers = include_str!("sql/blockers.sql");
+        let release = include_str!("../sql/release.sql");
+        let blockers = include_str!("../sql/blockers.sql");
         let with_prefix = blockers.replace("l.name = $1", "l.name >= $1 AND starts_with(l.name, $1)");
         Self {
-            acquire: statement("acquire", Some(ACQUIRE_FUNCTION), include_str!("sql/acquire.sql")),
-            renew: statement("renew", Some("hasp_renew"), include_str!("sql/renew.sql")),
+            acquire: statement("acquire", Some(ACQUIRE_FUNCTION), include_str!("../sql/acquire.sql")),
+            renew: statement("renew", Some("hasp_renew"), include_str!("../sql/renew.sql")),
             release: statement("release", Some("hasp_release"), release),
             force_release: statement("release", None, &release.replace("claim = $2", "claim = $2 AND token = $3")),
-            leave: statement("leave", Some("hasp_leave"), include_str!("sql/leave.sql")),
-            inspect: statement("inspect", None, include_str!("sql/inspect.sql")),
-            list: statement("list", Some("hasp_list"), include_str!("sql/list.sql")),
+            leave: statement("leave", Some("hasp_leave"), include_str!("../sql/leave.sql")),
+            inspect: statement("inspect", None, include_str!("../sql/inspect.sql")),
+            list: statement("list", Some("hasp_list"), include_str!("../sql/list.sql")),
             blockers: statement("blockers", None, blockers),
             blockers_with_prefix: statement("blockers", None, &with_prefix),
-            end: statement("end", None, include_str!("sql/end.sql")),
-            sweep: statement("sweep", None, include_str!("sql/sweep.sql")),
-            oldest: statement("oldest", Some("hasp_oldest"), include_str!("sql/oldest.sql")),
-            callable: statement("callable", None, include_str!("sql/callable.sql")),
+            end: statement("end", None, include_str!("../sql/end.sql")),
+            sweep: statement("sweep", None, include_str!("../sql/sweep.sql")),
+            oldest: statement("oldest", Some("hasp_oldest"), include_str!("../sql/oldest.sql")),
+            callable: statement("callable", None, include_str!("../sql/callable.sql")),
         }
     }
 }

@@ -8,12 +8,11 @@ use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
 use sqlx::{Executor as _, Row as _};
 use tokio::runtime::Handle;
 
+use super::login::{Limits, Server};
+use super::pool::{Lent, NextLogin, Pool, Purpose};
+use super::statement::{LOCK_LIMIT, Statement};
+use super::value::Value;
 use crate::error::Failure;
-use crate::login::Limits;
-use crate::pool::{Lent, NextLogin, Pool, Purpose};
-use crate::server::Server;
-use crate::statement::{LOCK_LIMIT, Statement};
-use crate::value::Value;
 
 /// How often one call sends a statement that the server undid because of a conflict.
 const TRIES: u32 = 4;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind, LockGuard, Result};
 
-use crate::fence_function::FenceFunction;
-use crate::meaning::FENCE_LOST;
-use crate::row::id;
-use crate::value::literal;
+use crate::error::FENCE_LOST;
+use crate::wire::names::Names;
+use crate::wire::row::id;
+use crate::wire::value::literal;
 
 pub(crate) const NAME: &str = "postgres-lease";
 
@@ -66,8 +66,8 @@ impl FenceStatement {
         let grant = guard.grant();
         let function = grant.state.clone().and_then(|state| state.downcast::<FenceFunction>().ok());
         let Some((function, token)) = function.zip(grant.fencing_token) else {
-            let says = "this lock is not kept by `lock_postgres::Lease`; only its locks are in the database";
-            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "fence", says).with_key(guard.key()));
+            let message = "this lock is not kept by `lock_postgres::Lease`; only its locks are in the database";
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "fence", message).with_key(guard.key()));
         };
         let token = if guard.is_held() { i64::try_from(token.value()).unwrap_or(NO_TOKEN) } else { NO_TOKEN };
         // In the range of the server's settings: up to 24 days.
@@ -112,5 +112,33 @@ impl FenceStatement {
         let [key, ..] = &self.parameters;
         let message = format!("the lock \"{key}\" is lost");
         iter::successors(Some(error), |&error| error.source()).any(|error| error.to_string().contains(&message))
+    }
+}
+
+/// The function that fences a transaction. Each grant carries it.
+#[derive(Debug)]
+pub(crate) struct FenceFunction {
+    name: String,
+    search_path: Option<String>,
+}
+
+impl FenceFunction {
+    pub(crate) fn new(names: &Names) -> Self {
+        Self { name: names.apply("hasp_fence"), search_path: names.search_path() }
+    }
+
+    /// The SQL that calls the function. It is one statement, because several cannot have parameters. Afterwards the
+    /// user's transaction has its own `search_path` again.
+    pub(crate) fn call(&self, arguments: &str) -> String {
+        let call = format!("{}({arguments})", self.name);
+        // Without FROM, it is faster by a tenth of the transaction.
+        let Some(path) = &self.search_path else { return format!("SELECT {call}") };
+        // CASE fixes the order of the three calls. `set_config` never returns NULL, and the fence never false.
+        format!(
+            "WITH former AS MATERIALIZED (SELECT current_setting('search_path') AS path) \
+             SELECT CASE WHEN set_config('search_path', {}, true) IS NULL THEN false \
+             WHEN {call} THEN set_config('search_path', path, true) IS NOT NULL END FROM former",
+            literal(path)
+        )
     }
 }

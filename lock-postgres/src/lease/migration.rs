@@ -1,9 +1,9 @@
 //! The SQL that creates the tables and functions.
 
-use crate::names::Names;
-use crate::statement::LOCK_LIMIT;
-use crate::statements::{ACQUIRE_FUNCTION, Statements};
-use crate::value::Value;
+use super::statements::{ACQUIRE_FUNCTION, Statements};
+use crate::wire::names::Names;
+use crate::wire::statement::LOCK_LIMIT;
+use crate::wire::value::Value;
 
 /// Returns the migration. It may be run again, also by several clients at once, and changes only what is missing or
 /// differs. It is one block, so that a tool that commits each statement, or continues after an error, cannot separate
@@ -34,9 +34,9 @@ END
 $migration$;
 ",
         named_schema = Value::Optional(names.schema()).typed_literal(),
-        schema = names.apply(include_str!("sql/schema.sql")),
+        schema = names.apply(include_str!("../sql/schema.sql")),
         relations = names.apply("'hasp_lease', 'hasp_lease_released', 'hasp_waiter'"),
-        tables = names.apply(include_str!("sql/table.sql")),
+        tables = names.apply(include_str!("../sql/table.sql")),
         // The functions are the same, whether or not this client has named the schema.
         functions = names.without_schema().apply(&functions(statements)),
     )
@@ -49,7 +49,11 @@ fn functions(statements: &Statements) -> String {
     let inspection = "claim text, label text, token bigint, remaining bigint, waiters bigint";
     let inspect = format!("SELECT claim, label, token, remaining, waiters FROM ({}) AS found", inspect.template);
     let functions = [
-        function("hasp_fence", "(text, text, bigint, bigint, bigint) RETURNS boolean", include_str!("sql/fence.sql")),
+        function(
+            "hasp_fence",
+            "(text, text, bigint, bigint, bigint) RETURNS boolean",
+            include_str!("../sql/fence.sql"),
+        ),
         query(ACQUIRE_FUNCTION, parameters, reply, &acquire.template),
         query("hasp_renew", "text[], text[], bigint[], boolean[]", "claim text, answer text", &renew.template),
         query("hasp_release", "text, text", "was_held boolean, woken bigint", &release.template),
@@ -61,7 +65,7 @@ fn functions(statements: &Statements) -> String {
         query("hasp_inspect", "text", inspection, &inspect),
         query("hasp_sweep", "", "swept bigint", &sweep.template.replace("$1", "86400")),
     ];
-    include_str!("sql/functions.sql").replace("{functions}", &functions.join(",\n"))
+    include_str!("../sql/functions.sql").replace("{functions}", &functions.join(",\n"))
 }
 
 /// A function in PL/pgSQL keeps the plan of its statement; one in SQL would be planned for each call.

@@ -3,11 +3,29 @@
 use std::time::Duration;
 
 use lock_core::backend::timeout;
-use sqlx::ConnectOptions as _;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
+use sqlx::{ConnectOptions as _, PgPool};
 use tokio::time::sleep;
 
 use crate::error::Failure;
+
+/// The address of the server, and how to log in.
+#[derive(Clone)]
+pub(crate) enum Server {
+    At(Box<PgConnectOptions>),
+    /// The server of this pool. Its options may change, because some passwords expire after minutes.
+    Of(PgPool),
+}
+
+impl Server {
+    /// For the next connection.
+    pub(crate) fn options(&self) -> PgConnectOptions {
+        match self {
+            Self::At(options) => PgConnectOptions::clone(options),
+            Self::Of(pool) => pool.connect_options().as_ref().clone(),
+        }
+    }
+}
 
 /// How long a request and a login may take.
 #[derive(Clone, Copy, Debug)]

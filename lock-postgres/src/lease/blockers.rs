@@ -11,12 +11,15 @@ use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use tokio::time::sleep;
 
-use crate::connections::{Answer, Connections};
+use super::statements::Statements;
 use crate::error::Failure;
-use crate::row::token;
-use crate::statement::Statement;
-use crate::statements::Statements;
-use crate::value::{Value, literal};
+use crate::wire::connections::{Answer, Connections};
+use crate::wire::row::token;
+use crate::wire::statement::Statement;
+use crate::wire::value::{Value, literal};
+
+/// The target of the events, which filters of users may name.
+const LOG: &str = "lock_postgres::blockers";
 
 /// How often a client looks whether a transaction that it has ended is gone.
 const LOOK: Duration = Duration::from_millis(20);
@@ -87,7 +90,7 @@ impl Blockers<'_> {
                 Err(failure) => return Err(failure),
                 Ok(_) if blocker.pid.is_none() => {}
                 Ok(_) => {
-                    tracing::warn!(transaction = %blocker, "a transaction that has outlived its lease is ended");
+                    tracing::warn!(target: LOG, transaction = %blocker, "a transaction that has outlived its lease is ended");
                     ending.push(blocker.xid.clone());
                 }
             }

@@ -1,8 +1,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::names::Names;
-use crate::value::{self, Value};
+use super::names::Names;
+use super::value::{self, Value};
 
 /// How long one of our statements waits for a lock of another transaction. It waits only if another client creates the
 /// same lock at the same moment, or if somebody else has locked our tables.

@@ -17,8 +17,8 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
+use super::login::{Limits, log_in};
 use crate::error::Failure;
-use crate::login::{Limits, log_in};
 
 /// How long a request waits for a connection that is in use, in request limits. Each becomes free within one.
 const QUEUE: u32 = 10;

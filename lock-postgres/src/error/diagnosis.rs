@@ -27,14 +27,14 @@ const WRONG_DATABASE: &str = "check the name of the database in the URL";
 
 /// The kind and the effect of an error, what has happened, and what to do.
 #[derive(Clone, Debug)]
-pub(crate) struct Meaning {
+pub(crate) struct Diagnosis {
     pub(crate) kind: ErrorKind,
     pub(crate) effect: Effect,
     pub(crate) problem: String,
     pub(crate) remedy: Cow<'static, str>,
 }
 
-impl Meaning {
+impl Diagnosis {
     pub(crate) const fn new(kind: ErrorKind, effect: Effect, problem: String, remedy: &'static str) -> Self {
         Self { kind, effect, problem, remedy: Cow::Borrowed(remedy) }
     }
@@ -44,34 +44,36 @@ impl Meaning {
     }
 }
 
-pub(crate) fn meaning(error: &SqlError) -> Meaning {
+pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
     match error {
         SqlError::Database(refusal) => {
             let code = refusal.code().unwrap_or_default();
-            let (kind, effect, remedy) = code_meaning(&code, refusal.message());
+            let (kind, effect, remedy) = diagnose_code(&code, refusal.message());
             let problem = format!("the server refused: {} ({code})", refusal.message());
-            Meaning::new(kind, effect, problem, remedy)
+            Diagnosis::new(kind, effect, problem, remedy)
         }
-        SqlError::Io(error) => io_meaning(error),
-        SqlError::Tls(error) => Meaning::new(
+        SqlError::Io(error) => diagnose_io(error),
+        SqlError::Tls(error) => Diagnosis::new(
             ErrorKind::Rejected,
             Effect::None,
             format!("there is no TLS connection to the server ({error})"),
             "enable the feature `tls` of this crate, and check `sslmode` in the URL and the server's certificate",
         ),
-        SqlError::Configuration(error) => Meaning::new(
+        SqlError::Configuration(error) => Diagnosis::new(
             ErrorKind::InvalidInput,
             Effect::None,
             format!("the URL is not valid ({error})"),
             "use a URL such as postgres://user:password@host:5432/database",
         ),
-        SqlError::Protocol(says) if says.contains("unsupported") && says.contains("authentication") => Meaning::new(
-            ErrorKind::Rejected,
-            Effect::None,
-            format!("the server asks for a login that this client does not have ({says})"),
-            "allow this user a password or a certificate in pg_hba.conf",
-        ),
-        _ => Meaning::new(
+        SqlError::Protocol(message) if message.contains("unsupported") && message.contains("authentication") => {
+            Diagnosis::new(
+                ErrorKind::Rejected,
+                Effect::None,
+                format!("the server asks for a login that this client does not have ({message})"),
+                "allow this user a password or a certificate in pg_hba.conf",
+            )
+        }
+        _ => Diagnosis::new(
             ErrorKind::Backend,
             Effect::Unknown,
             format!("the server's answer was not understood ({error})"),
@@ -80,24 +82,24 @@ pub(crate) fn meaning(error: &SqlError) -> Meaning {
     }
 }
 
-fn io_meaning(error: &io::Error) -> Meaning {
+fn diagnose_io(error: &io::Error) -> Diagnosis {
     match error.kind() {
-        io::ErrorKind::ConnectionRefused => Meaning::outage(
+        io::ErrorKind::ConnectionRefused => Diagnosis::outage(
             Effect::None,
             "the server refused the connection".to_owned(),
             "check that the server is up and the address is right",
         ),
-        io::ErrorKind::NotFound => Meaning::outage(
+        io::ErrorKind::NotFound => Diagnosis::outage(
             Effect::None,
             "there is no such socket".to_owned(),
             "check that the server is up and the path is right",
         ),
-        _ if error.to_string().contains("failed to lookup address") => Meaning::outage(
+        _ if error.to_string().contains("failed to lookup address") => Diagnosis::outage(
             Effect::None,
             format!("the host name cannot be resolved ({error})"),
             "check the spelling of the host, and the name server",
         ),
-        _ => Meaning::outage(
+        _ => Diagnosis::outage(
             Effect::Unknown,
             format!("the connection to the server was lost ({error})"),
             "check the network and the server's log",
@@ -107,7 +109,7 @@ fn io_meaning(error: &io::Error) -> Meaning {
 
 /// The kind, the effect and the advice for an error of the server, by its SQLSTATE. A statement that fails has changed
 /// nothing. Only when the server ends the connection, it may have committed before that.
-fn code_meaning(code: &str, says: &str) -> (ErrorKind, Effect, &'static str) {
+fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str) {
     use ErrorKind::{Backend, InvalidInput, Lost, Rejected, Unavailable, Unsupported};
     let (kind, remedy) = match code {
         FENCE_LOST => (Lost, "roll the transaction back, and start again under a new guard"),
@@ -128,27 +130,27 @@ fn code_meaning(code: &str, says: &str) -> (ErrorKind, Effect, &'static str) {
         "55P03" => (Unavailable, "another transaction has locked our tables (see pg_locks)"),
         "40001" | "40P01" => (Unavailable, "another transaction was in the way, so try again"),
         "53300" => (Unavailable, "raise max_connections, or use fewer connections (`LeaseOptions::with_connections`)"),
-        "55000" if says.contains("accepting connections") => {
+        "55000" if message.contains("accepting connections") => {
             (Unavailable, "the database is closed, so try again later")
         }
-        "54000" if says.contains("wraparound") => (Rejected, "run VACUUM in the database that the message names"),
-        "42704" | "22023" if says.contains("parameter") => (InvalidInput, "correct the `options` in the URL"),
+        "54000" if message.contains("wraparound") => (Rejected, "run VACUUM in the database that the message names"),
+        "42704" | "22023" if message.contains("parameter") => (InvalidInput, "correct the `options` in the URL"),
         "53100" | "53200" | "53400" => (Rejected, "free disk space or memory on the server"),
         "3F000" => (Rejected, "create this schema, or correct its name in the options"),
         "42P01" | "42883" | "42703" => {
             (Rejected, "create or update the tables and functions with `Lease::migrate`, and check prefix and schema")
         }
-        "42501" if says.contains("must be owner") => {
+        "42501" if message.contains("must be owner") => {
             (Rejected, "run `Lease::migrate` as the user that created the tables")
         }
-        "42501" if says.contains("for database") => (Rejected, "grant the user CONNECT on the database"),
+        "42501" if message.contains("for database") => (Rejected, "grant the user CONNECT on the database"),
         "42501" => (Rejected, "grant the user this right (locks need SELECT, INSERT, UPDATE and DELETE on the tables)"),
         "28P01" | "28000" => (Rejected, WRONG_LOGIN),
         "3D000" => (Rejected, WRONG_DATABASE),
         "25P02" => (InvalidInput, "an earlier statement of this transaction has failed, so roll it back"),
         "22P05" | "22021" => (InvalidInput, "use a database in UTF-8, or names and labels that its encoding has"),
-        PROTOCOL if says.contains(ZERO_BYTE) => (InvalidInput, "use a label without zero bytes"),
-        PROTOCOL => return pooler_meaning(says),
+        PROTOCOL if message.contains(ZERO_BYTE) => (InvalidInput, "use a label without zero bytes"),
+        PROTOCOL => return diagnose_pooler(message),
         "26000" | "42P05" => {
             (Unsupported, "a pooler is in front of the server, so use `LeaseOptions::with_pooler(true)`")
         }
@@ -162,9 +164,9 @@ fn code_meaning(code: &str, says: &str) -> (ErrorKind, Effect, &'static str) {
 }
 
 /// The meaning of PgBouncer's words. It also passes on those with which the server has refused the pooler's own login.
-fn pooler_meaning(says: &str) -> (ErrorKind, Effect, &'static str) {
+fn diagnose_pooler(message: &str) -> (ErrorKind, Effect, &'static str) {
     use ErrorKind::{InvalidInput, Rejected, Unavailable};
-    let has = |parts: &[&str]| parts.iter().any(|part| says.contains(part));
+    let has = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
     let (kind, remedy) = if has(&["startup parameter"]) {
         let remedy = "this is a pooler, so connect to the server itself, or use `LeaseOptions::with_pooler(true)` and \
                       no `options` in the URL";

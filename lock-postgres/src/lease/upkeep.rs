@@ -7,10 +7,13 @@ use std::time::Duration;
 use lock_core::Moment;
 use sqlx::Row as _;
 
-use crate::connections::{Answer, Connections};
+use super::statements::Statements;
 use crate::error::Failure;
-use crate::statements::Statements;
-use crate::value::Value;
+use crate::wire::connections::{Answer, Connections};
+use crate::wire::value::Value;
+
+/// The target of the events, which filters of users may name.
+const LOG: &str = "lock_postgres::upkeep";
 
 /// How often one client looks after the table.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -44,7 +47,7 @@ impl Upkeep {
     /// Deletes one batch of old rows when a client connects, because a short program ends before any later run.
     pub(crate) async fn run_at_start(&self) {
         if let Err(failure) = self.sweep().await {
-            tracing::debug!(error = ?failure, "old rows stay until the next minute");
+            tracing::debug!(target: LOG, error = ?failure, "old rows stay until the next minute");
         }
     }
 
@@ -62,7 +65,7 @@ impl Upkeep {
         tokio::spawn(async move {
             let ran = if is_time { upkeep.run().await } else { upkeep.sweep().await.map(drop) };
             if let Err(failure) = ran {
-                tracing::debug!(error = ?failure, "old rows stay until the next minute");
+                tracing::debug!(target: LOG, error = ?failure, "old rows stay until the next minute");
             }
         });
     }
@@ -76,7 +79,7 @@ impl Upkeep {
             };
             let (pid, client, age, megabytes) = read().map_err(Failure::Request)?;
             tracing::warn!(
-                pid,
+                target: LOG, pid,
                 client,
                 age,
                 megabytes,
