@@ -1,31 +1,36 @@
-mod acquisition;
-mod backend;
+//! [`Lease`]: how it connects, migrates and inspects. Read [`algorithm`] first.
+
+mod algorithm;
 mod blockers;
 mod migration;
 mod statements;
 mod upkeep;
 mod wake_ups;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{Exclusion, Expiry, Fencing, Guarantees, NodeFailure, OwnerCheck, WakeUp};
+use lock_core::backend::{
+    Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
+    Stop, Undone, WakeUp, async_trait,
+};
 use lock_core::{LockKey, Release, Result};
 use sqlx::{PgPool, Row as _};
 
-use self::blockers::Blockers;
+use self::algorithm::Table;
 use self::statements::Statements;
 use self::upkeep::{RETENTIONS, Upkeep};
 use self::wake_ups::WakeUps;
+use crate::LeaseOptions;
 use crate::error::{self, Failure, explain, invalid};
 use crate::fence::FenceFunction;
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::login::{Limits, Server};
 use crate::wire::names::Names;
-use crate::wire::statement::Statement;
+use crate::wire::row::{duration, token};
 use crate::wire::value::Value;
-use crate::{LeaseOptions, ttl};
 
 const NAME: &str = "postgres-lease";
 
@@ -74,19 +79,12 @@ const NAME: &str = "postgres-lease";
 /// ```
 pub struct Lease {
     names: Names,
-    statements: Arc<Statements>,
-    connections: Arc<Connections>,
-    /// `None` through a pooler, which delivers no messages.
-    wake_ups: Option<WakeUps>,
-    poll_interval: Duration,
-    /// What a grant needs for `fenced`.
-    fence: Arc<FenceFunction>,
-    upkeep: Arc<Upkeep>,
+    table: Table,
 }
 
 impl Lease {
-    /// The guarantees with the default options.
-    #[doc(hidden)]
+    /// The guarantees with the default options. An instance has the `request_limit` of its options, and behind a
+    /// [pooler](field@LeaseOptions::pooler) its `wake_up` is [`WakeUp::Poll`].
     pub const GUARANTEES: Guarantees = Guarantees {
         exclusion: Exclusion::WhileLeaseHolds,
         fencing: Fencing::ServerClock,
@@ -101,7 +99,8 @@ impl Lease {
         node_failure: NodeFailure::KeepsLocks,
         expiry: Expiry::Entry,
         outlives_client: true,
-        min_ttl: ttl::MIN,
+        // It leaves the holder some time after a round trip.
+        min_ttl: Duration::from_millis(100),
         ttl_step: Duration::from_micros(1),
         request_limit: LeaseOptions::REQUEST_LIMIT,
     };
@@ -160,16 +159,7 @@ impl Lease {
     }
 
     async fn new(server: Server, options: LeaseOptions) -> Result<Self> {
-        let LeaseOptions {
-            prefix,
-            schema,
-            request_limit,
-            connect_limit,
-            connections,
-            pooler,
-            poll_interval,
-            retention,
-        } = options;
+        let LeaseOptions { request_limit, connect_limit, connections, pooler, poll_interval, retention, .. } = options;
         if request_limit.is_zero() || connect_limit.is_zero() || connections == 0 {
             let message = "`request_limit`, `connect_limit` or `connections` is zero; leave it out or set it higher";
             return Err(invalid("connect", message));
@@ -179,25 +169,25 @@ impl Lease {
             return Err(invalid("connect", message));
         }
         let limits = Limits { request: request_limit, connect: connect_limit.max(request_limit) };
-        let names = Names::new(&prefix, schema.as_deref())?;
+        let names = Names::new(&options.prefix, options.schema.as_deref())?;
         let statements = Arc::new(Statements::new(&names, str::to_owned));
         let fence = Arc::new(FenceFunction::new(&names));
         let wake_ups = (!pooler).then(|| WakeUps::new(server.clone(), names.channel(), limits));
         let connections = Arc::new(Connections::new(server.clone(), pooler, connections, limits));
         connections.check().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
         let upkeep = Upkeep::new(Arc::clone(&connections), Arc::clone(&statements), retention);
-        let lease = Self { names, statements, connections, wake_ups, poll_interval, fence, upkeep };
+        let lease = Self { names, table: Table { statements, connections, wake_ups, poll_interval, fence, upkeep } };
         lease.find_function().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
-        lease.upkeep.run_at_start().await;
+        lease.table.upkeep.run_at_start().await;
         Ok(lease)
     }
 
     /// Finds out whether acquisitions through a pooler can call their function, which version 0.1.0 does not create.
     async fn find_function(&self) -> Result<(), Failure> {
-        if self.connections.has_pooler() {
+        if self.table.connections.has_pooler() {
             let schema = [Value::Optional(self.names.schema())];
-            let Answer { rows, .. } = self.connections.run(&self.statements.callable, &schema).await?;
-            self.statements.acquire.set_callable(!rows.is_empty());
+            let Answer { rows, .. } = self.table.connections.run(&self.table.statements.callable, &schema).await?;
+            self.table.statements.acquire.set_callable(!rows.is_empty());
         }
         Ok(())
     }
@@ -220,20 +210,20 @@ impl Lease {
     /// If the future is dropped, either everything was created or nothing.
     pub async fn migrate(&self) -> Result<()> {
         let explain = |failure| explain(failure, NAME, "migrate");
-        self.connections.execute(&self.migration()).await.map_err(explain)?;
+        self.table.connections.execute(&self.migration()).await.map_err(explain)?;
         self.find_function().await.map_err(explain)
     }
 
     /// Returns the SQL that [`migrate`](Lease::migrate) runs.
     #[must_use]
     pub fn migration(&self) -> String {
-        migration::sql(&self.statements, &self.names, self.connections.has_pooler())
+        migration::sql(&self.table.statements, &self.names, self.table.connections.has_pooler())
     }
 
     /// Deletes the rows of locks that nobody has held within the retention, as this client does once a minute.
     #[doc(hidden)]
     pub async fn sweep(&self) -> Result<()> {
-        self.upkeep.run().await.map_err(|failure| explain(failure, NAME, "sweep"))
+        self.table.upkeep.run().await.map_err(|failure| explain(failure, NAME, "sweep"))
     }
 
     /// Changes the SQL of the statements, also through a pooler. The lab of faults tests that it detects wrong ones.
@@ -241,45 +231,110 @@ impl Lease {
     #[must_use]
     pub fn with_statements(mut self, change: impl FnMut(&str) -> String) -> Self {
         let changed = Statements::new(&self.names, change);
-        changed.acquire.set_callable(self.statements.acquire.is_callable());
-        self.statements = Arc::new(changed);
-        self.upkeep = self.upkeep.with_statements(Arc::clone(&self.statements));
+        changed.acquire.set_callable(self.table.statements.acquire.is_callable());
+        self.table.statements = Arc::new(changed);
+        self.table.upkeep = self.table.upkeep.with_statements(Arc::clone(&self.table.statements));
         self
     }
+}
 
-    fn blockers(&self) -> Blockers<'_> {
-        Blockers { connections: &self.connections, statements: &self.statements }
+#[async_trait]
+impl Backend for Lease {
+    fn name(&self) -> &str {
+        NAME
     }
 
-    async fn leave(&self, key: &LockKey, id: &str, operation: &'static str) -> Result<()> {
-        let values = [Value::Text(key.as_str()), Value::Text(id)];
-        let left = self.connections.run(&self.statements.leave, &values).await;
-        left.map_err(|failure| explain(failure, NAME, operation).with_key(key))?;
-        Ok(())
+    fn guarantees(&self) -> Guarantees {
+        let wake_up = if self.table.wake_ups.is_some() { WakeUp::Queue } else { WakeUp::Poll };
+        Guarantees { wake_up, request_limit: self.table.connections.limit(), ..Self::GUARANTEES }
     }
 
-    /// Releases the lock if `id` holds it.
-    async fn free(&self, key: &LockKey, id: &str, operation: &'static str) -> Result<Release> {
-        let values = [Value::Text(key.as_str()), Value::Text(id)];
-        let released = self.run_release(&self.statements.release, &values).await;
-        released.map_err(|failure| explain(failure, NAME, operation).with_key(key))
+    async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        self.table.try_acquire(claim).await
     }
 
-    async fn run_release(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Release, Failure> {
-        let answer = self.connections.run(statement, values).await?;
-        let Some(row) = answer.rows.first() else {
-            return if answer.is_repeated { Err(Failure::Repeated(None)) } else { Ok(Release::NotHeld) };
+    async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        self.table.acquire(claim, stop).await
+    }
+
+    async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        self.table.renew(batch).await
+    }
+
+    async fn release(&self, grant: &Grant) -> Result<Release> {
+        self.table.release(grant).await
+    }
+
+    async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        self.table.abandon(claim).await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
+        let explain = |failure| explain(failure, NAME, "inspect").with_key(key);
+        let values = [Value::Text(key.as_str())];
+        let Answer { rows, .. } =
+            self.table.connections.run(&self.table.statements.inspect, &values).await.map_err(explain)?;
+        let read = || -> Result<(Inspection, bool), sqlx::Error> {
+            let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+            let mut inspection = Inspection::default();
+            inspection.holder = row.try_get("claim")?;
+            inspection.held = inspection.holder.is_some();
+            inspection.label = row.try_get("label")?;
+            inspection.fencing_token = row.try_get::<Option<i64>, _>("token")?.map(token);
+            inspection.remaining = row.try_get::<Option<i64>, _>("remaining")?.map(duration);
+            // Waiters that poll are not in the queue.
+            if self.table.wake_ups.is_some() {
+                inspection.waiters = Some(row.try_get::<i64, _>("waiters")?.unsigned_abs());
+            }
+            Ok((inspection, row.try_get("may_be_blocked")?))
         };
-        let was_held = row.try_get("was_held").map_err(Failure::Request)?;
-        self.upkeep.run_if_due(1);
-        Ok(if was_held { Release::Released } else { Release::NotHeld })
+        let (mut inspection, may_be_blocked) = read().map_err(Failure::Request).map_err(explain)?;
+        if may_be_blocked
+            && let Some(blocker) = self.table.blockers().of(key).await.map_err(explain)?.into_iter().next()
+        {
+            blocker.show_in(&mut inspection);
+        }
+        Ok(inspection)
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
+        let explain = |failure| explain(failure, NAME, "list");
+        let Answer { rows, .. } =
+            self.table.connections.run(&self.table.statements.list, &[Value::Text(prefix)]).await.map_err(explain)?;
+        let names = rows.iter().map(|row| row.try_get::<String, _>("name")).collect::<Result<BTreeSet<_>, _>>();
+        let mut names = names.map_err(Failure::Request).map_err(explain)?;
+        names.extend(
+            self.table.blockers().with_prefix(prefix).await.map_err(explain)?.into_iter().map(|found| found.name),
+        );
+        // A row that another program has written may have an invalid name.
+        Ok(names.iter().filter_map(|name| LockKey::new(name).ok()).collect())
+    }
+
+    async fn force_release(&self, key: &LockKey) -> Result<Release> {
+        let explain = |failure| explain(failure, NAME, "force_release").with_key(key);
+        let Inspection { holder, fencing_token, blocked_by, .. } = self.inspect(key).await?;
+        if blocked_by.is_some() {
+            let was_blocked = self.table.blockers().end_all(key).await.map_err(explain)?;
+            return Ok(if was_blocked { Release::Released } else { Release::NotHeld });
+        }
+        // The request names the grant, because it may arrive after the next one, which may even be of the same claim.
+        let Some((holder, token)) = holder.zip(fencing_token) else { return Ok(Release::NotHeld) };
+        let values = [Value::Text(key.as_str()), Value::Text(&holder), Value::Integer(token.value().cast_signed())];
+        self.table.run_release(&self.table.statements.force_release, &values).await.map_err(explain)
+    }
+
+    async fn close(&self) -> Result<()> {
+        if let Some(wake_ups) = &self.table.wake_ups {
+            wake_ups.close();
+        }
+        Ok(())
     }
 }
 
 impl fmt::Debug for Lease {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lease")
-            .field("connections", &self.connections)
+            .field("connections", &self.table.connections)
             .field("names", &self.names)
             .finish_non_exhaustive()
     }

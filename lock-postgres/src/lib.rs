@@ -52,7 +52,6 @@ mod error;
 mod fence;
 mod lease;
 mod options;
-mod ttl;
 mod wire;
 
 pub use advisory::Advisory;

@@ -3,9 +3,10 @@
 //! To end one is safe: it can then commit nothing, and only then does the server unlock the row.
 
 use std::fmt;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use lock_core::backend::Inspection;
+use lock_core::backend::{Inspection, Stop};
 use lock_core::{LockKey, Moment};
 use sqlx::Row as _;
 use sqlx::postgres::PgRow;
@@ -24,6 +25,9 @@ const LOG: &str = "lock_postgres::blockers";
 /// How often a client looks whether a transaction that it has ended is gone.
 const LOOK: Duration = Duration::from_millis(20);
 
+/// How often a waiter asks which transaction blocks the lock. That reads all locks of the server.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The SQLSTATE of a missing right.
 const NOT_ALLOWED: &str = "42501";
 
@@ -31,6 +35,12 @@ const NOT_ALLOWED: &str = "42501";
 pub(crate) struct Blockers<'a> {
     pub(crate) connections: &'a Connections,
     pub(crate) statements: &'a Statements,
+}
+
+/// When one acquiring call has last searched for blockers, and whom it tells of them.
+pub(crate) struct Searches<'a> {
+    stop: &'a Stop,
+    last: Mutex<Option<Moment>>,
 }
 
 /// A row of `blockers.sql`.
@@ -111,6 +121,25 @@ impl Blockers<'_> {
     async fn find(&self, statement: &Statement, name: &str) -> Result<Vec<Blocker>, Failure> {
         let Answer { rows, .. } = self.connections.run(statement, &[Value::Text(name)]).await?;
         rows.iter().map(Blocker::read).collect::<Result<_, _>>().map_err(Failure::Request)
+    }
+}
+
+impl<'a> Searches<'a> {
+    pub(crate) const fn new(stop: &'a Stop) -> Self {
+        Self { stop, last: Mutex::new(None) }
+    }
+
+    pub(crate) fn may_begin(&self) -> bool {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = last.is_none_or(|last| Moment::now().saturating_duration_since(last) >= SEARCH_INTERVAL);
+        if is_due {
+            *last = Some(Moment::now());
+        }
+        is_due
+    }
+
+    pub(crate) fn report(&self, blocker: Option<&Blocker>) {
+        self.stop.report_blocker(blocker.map(ToString::to_string));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Wakes waiters by the messages that releases send.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -63,6 +64,7 @@ pub(crate) struct Waiter {
     key: LockKey,
     bell: Arc<Bell>,
     wake_ups: WakeUps,
+    ticket: AtomicI64,
 }
 
 impl WakeUps {
@@ -74,7 +76,7 @@ impl WakeUps {
     pub(crate) fn wait_for(&self, key: &LockKey, claim: &str) -> Waiter {
         let bell = Arc::new(Bell { claim: claim.to_owned(), woken: Notify::new(), is_next: Notify::new() });
         self.0.state().waiters.entry(key.clone()).or_default().push(Arc::clone(&bell));
-        Waiter { key: key.clone(), bell, wake_ups: self.clone() }
+        Waiter { key: key.clone(), bell, wake_ups: self.clone(), ticket: AtomicI64::new(0) }
     }
 
     /// Ends the connection if nobody waits.
@@ -106,9 +108,15 @@ impl WakeUps {
 }
 
 impl Waiter {
-    /// Makes sure that messages arrive, and returns whether they do already. Call it whenever the lock is busy. When the
-    /// connection is ready, it wakes the waiter, because an earlier message was missed.
-    pub(crate) fn listen(&self) -> bool {
+    /// Its place in the queue, or 0 before it has one.
+    pub(crate) fn ticket(&self) -> i64 {
+        self.ticket.load(Ordering::Relaxed)
+    }
+
+    /// Notes the ticket, makes sure that messages arrive, and returns whether they do already. Call it whenever the lock
+    /// is busy. When the connection is ready, it wakes the waiter, because an earlier message was missed.
+    pub(crate) fn listen(&self, ticket: i64) -> bool {
+        self.ticket.store(ticket, Ordering::Relaxed);
         self.wake_ups.keep_listening();
         self.wake_ups.0.connection.is_proven()
     }

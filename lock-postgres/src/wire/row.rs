@@ -43,6 +43,11 @@ pub(crate) fn token(value: i64) -> FencingToken {
     FencingToken::new(value.unsigned_abs())
 }
 
+/// A ttl that has been checked and rounded.
+pub(crate) fn micros(ttl: Duration) -> i64 {
+    i64::try_from(ttl.as_micros()).expect("365 days are fewer than 2^63 microseconds")
+}
+
 /// From microseconds; a lease that has just ended has none left.
 pub(crate) fn duration(micros: i64) -> Duration {
     Duration::from_micros(u64::try_from(micros).unwrap_or(0))

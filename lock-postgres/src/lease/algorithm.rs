@@ -1,0 +1,249 @@
+//! The algorithm of [`Lease`]: a lock is a row with a claim, a fencing token and the end of the lease.
+//!
+//! Each step is one statement in `src/sql`. Only the server's clock counts.
+//!
+//! 1. **Acquire** (`acquire.sql`). If the lock is released, has ended or is ours already, lock its row FOR UPDATE. Write
+//!    the claim and the end of the lease, and for a new grant a greater token. If there is no row, insert it.
+//! 2. **Wait.** Otherwise enter the queue, and try again after a message or at the end of the holder's lease.
+//! 3. **Renew** (`renew.sql`). If the claim is still in the row and its lease has not ended, write a later end.
+//! 4. **Release** (`release.sql`). If the claim is still in the row, remove it, and send the first waiter a message.
+//!
+//! The holder's transactions lock the row FOR KEY SHARE (`fence.sql`). That excludes step 1, but not steps 3 and 4.
+//!
+//! Source: the conflicts in "Row-Level Locks", in the chapter "Explicit Locking" of PostgreSQL's documentation.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::backend::wait::{self, Attempt};
+use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, Undone};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
+use sqlx::Row as _;
+use sqlx::postgres::PgRow;
+use tokio::time::sleep;
+
+use super::blockers::{Blockers, Searches};
+use super::statements::Statements;
+use super::upkeep::Upkeep;
+use super::wake_ups::{Waiter, WakeUps};
+use super::{Lease, NAME};
+use crate::error::{Failure, explain};
+use crate::fence::FenceFunction;
+use crate::wire::connections::{Answer, Connections};
+use crate::wire::row::{Reply, id, micros};
+use crate::wire::statement::Statement;
+use crate::wire::value::Value;
+
+/// How often one attempt looks at a row that another transaction has locked for a moment.
+const LOOKS: u32 = 5;
+
+/// How soon a waiter tries again if the lock is free, but another transaction has locked its row. Nothing wakes the
+/// waiter when that transaction ends.
+const LOCKED: Duration = Duration::from_millis(250);
+
+/// How many leases one statement renews, so that it ends well before its limit.
+const BATCH: usize = 1_000;
+
+/// The table of the leases, as one client uses it.
+pub(crate) struct Table {
+    pub(crate) statements: Arc<Statements>,
+    pub(crate) connections: Arc<Connections>,
+    /// `None` through a pooler, which delivers no messages.
+    pub(crate) wake_ups: Option<WakeUps>,
+    pub(crate) poll_interval: Duration,
+    /// What a grant needs for `fenced`.
+    pub(crate) fence: Arc<FenceFunction>,
+    pub(crate) upkeep: Arc<Upkeep>,
+}
+
+impl Table {
+    pub(super) async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        match self.attempt(claim, &id(claim), None, &Searches::new(&Stop::new())).await? {
+            Attempt::Granted(grant) => Ok(Some(grant)),
+            Attempt::Busy { .. } => Ok(None),
+        }
+    }
+
+    /// Waits in the queue, or polls if no messages arrive. A free lock costs one request.
+    pub(super) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        let (id, searches) = (id(claim), Searches::new(stop));
+        let Some(wake_ups) = &self.wake_ups else {
+            return wait::poll(stop, self.poll_interval, || self.attempt(claim, &id, None, &searches)).await;
+        };
+        let waiter = wake_ups.wait_for(&claim.key, &id);
+        let granted = wait::subscribed(stop, || self.attempt(claim, &id, Some(&waiter), &searches), &waiter).await;
+        if let Ok(Some(_)) = granted {
+            return granted;
+        }
+        let left = self.leave(&claim.key, &id, "acquire").await;
+        match granted {
+            Err(error) if left.is_err() => Err(error.with_effect(Effect::Unknown)),
+            // The entry that is left is only a hint, and ends by itself.
+            granted => granted,
+        }
+    }
+
+    /// Tries once. If the lease has ended but a transaction blocks the lock, ends that one if its client has stopped,
+    /// or else names it.
+    async fn attempt(
+        &self,
+        claim: &Claim,
+        id: &str,
+        waiter: Option<&Waiter>,
+        searches: &Searches<'_>,
+    ) -> Result<Attempt> {
+        let mut attempt = self.take(claim, id, waiter).await?;
+        // The answer "locked" stands even if this search fails.
+        if attempt.is_none()
+            && searches.may_begin()
+            && let Ok((has_ended_one, blocker)) = self.blockers().end_stalled(&claim.key).await
+        {
+            searches.report(blocker.as_ref());
+            if has_ended_one {
+                attempt = self.take(claim, id, waiter).await?;
+            }
+        }
+        if attempt.is_some() {
+            searches.report(None);
+        }
+        Ok(attempt.unwrap_or(Attempt::Busy { remaining: Some(LOCKED) }))
+    }
+
+    /// Returns `None` if the lock is free, but another transaction has locked its row.
+    async fn take(&self, claim: &Claim, id: &str, waiter: Option<&Waiter>) -> Result<Option<Attempt>> {
+        let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
+        let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
+        let ttl = ttl.map_err(|error| error.with_key(&claim.key))?;
+        let (mut looks, mut is_repeated) = (0, false);
+        loop {
+            let values = [
+                Value::Text(claim.key.as_str()),
+                Value::Text(id),
+                Value::Integer(micros(ttl)),
+                Value::Optional(claim.label.as_deref()),
+                Value::Boolean(waiter.is_some()),
+                Value::Integer(waiter.map_or(0, Waiter::ticket)),
+            ];
+            let answer = match self.connections.run(&self.statements.acquire, &values).await {
+                // Another client creates the same lock, and its transaction has not ended. Or somebody has locked the
+                // whole table, and then a release fails, too. It names a claim that holds nothing, because it may
+                // arrive after this claim has been granted the lock.
+                Err(failure @ Failure::Request(_)) if failure.sqlstate().as_deref() == Some("55P03") => {
+                    self.free(&claim.key, &format!("not {id}"), "acquire").await?;
+                    return Ok(None);
+                }
+                answer => answer.map_err(explain)?,
+            };
+            is_repeated |= answer.is_repeated;
+            let reply = answer.rows.first().map(Reply::read).transpose().map_err(Failure::Request).map_err(explain)?;
+            match reply {
+                Some(Reply::Granted { token }) => {
+                    let grant = Grant::new(claim.clone(), answer.sent_at, ttl)
+                        .with_fencing_token(token)
+                        .with_state(Arc::clone(&self.fence) as _);
+                    return Ok(Some(Attempt::Granted(grant)));
+                }
+                Some(Reply::Held { remaining, entered }) => {
+                    let must_look = waiter
+                        .zip(entered)
+                        .is_some_and(|(waiter, (ticket, is_first))| waiter.listen(ticket) && is_first);
+                    // A release at the same moment did not see the new entry, and woke nobody if the queue was empty. So
+                    // look once more. If messages do not arrive yet, the waiter is woken when they do.
+                    if !must_look {
+                        return Ok(Some(Attempt::Busy { remaining: Some(remaining) }));
+                    }
+                }
+                // The other transaction may be the first request of this claim, which may still be granted.
+                Some(Reply::Locked) | None if looks == LOOKS && is_repeated => {
+                    return Err(explain(Failure::Repeated(None)));
+                }
+                Some(Reply::Locked) | None if looks == LOOKS => return Ok(None),
+                Some(Reply::Locked) => sleep(Duration::from_millis(u64::from(looks))).await,
+                None => {}
+            }
+            looks += 1;
+        }
+    }
+
+    pub(super) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let mut renewals = Vec::with_capacity(batch.len());
+        for some in batch.chunks(BATCH) {
+            renewals.extend(self.renew_some(some).await);
+        }
+        renewals
+    }
+
+    async fn renew_some(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let ids: Vec<_> = batch.iter().map(|renew| id(&renew.grant.claim)).collect();
+        let ttls: Vec<_> = batch.iter().map(|renew| Lease::GUARANTEES.round_ttl(renew.ttl, NAME, "renew")).collect();
+        // An invalid ttl is refused below, and -1 changes no lease unless the renewal is the last one.
+        let wanted: Vec<_> = ttls.iter().map(|ttl| ttl.as_ref().map_or(-1, |ttl| micros(*ttl))).collect();
+        let are_last: Vec<_> = batch.iter().zip(&ttls).map(|(renew, ttl)| renew.last && ttl.is_ok()).collect();
+        let names: Vec<_> = batch.iter().map(|renew| renew.grant.claim.key.as_str()).collect();
+        let claims: Vec<_> = ids.iter().map(String::as_str).collect();
+        let values =
+            [Value::Texts(&names), Value::Texts(&claims), Value::Integers(&wanted), Value::Booleans(&are_last)];
+        let answer = self.connections.renew(&self.statements.renew, &values).await;
+        let answer = answer.and_then(|Answer { sent_at, rows, .. }| {
+            let read = |row: &PgRow| Ok((row.try_get("claim")?, row.try_get("answer")?));
+            let answers: HashMap<String, String> =
+                rows.iter().map(read).collect::<Result<_, _>>().map_err(Failure::Request)?;
+            Ok((sent_at, answers))
+        });
+        let answer = answer.map_err(|failure| explain(failure, NAME, "renew"));
+        self.upkeep.run_if_due(0);
+        let renewals = batch.iter().zip(&ids).zip(ttls).map(|((renew, id), ttl)| {
+            let renewal = || {
+                let (ttl, (sent_at, answers)) = (ttl?, answer.as_ref().map_err(Clone::clone)?);
+                match answers.get(id).map(String::as_str) {
+                    Some("renewed") => Ok(Renewal::new(*sent_at, ttl)),
+                    Some(_) => Err(explain(Failure::Locked, NAME, "renew")),
+                    None => Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock is no longer held")),
+                }
+            };
+            renewal().map_err(|error| error.with_key(&renew.grant.claim.key))
+        });
+        renewals.collect()
+    }
+
+    pub(super) async fn release(&self, grant: &Grant) -> Result<Release> {
+        self.free(&grant.claim.key, &id(&grant.claim), "release").await
+    }
+
+    pub(super) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        let id = id(claim);
+        self.free(&claim.key, &id, "abandon").await?;
+        self.leave(&claim.key, &id, "abandon").await?;
+        // The server may still run a statement whose reply did not arrive.
+        Ok(Undone::MayStillLand)
+    }
+
+    /// Releases the lock if `id` holds it.
+    async fn free(&self, key: &LockKey, id: &str, operation: &'static str) -> Result<Release> {
+        let values = [Value::Text(key.as_str()), Value::Text(id)];
+        let released = self.run_release(&self.statements.release, &values).await;
+        released.map_err(|failure| explain(failure, NAME, operation).with_key(key))
+    }
+
+    pub(super) async fn run_release(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Release, Failure> {
+        let answer = self.connections.run(statement, values).await?;
+        let Some(row) = answer.rows.first() else {
+            return if answer.is_repeated { Err(Failure::Repeated(None)) } else { Ok(Release::NotHeld) };
+        };
+        let was_held = row.try_get("was_held").map_err(Failure::Request)?;
+        self.upkeep.run_if_due(1);
+        Ok(if was_held { Release::Released } else { Release::NotHeld })
+    }
+
+    async fn leave(&self, key: &LockKey, id: &str, operation: &'static str) -> Result<()> {
+        let values = [Value::Text(key.as_str()), Value::Text(id)];
+        let left = self.connections.run(&self.statements.leave, &values).await;
+        left.map_err(|failure| explain(failure, NAME, operation).with_key(key))?;
+        Ok(())
+    }
+
+    pub(super) fn blockers(&self) -> Blockers<'_> {
+        Blockers { connections: &self.connections, statements: &self.statements }
+    }
+}
