@@ -3,8 +3,8 @@
 mod algorithm;
 mod blockers;
 mod migration;
-mod statements;
-mod upkeep;
+pub(crate) mod statements;
+pub(crate) mod upkeep;
 mod wake_ups;
 
 use std::collections::BTreeSet;
@@ -32,7 +32,7 @@ use crate::wire::names::Names;
 use crate::wire::row::{duration, token};
 use crate::wire::value::Value;
 
-const NAME: &str = "postgres-lease";
+pub(crate) const NAME: &str = "postgres-lease";
 
 /// Keeps each lock as a row of a table in PostgreSQL.
 ///
@@ -78,8 +78,8 @@ const NAME: &str = "postgres-lease";
 /// # }
 /// ```
 pub struct Lease {
-    names: Names,
-    table: Table,
+    pub(crate) names: Names,
+    pub(crate) table: Table,
 }
 
 impl Lease {
@@ -104,14 +104,6 @@ impl Lease {
         ttl_step: Duration::from_micros(1),
         request_limit: LeaseOptions::REQUEST_LIMIT,
     };
-
-    /// The statements, to measure what the rest costs.
-    #[doc(hidden)]
-    pub const ACQUIRE: &str = include_str!("sql/acquire.sql");
-    #[doc(hidden)]
-    pub const RENEW: &str = include_str!("sql/renew.sql");
-    #[doc(hidden)]
-    pub const RELEASE: &str = include_str!("sql/release.sql");
 
     /// Connects to the server at `url`, such as `postgres://user:password@host:5432/database`, with the default options.
     ///
@@ -218,23 +210,6 @@ impl Lease {
     #[must_use]
     pub fn migration(&self) -> String {
         migration::sql(&self.table.statements, &self.names, self.table.connections.has_pooler())
-    }
-
-    /// Deletes the rows of locks that nobody has held within the retention, as this client does once a minute.
-    #[doc(hidden)]
-    pub async fn sweep(&self) -> Result<()> {
-        self.table.upkeep.run().await.map_err(|failure| explain(failure, NAME, "sweep"))
-    }
-
-    /// Changes the SQL of the statements, also through a pooler. The lab of faults tests that it detects wrong ones.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_statements(mut self, change: impl FnMut(&str) -> String) -> Self {
-        let changed = Statements::new(&self.names, change);
-        changed.acquire.set_callable(self.table.statements.acquire.is_callable());
-        self.table.statements = Arc::new(changed);
-        self.table.upkeep = self.table.upkeep.with_statements(Arc::clone(&self.table.statements));
-        self
     }
 }
 

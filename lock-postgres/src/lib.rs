@@ -50,6 +50,9 @@
 mod advisory;
 mod error;
 mod fence;
+#[cfg(feature = "lab")]
+#[doc(hidden)]
+pub mod lab;
 mod lease;
 mod options;
 mod wire;

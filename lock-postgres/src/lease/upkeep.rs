@@ -29,7 +29,7 @@ pub(crate) const RETENTIONS: RangeInclusive<Duration> = Duration::from_secs(60).
 pub(crate) struct Upkeep {
     connections: Arc<Connections>,
     statements: Arc<Statements>,
-    retention: Duration,
+    pub(crate) retention: Duration,
     /// When the last whole run began, and how many locks were released since the last sweep.
     last: Mutex<(Moment, i64)>,
 }
@@ -37,11 +37,6 @@ pub(crate) struct Upkeep {
 impl Upkeep {
     pub(crate) fn new(connections: Arc<Connections>, statements: Arc<Statements>, retention: Duration) -> Arc<Self> {
         Arc::new(Self { connections, statements, retention, last: Mutex::new((Moment::now(), 0)) })
-    }
-
-    /// The same with other statements.
-    pub(crate) fn with_statements(&self, statements: Arc<Statements>) -> Arc<Self> {
-        Self::new(Arc::clone(&self.connections), statements, self.retention)
     }
 
     /// Deletes one batch of old rows when a client connects, because a short program ends before any later run.

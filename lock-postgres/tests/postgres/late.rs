@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Renew};
-use lock_postgres::{Lease, LeaseOptions};
+use lock_postgres::{Lease, LeaseOptions, lab};
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, renewed_claim as claim, soon};
 use sqlx::Executor as _;
@@ -75,6 +75,6 @@ async fn no_request_of_a_former_claim_changes_the_next_grant() {
     }
     lease.release(&former).await.unwrap();
     lease.abandon(&former.claim).await.unwrap();
-    lease.sweep().await.unwrap();
+    lab::sweep(&lease).await.unwrap();
     assert_eq!(row(), granted);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Renew};
 use lock_core::{Locks, Release};
-use lock_postgres::{FenceTransaction, Lease, LeaseOptions};
+use lock_postgres::{FenceTransaction, Lease, LeaseOptions, lab};
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, renewed_claim as claim, soon};
 use sqlx::{Executor as _, Row as _};
@@ -41,7 +41,8 @@ async fn a_late_acquire_shortens_no_lease_whichever_version_has_migrated_last() 
         }
     }
     for client in clients {
-        let flawed = client.with_statements(|sql| sql.replace("THEN l.expires_at END", "THEN NULL::timestamptz END"));
+        let flawed =
+            lab::with_statements(client, |sql| sql.replace("THEN l.expires_at END", "THEN NULL::timestamptz END"));
         assert!(!survives_a_late_acquire(&flawed).await);
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lock_core::backend::Backend as _;
-use lock_postgres::LeaseOptions;
+use lock_postgres::{LeaseOptions, lab};
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
 use sqlx::{Connection as _, Executor as _};
 
@@ -27,7 +27,7 @@ async fn rows_are_swept_a_day_after_the_release_or_the_end_of_the_lease() {
     // A transaction that has fenced an old row does not stop the sweep.
     let mut transaction = connection.begin().await.unwrap();
     transaction.execute("SELECT FROM hasp_lease WHERE name = 'old7' FOR KEY SHARE").await.unwrap();
-    soon(lease.sweep()).await.unwrap();
+    soon(lab::sweep(&lease)).await.unwrap();
     let names = "SELECT string_agg(name, ' ' ORDER BY name) FROM hasp_lease";
     assert_eq!(fixture.value(names).as_deref(), Some("held old7 released"));
     drop(held);
@@ -44,7 +44,7 @@ async fn a_sweep_does_not_delete_an_old_row_that_is_granted_meanwhile() {
     let mut granting = connection.begin().await.unwrap();
     let grant = "UPDATE hasp_lease SET claim = 'another', released_at = NULL, token = 2 WHERE name = 'wanted'";
     granting.execute(grant).await.unwrap();
-    soon(lease.sweep()).await.unwrap();
+    soon(lab::sweep(&lease)).await.unwrap();
     granting.commit().await.unwrap();
     assert_eq!(fixture.value("SELECT string_agg(name, ' ') FROM hasp_lease").as_deref(), Some("wanted"));
 }

@@ -6,7 +6,7 @@ use futures_util::stream::FuturesUnordered;
 use lock_core::backend::Backend;
 use lock_core::backend::wait::{FLOOR, PROOF_INTERVAL};
 use lock_core::{Moment, Release};
-use lock_postgres::Lease;
+use lock_postgres::{Lease, lab};
 use lock_testkit::support::{Waiter, acquire, eventually, renewed_claim as claim};
 use sqlx::{Connection as _, Row as _};
 use tokio::runtime::Handle;
@@ -143,7 +143,7 @@ async fn a_release_wakes_a_waiter_that_tries_at_the_same_moment() {
     let mut connections = [fixture.connection().await, fixture.connection().await];
     let [holder, waiter] = &mut connections;
     let attempt = |claim, enter: bool| {
-        let query = sqlx::query(Lease::ACQUIRE).bind("a").bind(claim).bind(30_000_000_i64);
+        let query = sqlx::query(lab::ACQUIRE).bind("a").bind(claim).bind(30_000_000_i64);
         query.bind(None::<&str>).bind(enter).bind(0_i64)
     };
     attempt("holder", false).fetch_one(&mut *holder).await.unwrap();
@@ -151,7 +151,7 @@ async fn a_release_wakes_a_waiter_that_tries_at_the_same_moment() {
     let mut trying = waiter.begin().await.unwrap();
     let answer = attempt("waiter", true).fetch_one(&mut *trying).await.unwrap();
     assert_eq!((answer.get("answer"), answer.get("is_first")), ("held", false));
-    let released = sqlx::query(Lease::RELEASE).bind("a").bind("holder").fetch_one(holder).await.unwrap();
+    let released = sqlx::query(lab::RELEASE).bind("a").bind("holder").fetch_one(holder).await.unwrap();
     trying.commit().await.unwrap();
     assert_eq!(released.get::<i64, _>("woken"), 1);
 }

@@ -1,0 +1,30 @@
+//! Hooks for the fault lab and the tests. They may change in any release.
+
+use std::sync::Arc;
+
+use crate::error::explain;
+use crate::lease::statements::Statements;
+use crate::lease::upkeep::Upkeep;
+use crate::lease::{Lease, NAME};
+
+/// The statement that acquires a lock. With this one and the next two, the benchmarks measure what the rest costs.
+pub const ACQUIRE: &str = include_str!("sql/acquire.sql");
+/// The statement that renews leases.
+pub const RENEW: &str = include_str!("sql/renew.sql");
+/// The statement that releases a lock.
+pub const RELEASE: &str = include_str!("sql/release.sql");
+
+/// Deletes the rows of locks that nobody has held within the retention, as the client does once a minute.
+pub async fn sweep(lease: &Lease) -> lock_core::Result<()> {
+    lease.table.upkeep.run().await.map_err(|failure| explain(failure, NAME, "sweep"))
+}
+
+/// Changes the SQL of the statements, also through a pooler. The lab tests that it detects wrong ones.
+#[must_use]
+pub fn with_statements(mut lease: Lease, change: impl FnMut(&str) -> String) -> Lease {
+    let (changed, table) = (Statements::new(&lease.names, change), &mut lease.table);
+    changed.acquire.set_callable(table.statements.acquire.is_callable());
+    table.statements = Arc::new(changed);
+    table.upkeep = Upkeep::new(Arc::clone(&table.connections), Arc::clone(&table.statements), table.upkeep.retention);
+    lease
+}
