@@ -42,6 +42,13 @@ pub(crate) enum Failure {
     Replica,
 }
 
+/// Unless it is known that nothing was sent, an error of the client is one of the request.
+impl From<SqlError> for Failure {
+    fn from(error: SqlError) -> Self {
+        Self::Request(error)
+    }
+}
+
 impl Failure {
     /// The code of the server's error.
     pub(crate) fn sqlstate(&self) -> Option<String> {
@@ -112,12 +119,12 @@ impl Failure {
             Self::Repeated(Some(failure)) => Diagnosis { effect: Effect::Unknown, ..failure.diagnosis() },
             Self::Repeated(None) => Diagnosis::outage(
                 Effect::Unknown,
-                "the connection to the server was lost".to_owned(),
+                "the connection to the server was lost",
                 "check the network and the server's log",
             ),
             Self::Locked => Diagnosis::outage(
                 Effect::None,
-                "another transaction has locked the row of this lock".to_owned(),
+                "another transaction has locked the row of this lock",
                 "end that transaction (see pg_locks)",
             ),
             Self::Blocked { by, remedy } => Diagnosis {
@@ -126,13 +133,11 @@ impl Failure {
                 problem: format!("{by} blocks the lock, and this client cannot end it"),
                 remedy: remedy.clone().into(),
             },
-            Self::Replica => {
-                Diagnosis::outage(Effect::None, "the server is a replica".to_owned(), "connect to the primary")
-            }
+            Self::Replica => Diagnosis::outage(Effect::None, "the server is a replica", "connect to the primary"),
             Self::Pooler => Diagnosis::new(
                 ErrorKind::InvalidInput,
                 Effect::None,
-                "this address belongs to a pooler, which may give the server's session to another client".to_owned(),
+                "this address belongs to a pooler, which may give the server's session to another client",
                 "connect to the server itself, or use `LeaseOptions::with_pooler(true)`",
             ),
         }

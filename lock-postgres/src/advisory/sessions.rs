@@ -35,8 +35,7 @@ pub(crate) struct Session {
 impl Session {
     /// Runs a statement that answers yes or no for the lock.
     pub(crate) async fn ask(&mut self, sql: &str, key: &LockKey) -> Result<bool, Failure> {
-        let rows = self.run(sql, key.as_str()).await?;
-        rows.first().ok_or(sqlx::Error::RowNotFound).and_then(|row| row.try_get(0)).map_err(Failure::Request)
+        Ok(self.run(sql, key.as_str()).await?.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?)
     }
 
     async fn run(&mut self, sql: &str, argument: &str) -> Result<Vec<PgRow>, Failure> {

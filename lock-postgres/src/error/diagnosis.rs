@@ -35,11 +35,11 @@ pub(crate) struct Diagnosis {
 }
 
 impl Diagnosis {
-    pub(crate) const fn new(kind: ErrorKind, effect: Effect, problem: String, remedy: &'static str) -> Self {
-        Self { kind, effect, problem, remedy: Cow::Borrowed(remedy) }
+    pub(crate) fn new(kind: ErrorKind, effect: Effect, problem: impl Into<String>, remedy: &'static str) -> Self {
+        Self { kind, effect, problem: problem.into(), remedy: Cow::Borrowed(remedy) }
     }
 
-    pub(crate) const fn outage(effect: Effect, problem: String, remedy: &'static str) -> Self {
+    pub(crate) fn outage(effect: Effect, problem: impl Into<String>, remedy: &'static str) -> Self {
         Self::new(ErrorKind::Unavailable, effect, problem, remedy)
     }
 }
@@ -86,12 +86,12 @@ fn diagnose_io(error: &io::Error) -> Diagnosis {
     match error.kind() {
         io::ErrorKind::ConnectionRefused => Diagnosis::outage(
             Effect::None,
-            "the server refused the connection".to_owned(),
+            "the server refused the connection",
             "check that the server is up and the address is right",
         ),
         io::ErrorKind::NotFound => Diagnosis::outage(
             Effect::None,
-            "there is no such socket".to_owned(),
+            "there is no such socket",
             "check that the server is up and the path is right",
         ),
         _ if error.to_string().contains("failed to lookup address") => Diagnosis::outage(

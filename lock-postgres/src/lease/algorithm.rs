@@ -187,9 +187,7 @@ impl Table {
         let answer = self.connections.renew(&self.statements.renew, &values).await;
         let answer = answer.and_then(|Answer { sent_at, rows, .. }| {
             let read = |row: &PgRow| Ok((row.try_get("claim")?, row.try_get("answer")?));
-            let answers: HashMap<String, String> =
-                rows.iter().map(read).collect::<Result<_, _>>().map_err(Failure::Request)?;
-            Ok((sent_at, answers))
+            Ok((sent_at, rows.iter().map(read).collect::<sqlx::Result<HashMap<String, String>>>()?))
         });
         let answer = answer.map_err(|failure| explain(failure, NAME, "renew"));
         self.upkeep.run_if_due(0);
@@ -231,7 +229,7 @@ impl Table {
         let Some(row) = answer.rows.first() else {
             return if answer.is_repeated { Err(Failure::Repeated(None)) } else { Ok(Release::NotHeld) };
         };
-        let was_held = row.try_get("was_held").map_err(Failure::Request)?;
+        let was_held = row.try_get("was_held")?;
         self.upkeep.run_if_due(1);
         Ok(if was_held { Release::Released } else { Release::NotHeld })
     }

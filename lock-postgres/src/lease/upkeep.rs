@@ -69,10 +69,8 @@ impl Upkeep {
         while self.sweep().await? >= BATCH {}
         let Answer { rows, .. } = self.connections.run(&self.statements.oldest, &[]).await?;
         if let Some(row) = rows.first() {
-            let read = || -> Result<(i32, String, String, i64), sqlx::Error> {
-                Ok((row.try_get("pid")?, row.try_get("client")?, row.try_get("age")?, row.try_get("megabytes")?))
-            };
-            let (pid, client, age, megabytes) = read().map_err(Failure::Request)?;
+            let (pid, client): (i32, String) = (row.try_get("pid")?, row.try_get("client")?);
+            let (age, megabytes): (String, i64) = (row.try_get("age")?, row.try_get("megabytes")?);
             tracing::warn!(
                 target: LOG, pid,
                 client,

@@ -91,11 +91,8 @@ impl Connections {
         // A pooler logs in to the server only now.
         let limit = if self.has_pooler { self.limits.connect } else { self.limit() };
         let Answer { rows, .. } = self.request(Purpose::Other, Sql::Text(&sql), limit).await?;
-        let read = || {
-            let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
-            Ok((row.try_get(0)?, row.try_get(1)?))
-        };
-        match read().map_err(Failure::Request)? {
+        let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
+        match (row.try_get(0)?, row.try_get(1)?) {
             (_, true) => Err(Failure::Replica),
             (false, _) if !self.has_pooler => Err(Failure::Pooler),
             _ => Ok(()),

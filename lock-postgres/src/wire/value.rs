@@ -1,10 +1,10 @@
-use std::fmt::Write as _;
+use std::fmt::{self, Display, Write as _};
 
 use sqlx::Postgres;
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
 
-/// An argument of a statement.
+/// An argument of a statement. It is displayed as SQL.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Value<'a> {
     Text(&'a str),
@@ -32,14 +32,25 @@ impl<'a> Value<'a> {
 
     /// Returns SQL with the same value and type as the bound parameter.
     pub(crate) fn typed_literal(self) -> String {
-        let mut sql = "(".to_owned();
-        write_value(&mut sql, self);
-        sql.push_str(match self {
-            Self::Text(_) | Self::Optional(_) => ")::text",
-            Self::Integer(_) => ")::bigint",
-            Self::Boolean(_) | Self::Texts(_) | Self::Integers(_) | Self::Booleans(_) => ")",
-        });
-        sql
+        match self {
+            Self::Text(_) | Self::Optional(_) => format!("({self})::text"),
+            Self::Integer(_) => format!("({self})::bigint"),
+            Self::Boolean(_) | Self::Texts(_) | Self::Integers(_) | Self::Booleans(_) => format!("({self})"),
+        }
+    }
+}
+
+impl Display for Value<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Text(text) | Self::Optional(Some(text)) => write_text(f, text),
+            Self::Optional(None) => f.write_str("NULL"),
+            Self::Integer(number) => write!(f, "{number}"),
+            Self::Boolean(flag) => write!(f, "{flag}"),
+            Self::Texts(texts) => write_array(f, "text", texts.iter().copied().map(Self::Text)),
+            Self::Integers(numbers) => write_array(f, "bigint", numbers.iter()),
+            Self::Booleans(flags) => write_array(f, "boolean", flags.iter()),
+        }
     }
 }
 
@@ -47,64 +58,34 @@ impl<'a> Value<'a> {
 pub(crate) fn call(function: &str, values: &[Value<'_>]) -> String {
     let mut sql = format!("{function}(");
     for (position, value) in values.iter().enumerate() {
-        if position > 0 {
-            sql.push_str(", ");
-        }
-        write_value(&mut sql, *value);
+        write!(sql, "{}{value}", if position > 0 { ", " } else { "" }).expect("writing to a string cannot fail");
     }
-    sql.push(')');
-    sql
+    sql + ")"
 }
 
 /// Returns `text` as a literal of SQL.
 pub(crate) fn literal(text: &str) -> String {
-    let mut sql = String::new();
-    write_text(&mut sql, text);
-    sql
+    Value::Text(text).to_string()
 }
 
-fn write_value(sql: &mut String, value: Value<'_>) {
-    match value {
-        Value::Text(text) | Value::Optional(Some(text)) => write_text(sql, text),
-        Value::Optional(None) => sql.push_str("NULL"),
-        Value::Integer(number) => write_plain(sql, number),
-        Value::Boolean(flag) => write_plain(sql, flag),
-        Value::Texts(texts) => write_array(sql, "text", texts, |sql, text| write_text(sql, text)),
-        Value::Integers(numbers) => write_array(sql, "bigint", numbers, |sql, number| write_plain(sql, number)),
-        Value::Booleans(flags) => write_array(sql, "boolean", flags, |sql, flag| write_plain(sql, flag)),
+fn write_array(f: &mut fmt::Formatter<'_>, kind: &str, values: impl Iterator<Item: Display>) -> fmt::Result {
+    f.write_str("ARRAY[")?;
+    for (position, value) in values.enumerate() {
+        write!(f, "{}{value}", if position > 0 { "," } else { "" })?;
     }
-}
-
-fn write_array<T>(sql: &mut String, kind: &str, values: &[T], write: impl Fn(&mut String, &T)) {
-    sql.push_str("ARRAY[");
-    for (position, value) in values.iter().enumerate() {
-        if position > 0 {
-            sql.push(',');
-        }
-        write(sql, value);
-    }
-    sql.push_str("]::");
-    sql.push_str(kind);
-    sql.push_str("[]");
+    write!(f, "]::{kind}[]")
 }
 
 /// Writes `text` so that it has the same value with every setting of `standard_conforming_strings`.
-fn write_text(sql: &mut String, text: &str) {
-    if text.contains('\\') {
-        sql.push_str(" E");
-    }
-    sql.push('\'');
+fn write_text(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
+    f.write_str(if text.contains('\\') { " E'" } else { "'" })?;
     for character in text.chars() {
         if matches!(character, '\'' | '\\') {
-            sql.push(character);
+            f.write_char(character)?;
         }
-        sql.push(character);
+        f.write_char(character)?;
     }
-    sql.push('\'');
-}
-
-fn write_plain(sql: &mut String, value: impl std::fmt::Display) {
-    write!(sql, "{value}").expect("writing to a string cannot fail");
+    f.write_char('\'')
 }
 
 #[cfg(test)]
