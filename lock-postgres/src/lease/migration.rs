@@ -11,7 +11,7 @@ use crate::wire::value::Value;
 pub(crate) fn sql(statements: &Statements, names: &Names, has_pooler: bool) -> String {
     format!(
         "SELECT set_config('lock_timeout', '0', true), set_config('statement_timeout', '0', true);
-DO $migration$
+DO {quote}
 DECLARE
     named_schema name := {named_schema};
     has_pooler boolean := {has_pooler};
@@ -31,15 +31,25 @@ IF (
 {functions}
 PERFORM set_config('search_path', former_path, true);
 END
-$migration$;
+{quote};
 ",
+        quote = dollar_quote("migration", names),
         named_schema = Value::Optional(names.schema()).typed_literal(),
         schema = names.apply(include_str!("../sql/schema.sql")),
         relations = names.apply("'hasp_lease', 'hasp_lease_released', 'hasp_waiter'"),
-        tables = names.apply(include_str!("../sql/table.sql")),
+        tables = names.apply(&include_str!("../sql/table.sql").replace("$do$", &dollar_quote("do", names))),
         // The functions are the same, whether or not this client has named the schema.
         functions = names.without_schema().apply(&functions(statements)),
     )
+}
+
+/// The quote of a block that names the schema. If the name contained the quote, the server would read its rest as SQL.
+fn dollar_quote(tag: &str, names: &Names) -> String {
+    let mut quote = format!("${tag}$");
+    while names.schema().is_some_and(|schema| schema.contains(&quote)) {
+        quote.insert(quote.len() - 1, '_');
+    }
+    quote
 }
 
 fn functions(statements: &Statements) -> String {
