@@ -5,7 +5,7 @@ mod blockers;
 mod migration;
 pub(crate) mod statements;
 pub(crate) mod upkeep;
-mod wake_ups;
+pub(crate) mod wake_ups;
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -55,6 +55,8 @@ mod fence;
 pub mod lab;
 mod lease;
 mod options;
+#[cfg(test)]
+mod tests;
 mod wire;
 
 pub use advisory::Advisory;

@@ -238,11 +238,8 @@ impl Shared {
         lock_core::backend::timeout(self.limits.request, request).await.unwrap_or(Err(sqlx::Error::PoolTimedOut))
     }
 
-    /// Delivers a message: the claim of the first waiter, that of the second one if there is one, and the name of the
-    /// lock.
     fn deliver(&self, message: &str) {
-        let Some((claims, name)) = message.split_once(' ') else { return };
-        let (first, second) = claims.split_once(',').unwrap_or((claims, ""));
+        let Some([first, second, name]) = read_message(message) else { return };
         for bell in self.state().waiters.get(name).into_iter().flatten() {
             if bell.claim == first {
                 bell.woken.notify_waiters();
@@ -255,4 +252,11 @@ impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns the claim of the first waiter, that of the second one (empty if there is none), and the name of the lock.
+pub(crate) fn read_message(message: &str) -> Option<[&str; 3]> {
+    let (claims, name) = message.split_once(' ')?;
+    let (first, second) = claims.split_once(',').unwrap_or((claims, ""));
+    Some([first, second, name])
 }

@@ -11,31 +11,6 @@ use crate::fixture::Fixture;
 const LONG: Duration = Duration::from_secs(30);
 
 #[tokio::test]
-async fn names_and_labels_may_contain_anything_that_sql_treats_specially() {
-    let fixture = Fixture::start().await;
-    let mut connection = fixture.connection().await;
-    let longest = "ä".repeat(256);
-    for conforming in ["on", "off"] {
-        fixture.server.query(&format!("ALTER ROLE hasp SET standard_conforming_strings = {conforming}")).unwrap();
-        for pooler in [false, true] {
-            let lease = fixture.lease_with(LeaseOptions::new().with_pooler(pooler)).await;
-            for name in
-                ["it's", r"C:\temp\n", "%_", "$1", "{a,b}", "\"", "NULL", "'; DROP TABLE hasp_lease; --", &longest]
-            {
-                let held = acquire(&lease, &claim(name, LONG).with_label(name)).await;
-                let found = lease.inspect(&held.claim.key).await.unwrap();
-                assert_eq!(found.label.as_deref(), Some(name));
-                assert_eq!(lease.list(name).await.unwrap(), std::slice::from_ref(&held.claim.key));
-                lease.release(&held).await.unwrap();
-            }
-            let guard = Locks::new(lease).lock(r"it's C:\temp").unwrap().acquire().await.unwrap();
-            guard.begin_fenced(&mut connection).await.unwrap().commit().await.unwrap();
-            guard.release().await.unwrap();
-        }
-    }
-}
-
-#[tokio::test]
 async fn installations_in_other_schemas_and_with_other_prefixes_are_separate() {
     let fixture = Fixture::start().await;
     fixture.server.query("CREATE SCHEMA \"my locks\"").unwrap();
