@@ -1,7 +1,7 @@
 //! The algorithm of [`Advisory`]: a lock is a number, which the server grants to one session until that one ends.
 //!
-//! 1. **Acquire.** Call `pg_try_advisory_lock` with a hash of the name. The session must hold no other lock, because the
-//!    server grants a lock again to the session that has it. A waiter repeats this step.
+//! 1. **Acquire.** Call `pg_try_advisory_lock` with a hash of the name. The session must hold no other lock, because
+//!    the server grants a lock again to the session that has it. A waiter repeats this step.
 //! 2. **Renew.** Send nothing: the lock has no ttl. So the holder does not learn that its session has ended.
 //! 3. **Release.** Call `pg_advisory_unlock` in the same session.
 //!
@@ -107,8 +107,8 @@ impl SessionLocks {
                 Ok(Release::Released)
             }
             Ok(false) => Ok(Release::NotHeld),
-            // The server has ended the session, and the lock with it. Without a message from the server, the release may
-            // have been applied before the connection was lost.
+            // The server has ended the session, and the lock with it. Without a message from the server, the release
+            // may have been applied before the connection was lost.
             Err(failure) if failure.is_closed() && failure.sqlstate().is_some() => Ok(Release::NotHeld),
             Err(failure) => Err(explain(failure, NAME, "release").with_key(key)),
         }

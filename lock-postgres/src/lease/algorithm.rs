@@ -2,8 +2,8 @@
 //!
 //! Each step is one statement in `src/sql`. Only the server's clock counts.
 //!
-//! 1. **Acquire** (`acquire.sql`). If the lock is released, has ended or is ours already, lock its row FOR UPDATE. Write
-//!    the claim and the end of the lease, and for a new grant a greater token. If there is no row, insert it.
+//! 1. **Acquire** (`acquire.sql`). If the lock is released, has ended or is ours already, lock its row FOR UPDATE.
+//!    Write the claim and the end of the lease, and for a new grant a greater token. If there is no row, insert it.
 //! 2. **Wait.** Otherwise enter the queue, and try again after a message or at the end of the holder's lease.
 //! 3. **Renew** (`renew.sql`). If the claim is still in the row and its lease has not ended, write a later end.
 //! 4. **Release** (`release.sql`). If the claim is still in the row, remove it, and send the first waiter a message.
@@ -148,8 +148,8 @@ impl Table {
                     let must_look = waiter
                         .zip(entered)
                         .is_some_and(|(waiter, (ticket, is_first))| waiter.listen(ticket) && is_first);
-                    // A release at the same moment did not see the new entry, and woke nobody if the queue was empty. So
-                    // look once more. If messages do not arrive yet, the waiter is woken when they do.
+                    // A release at the same moment did not see the new entry, and woke nobody if the queue was empty.
+                    // So look once more. If messages do not arrive yet, the waiter is woken when they do.
                     if !must_look {
                         return Ok(Some(Attempt::Busy { remaining: Some(remaining) }));
                     }

@@ -100,7 +100,11 @@ impl Blockers<'_> {
                 Err(failure) => return Err(failure),
                 Ok(_) if blocker.pid.is_none() => {}
                 Ok(_) => {
-                    tracing::warn!(target: LOG, transaction = %blocker, "a transaction that has outlived its lease is ended");
+                    tracing::warn!(
+                        target: LOG,
+                        transaction = %blocker,
+                        "a transaction that has outlived its lease is ended"
+                    );
                     ending.push(blocker.xid.clone());
                 }
             }

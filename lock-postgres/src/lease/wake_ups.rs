@@ -113,8 +113,8 @@ impl Waiter {
         self.ticket.load(Ordering::Relaxed)
     }
 
-    /// Notes the ticket, makes sure that messages arrive, and returns whether they do already. Call it whenever the lock
-    /// is busy. When the connection is ready, it wakes the waiter, because an earlier message was missed.
+    /// Notes the ticket, makes sure that messages arrive, and returns whether they do already. Call it whenever the
+    /// lock is busy. When the connection is ready, it wakes the waiter, because an earlier message was missed.
     pub(crate) fn listen(&self, ticket: i64) -> bool {
         self.ticket.store(ticket, Ordering::Relaxed);
         self.wake_ups.keep_listening();
