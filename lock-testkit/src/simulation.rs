@@ -9,6 +9,7 @@
 //! | --- | --- |
 //! | [`Clock`], [`rate`] | a clock that runs at its own rate, within the limits that leases allow for |
 //! | [`Network`] | how often a message is late, lost, duplicated or refused |
+//! | [`Run`] | the time, the events and the trace of one run, and the faults of each message |
 //! | [`Hold`], [`Report::judge`] | finds clients that held the lock at once, within their leases |
 //! | [`Simulation`] | runs the seeds; its three assertions are the tests of a world |
 //!
@@ -70,6 +71,7 @@
 mod clock;
 mod network;
 mod report;
+mod run;
 
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -79,6 +81,7 @@ use std::sync::{Mutex, PoisonError};
 pub use clock::{Clock, MILLI, Nanos, nanos, rate, show};
 pub use network::Network;
 pub use report::{Hold, Report};
+pub use run::Run;
 
 /// Runs a world over many seeds, without a flaw or with a flaw `F`.
 #[derive(Clone, Copy, Debug)]
