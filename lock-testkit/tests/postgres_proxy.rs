@@ -64,7 +64,7 @@ async fn a_statement_with_a_lost_reply_is_applied() {
 }
 
 #[tokio::test]
-async fn a_prepared_statement_is_held_by_its_sql_and_its_values_and_applied_although_its_client_has_disconnected() {
+async fn a_statement_held_by_its_sql_and_values_is_applied_after_a_disconnect() {
     let fixture = Fixture::start();
     for value in ["a", "b", "c"] {
         let mut client = fixture.client().await;

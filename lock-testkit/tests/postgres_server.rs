@@ -209,7 +209,7 @@ fn a_server_with_a_certificate_accepts_tls() {
 }
 
 #[test]
-fn an_isolated_replica_misses_commits_until_it_rejoins_and_loses_them_if_it_is_promoted() {
+fn an_isolated_replica_catches_up_on_rejoining_and_loses_commits_on_promotion() {
     let primary = PostgresServer::start().unwrap();
     primary.query("CREATE TABLE a AS SELECT 1 AS b").unwrap();
     let replica = PostgresServer::builder().replica_of(&primary).start().unwrap();

@@ -15,7 +15,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 
 use super::flow::{Direction, Flow, Segments};
-use super::protocol::{Frame, Kind, Part, Protocol, Reply};
+use super::protocol::{Frame, Framing, Kind, Part, Reply};
 use super::rule::{Action, Armed, Rule, Sender};
 use super::tap::{Message, Tap};
 
@@ -166,7 +166,7 @@ struct Connection {
     shared: Arc<Shared>,
     /// The value of [`Shared::silenced`] when the connection was accepted.
     silenced: u64,
-    protocol: Mutex<Box<dyn Protocol<PendingRequest>>>,
+    protocol: Mutex<Box<dyn Framing<PendingRequest>>>,
     /// Has a receiver for each held request without a reply.
     held_requests: watch::Sender<()>,
 }

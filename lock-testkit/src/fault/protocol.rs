@@ -22,7 +22,7 @@ use super::flow::Direction;
 /// belongs to which request. It does no I/O. The proxy passes it every frame, in order for each direction.
 ///
 /// `T` is a value that the caller attaches to a request, and gets back with its reply.
-pub(super) trait Protocol<T>: Send {
+pub(super) trait Framing<T>: Send {
     /// Removes the first complete frame from the received bytes of a direction.
     fn split(&mut self, direction: Direction, received: &mut BytesMut) -> io::Result<Option<Frame>>;
 

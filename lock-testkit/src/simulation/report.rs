@@ -53,7 +53,7 @@ impl Report {
 }
 
 #[test]
-fn holds_that_overlap_or_begin_past_their_deadline_are_faults_and_those_that_touch_are_not() {
+fn overlapping_and_late_holds_are_faults_but_touching_ones_are_not() {
     let hold = |holder, from, until| Hold { from, until, holder };
     let mut report = Report::default();
     report.judge("actor", vec![hold(1, 10, 20), hold(0, 0, 10), hold(2, 20, 30)]);

@@ -4,7 +4,7 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 
 use super::http2::Http2;
-use super::{Frame, Part, Protocol, Reply};
+use super::{Frame, Framing, Part, Reply};
 use crate::fault::flow::Direction;
 
 /// The greatest nesting depth at which strings are found. The key of a transaction within a transaction is at a depth
@@ -33,7 +33,7 @@ impl<T> Etcd<T> {
     }
 }
 
-impl<T: Send> Protocol<T> for Etcd<T> {
+impl<T: Send> Framing<T> for Etcd<T> {
     fn split(&mut self, direction: Direction, received: &mut BytesMut) -> io::Result<Option<Frame>> {
         let Some(mut frame) = (match direction {
             Direction::ToServer => self.to_server.split(received)?,

@@ -1,4 +1,4 @@
-use super::Protocol;
+use super::Framing;
 use super::etcd::Etcd;
 use super::opaque::Opaque;
 use super::postgres::Postgres;
@@ -19,7 +19,7 @@ pub(crate) enum Kind {
 
 impl Kind {
     /// The state for a new connection.
-    pub(in crate::fault) fn begin<T: Send + 'static>(self) -> Box<dyn Protocol<T>> {
+    pub(in crate::fault) fn begin<T: Send + 'static>(self) -> Box<dyn Framing<T>> {
         match self {
             Self::Opaque => Box::new(Opaque),
             Self::Turns => Box::new(Turns::new()),

@@ -3,7 +3,7 @@ use std::{io, iter, mem};
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::{Frame, Part, Protocol, Reply, invalid};
+use super::{Frame, Framing, Part, Reply, invalid};
 use crate::fault::flow::Direction;
 
 /// The longest message that the proxy accepts. The server accepts 1 GB. The first letters of another protocol, read as
@@ -67,7 +67,7 @@ impl<T> Postgres<T> {
     }
 }
 
-impl<T: Send> Protocol<T> for Postgres<T> {
+impl<T: Send> Framing<T> for Postgres<T> {
     fn split(&mut self, direction: Direction, received: &mut BytesMut) -> io::Result<Option<Frame>> {
         match direction {
             Direction::ToServer if self.opening != Opening::Done => self.split_opening(received),

@@ -3,7 +3,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Frame, Part, Protocol, Reply};
+use super::{Frame, Framing, Part, Reply};
 use crate::fault::flow::Direction;
 use crate::resp;
 
@@ -43,7 +43,7 @@ impl<T> Resp<T> {
     }
 }
 
-impl<T: Send> Protocol<T> for Resp<T> {
+impl<T: Send> Framing<T> for Resp<T> {
     fn split(&mut self, direction: Direction, received: &mut BytesMut) -> io::Result<Option<Frame>> {
         let Some(bytes) = resp::split_frame(received)? else { return Ok(None) };
         let part = match direction {
@@ -180,7 +180,7 @@ mod tests {
 
     /// The single frame in these bytes.
     fn only(direction: Direction, bytes: &[u8]) -> Frame {
-        Protocol::<usize>::split(&mut Resp::new(), direction, &mut BytesMut::from(bytes)).unwrap().unwrap()
+        Framing::<usize>::split(&mut Resp::new(), direction, &mut BytesMut::from(bytes)).unwrap().unwrap()
     }
 
     #[test]

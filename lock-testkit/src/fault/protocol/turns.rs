@@ -2,7 +2,7 @@ use std::io;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Frame, Part, Protocol, Reply};
+use super::{Frame, Framing, Part, Reply};
 use crate::fault::flow::Direction;
 
 /// An unknown protocol in which client and server take turns. The bytes that arrive together from a client are a
@@ -16,7 +16,7 @@ impl<T> Turns<T> {
     }
 }
 
-impl<T: Send> Protocol<T> for Turns<T> {
+impl<T: Send> Framing<T> for Turns<T> {
     fn split(&mut self, direction: Direction, received: &mut BytesMut) -> io::Result<Option<Frame>> {
         let bytes = received.split().freeze();
         let part = match direction {

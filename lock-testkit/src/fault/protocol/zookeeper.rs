@@ -3,7 +3,7 @@ use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::{Frame, Part, Protocol, Reply, invalid};
+use super::{Frame, Framing, Part, Reply, invalid};
 use crate::fault::flow::Direction;
 
 /// The longest frame that the proxy accepts. A server accepts 1 MB by default (`jute.maxbuffer`). The first four
@@ -40,7 +40,7 @@ impl<T> ZooKeeper<T> {
     }
 }
 
-impl<T: Send> Protocol<T> for ZooKeeper<T> {
+impl<T: Send> Framing<T> for ZooKeeper<T> {
     fn split(&mut self, direction: Direction, received: &mut BytesMut) -> io::Result<Option<Frame>> {
         if self.is_command && !received.is_empty() {
             return Ok(Some(Frame { lane: 0, bytes: received.split().freeze(), part: Part::Other }));
