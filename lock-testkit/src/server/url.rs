@@ -1,15 +1,10 @@
-use std::fmt::Write as _;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Encodes a password for a URL.
 pub(crate) fn percent_encoded(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            write!(encoded, "%{byte:02X}").expect("writing to a string does not fail");
-        }
-        encoded
-    })
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 #[cfg(test)]
@@ -18,6 +13,6 @@ mod tests {
 
     #[test]
     fn a_password_is_encoded_for_a_url() {
-        assert_eq!(percent_encoded("a:b@c/%é"), "a%3Ab%40c%2F%25%C3%A9");
+        assert_eq!(percent_encoded("a:b@c/%é-._~"), "a%3Ab%40c%2F%25%C3%A9-._~");
     }
 }
