@@ -164,7 +164,7 @@ impl Client {
             }
             Input::Timer { phase, .. } if phase != self.phase_number => {}
             Input::Timer { timer: Timer::Acquire, .. } => {
-                if net.now >= net.plan.faults_end {
+                if net.run.now() >= net.plan.faults_end {
                     self.end_claim(None, net);
                 } else {
                     self.enter(Phase::Acquiring);
@@ -224,7 +224,7 @@ impl Client {
         let new_verdict = verdict.filter(|_| !std::mem::replace(&mut open.is_decided, verdict.is_some()));
         self.undo(round, is_flawed_win, net);
         if let Some(verdict) = new_verdict {
-            net.note(|| format!("client {}: round {round} is {verdict:?}", self.number));
+            net.run.note(|| format!("client {}: round {round} is {verdict:?}", self.number));
             self.decided(round, verdict, net);
         }
         self.remove_if_ended(round);
@@ -255,7 +255,7 @@ impl Client {
             (Purpose::Acquire, Phase::Acquiring, Verdict::Won) => self.hold(round, 0, net),
             (Purpose::Mint { won_by, token, .. }, Phase::Acquiring, verdict) => {
                 if verdict == Verdict::Won {
-                    self.tokens.push((net.now, token));
+                    self.tokens.push((net.run.now(), token));
                     self.hold(won_by, token, net);
                 } else {
                     self.rounds.get_mut(&won_by).expect("the round waits for its token").state.revoke();
@@ -299,17 +299,17 @@ impl Client {
 
     /// Pauses before the client wants the lock again, or ends if the faults have ended.
     fn rest(&mut self, net: &mut Net) {
-        if net.now >= net.plan.faults_end {
+        if net.run.now() >= net.plan.faults_end {
             self.enter(Phase::Done);
             return;
         }
         self.enter(Phase::Idle);
-        let pause = net.plan.ttl.mul_f64(net.rng.f64() / 2.0);
+        let pause = net.plan.ttl.mul_f64(net.run.rng().f64() / 2.0);
         self.set_timer(pause, Timer::Acquire, net);
     }
 
     fn try_again(&mut self, pause: Duration, net: &mut Net) {
-        if net.rng.u8(..50) == 0 {
+        if net.run.rng().u8(..50) == 0 {
             self.end_claim(None, net);
             return;
         }
@@ -398,7 +398,7 @@ impl Client {
     }
 
     fn schedule(&self, moment: Moment, input: Input, net: &mut Net) {
-        net.schedule(self.clock.when(self.reading(moment)), Event::Client(self.number, input));
+        net.run.schedule(self.clock.when(self.reading(moment)), Event::Client(self.number, input));
     }
 
     fn claim(&self) -> u64 {
@@ -406,7 +406,7 @@ impl Client {
     }
 
     fn now(&self, net: &Net) -> Moment {
-        self.origin.saturating_add(Duration::from_nanos(self.clock.reading(net.now).unsigned_abs()))
+        self.origin.saturating_add(Duration::from_nanos(self.clock.reading(net.run.now()).unsigned_abs()))
     }
 
     fn reading(&self, moment: Moment) -> Nanos {

@@ -1,10 +1,8 @@
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::time::Duration;
 
 use fastrand::Rng;
 use lock_core::{Effect, Moment};
-use lock_testkit::simulation::{Nanos, show};
+use lock_testkit::simulation::Run;
 
 use super::node::{Answer, Request};
 use super::plan::{Fault, Plan};
@@ -14,14 +12,7 @@ use crate::round::Reply;
 #[derive(Debug)]
 pub(super) struct Net {
     pub(super) plan: Plan,
-    pub(super) now: Nanos,
-    pub(super) rng: Rng,
-    /// All events, in the order in which they were scheduled.
-    events: Vec<Event>,
-    /// The times and indices of the events that are still to happen. Events of the same time happen in the order in
-    /// which they were scheduled.
-    due: BinaryHeap<Reverse<(Nanos, usize)>>,
-    trace: Option<Vec<String>>,
+    pub(super) run: Run<Event>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -87,40 +78,27 @@ pub(super) enum Timer {
 
 impl Net {
     pub(super) fn new(plan: Plan, rng: Rng, traced: bool) -> Self {
-        let trace = traced.then(|| vec![format!("{plan:?}")]);
-        let mut net = Self { plan, now: 0, rng, events: Vec::new(), due: BinaryHeap::new(), trace };
-        for (at, fault) in std::mem::take(&mut net.plan.faults) {
-            net.schedule(at, Event::Fault(fault));
+        let mut run = Run::new(rng, plan.network.clone(), plan.faults_end, traced);
+        run.note(|| format!("{plan:?}"));
+        for &(at, fault) in &plan.faults {
+            run.schedule(at, Event::Fault(fault));
         }
-        net
-    }
-
-    /// The next event. Advances the time to it.
-    pub(super) fn next(&mut self) -> Option<Event> {
-        let Reverse((at, event)) = self.due.pop()?;
-        self.now = at;
-        Some(self.events[event])
-    }
-
-    pub(super) fn schedule(&mut self, at: Nanos, event: Event) {
-        self.due.push(Reverse((at.max(self.now), self.events.len())));
-        self.events.push(event);
+        Self { plan, run }
     }
 
     /// Sends a request to a node.
     pub(super) fn send(&mut self, node: usize, message: Message) {
-        self.note(|| format!("client {} to node {node}: {:?}", message.client, message.request));
-        if self.happens(self.plan.network.refused) {
+        self.run.note(|| format!("client {} to node {node}: {:?}", message.client, message.request));
+        if self.run.refuses() {
             self.reply(node, message, Reply::Failed(Effect::None), Answer::default());
             return;
         }
-        if self.happens(self.plan.network.doubled) {
-            let at = self.now + self.rng.i64(self.plan.network.long_delay.clone());
-            self.schedule(at, Event::Request { node, message: Message { round: None, is_copy: true, ..message } });
+        if self.run.doubles() {
+            let at = self.run.now() + self.run.rng().i64(self.plan.network.long_delay.clone());
+            self.run.schedule(at, Event::Request { node, message: Message { round: None, is_copy: true, ..message } });
         }
         if self.passes(node, message) {
-            let at = self.arrival(message.client);
-            self.schedule(at, Event::Request { node, message });
+            self.transmit(message.client, Event::Request { node, message });
         }
     }
 
@@ -129,49 +107,31 @@ impl Net {
         if let Some(round) = message.round
             && self.passes(node, message)
         {
-            let at = self.arrival(message.client);
             let input = match message.request {
                 Request::Release { .. } => Input::Released { round, node, has_deleted: reply == Reply::Yes },
                 _ => Input::Reply { round, node, reply, answer },
             };
-            self.schedule(at, Event::Client(message.client, input));
+            self.transmit(message.client, Event::Client(message.client, input));
         }
-    }
-
-    pub(super) fn note(&mut self, note: impl FnOnce() -> String) {
-        if let Some(trace) = &mut self.trace {
-            trace.push(format!("{} {}", show(self.now), note()));
-        }
-    }
-
-    pub(super) fn into_trace(self) -> Vec<String> {
-        self.trace.unwrap_or_default()
     }
 
     /// Whether the message, or its reply, gets through.
     fn passes(&mut self, node: usize, message: Message) -> bool {
         let blackouts = &self.plan.clients[message.client].blackouts;
         let is_renewal = matches!(message.request, Request::Renew { .. });
-        let is_blocked = self.now < self.plan.faults_end
-            && blackouts.iter().any(|blackout| {
-                blackout.time.contains(&self.now)
-                    && blackout.nodes >> node & 1 == 1
-                    && (is_renewal || !blackout.only_renewals)
-            });
-        let lost = is_blocked || self.happens(self.plan.network.lost);
+        let is_blocked = blackouts.iter().any(|blackout| {
+            blackout.time.contains(&self.run.now())
+                && blackout.nodes >> node & 1 == 1
+                && (is_renewal || !blackout.only_renewals)
+        });
+        let lost = self.run.loses(is_blocked);
         if lost {
-            self.note(|| format!("lost between client {} and node {node}: {:?}", message.client, message.request));
+            self.run.note(|| format!("lost between client {} and node {node}: {:?}", message.client, message.request));
         }
         !lost
     }
 
-    fn arrival(&mut self, client: usize) -> Nanos {
-        let delayed = self.happens(self.plan.network.delayed);
-        let delay = if delayed { &self.plan.network.long_delay } else { &self.plan.clients[client].delay };
-        self.now + self.rng.i64(delay.clone())
-    }
-
-    fn happens(&mut self, chance: f64) -> bool {
-        self.now < self.plan.faults_end && self.rng.f64() < chance
+    fn transmit(&mut self, client: usize, arrival: Event) {
+        self.run.transmit(self.plan.clients[client].delay.clone(), arrival);
     }
 }

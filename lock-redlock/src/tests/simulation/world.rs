@@ -30,17 +30,14 @@ impl World {
     }
 
     pub(super) fn run(mut self) -> Report {
-        while let Some(event) = self.net.next() {
-            if self.net.now > self.net.plan.end {
-                break;
-            }
+        while let Some(event) = self.net.run.advance(self.net.plan.end) {
             match event {
                 Event::Fault(fault) => self.inject(fault),
                 Event::Request { node, message } => self.deliver(node, message),
                 Event::Client(number, input) => {
                     let client = &mut self.clients[number];
-                    match client.paused_until(self.net.now) {
-                        Some(until) => self.net.schedule(until, event),
+                    match client.paused_until(self.net.run.now()) {
+                        Some(until) => self.net.run.schedule(until, event),
                         None => client.handle(input, &mut self.net),
                     }
                 }
@@ -52,39 +49,39 @@ impl World {
     fn deliver(&mut self, node: usize, message: Message) {
         let Message { client, request, is_copy, .. } = message;
         let is_restoring = matches!(request, Request::Restore { .. } | Request::Inspect { .. });
-        if is_restoring && self.net.plan.has_forced_releases && self.net.rng.u8(..8) == 0 {
+        if is_restoring && self.net.plan.has_forced_releases && self.net.run.rng().u8(..8) == 0 {
             self.force_release(client, request.claim());
         }
         // A late vote of the acquisition can outlast a forced release, and a node cannot tell a copy from its original.
         // Without them, only a restoration can revive the lock.
         let is_excluded =
             (is_copy || matches!(request, Request::Acquire { .. })) && self.forced.contains(&request.claim());
-        if is_excluded || self.net.now < self.nodes[node].down_until {
-            self.net.note(|| format!("node {node} does not get {request:?}"));
+        if is_excluded || self.net.run.now() < self.nodes[node].down_until {
+            self.net.run.note(|| format!("node {node} does not get {request:?}"));
             return;
         }
-        let answer = self.nodes[node].apply(self.net.now, request);
+        let answer = self.nodes[node].apply(self.net.run.now(), request);
         let reply = if answer.is_some() { Reply::Yes } else { Reply::No };
-        self.net.note(|| format!("node {node} to client {client}: {request:?}: {reply:?}"));
+        self.net.run.note(|| format!("node {node} to client {client}: {request:?}: {reply:?}"));
         self.net.reply(node, message, reply, answer.unwrap_or_default());
     }
 
     /// Deletes the votes of a holder on a bare majority of the nodes.
     fn force_release(&mut self, client: usize, claim: u64) {
-        if !self.clients[client].force_release(claim, self.net.now) {
+        if !self.clients[client].force_release(claim, self.net.run.now()) {
             return;
         }
         let mut nodes: Vec<_> = (0..self.nodes.len()).collect();
-        self.net.rng.shuffle(&mut nodes);
+        self.net.run.rng().shuffle(&mut nodes);
         nodes.truncate(majority(nodes.len()));
-        self.net.note(|| format!("claim {claim} is released by force on the nodes {nodes:?}"));
+        self.net.run.note(|| format!("claim {claim} is released by force on the nodes {nodes:?}"));
         nodes.into_iter().for_each(|node| self.nodes[node].delete(claim));
         self.forced.push(claim);
     }
 
     fn inject(&mut self, fault: Fault) {
-        self.net.note(|| format!("{fault:?}"));
-        let now = self.net.now;
+        self.net.run.note(|| format!("{fault:?}"));
+        let now = self.net.run.now();
         match fault {
             Fault::Pause { client, during } => self.clients[client].pause(now + during),
             Fault::ClientJump { client, by } => self.clients[client].clock.step(now, by),
@@ -121,7 +118,7 @@ impl World {
             holds.extend(client.holds.iter().map(|&(from, until)| Hold { from, until, holder }));
         }
         report.judge("client", holds);
-        report.trace = self.net.into_trace();
+        report.trace = self.net.run.into_trace();
         report
     }
 }

@@ -122,7 +122,7 @@ impl Client {
     /// Ends the client's process without a release, and starts another one.
     pub(super) fn crash(&mut self, net: &mut Net) {
         if let Phase::Holding(hold) = &self.phase {
-            self.holds.push(self.held(hold, net.now));
+            self.holds.push(self.held(hold, net.run.now()));
         }
         self.requests.clear();
         self.releases.clear();
@@ -256,7 +256,7 @@ impl Client {
             return self.subscribe(net);
         }
         self.ticket = ticket;
-        let pause = place.pause(net.plan.options.heartbeat, net.rng.f64());
+        let pause = place.pause(net.plan.options.heartbeat, net.run.rng().f64());
         let pause = if self.claim.listens || place.is_unfinished { pause } else { net.plan.poll_interval };
         self.set_timer(pause, Timer::Ask, net);
         self.consider(net);
@@ -302,17 +302,17 @@ impl Client {
             return self.end_claim(net);
         }
         if deadline <= self.now(net) {
-            net.note(|| format!("client {} gets its grant after the deadline", self.number));
+            net.run.note(|| format!("client {} gets its grant after the deadline", self.number));
             self.release(net);
             self.new_claim(net);
             return self.try_later(net);
         }
-        net.note(|| {
+        net.run.note(|| {
             format!("client {} holds with {token} until {:?} of its clock", self.number, self.reading(deadline))
         });
-        self.enter(Phase::Holding(Hold { since: net.now, token, deadline }));
-        let work = net.plan.clients[self.number].longest_hold.mul_f64(net.rng.f64());
-        let left = Duration::from_nanos((net.plan.faults_end - net.now).max(0).unsigned_abs());
+        self.enter(Phase::Holding(Hold { since: net.run.now(), token, deadline }));
+        let work = net.plan.clients[self.number].longest_hold.mul_f64(net.run.rng().f64());
+        let left = Duration::from_nanos((net.plan.faults_end - net.run.now()).max(0).unsigned_abs());
         self.set_timer(work.min(left), Timer::WorkDone, net);
         self.set_timer_at(deadline, Timer::Deadline, net);
         if self.is_renewed {
@@ -346,8 +346,8 @@ impl Client {
 
     fn end_hold(&mut self, net: &mut Net) {
         let Phase::Holding(hold) = &self.phase else { return };
-        self.holds.push(self.held(hold, net.now));
-        net.note(|| format!("client {} ends its hold", self.number));
+        self.holds.push(self.held(hold, net.run.now()));
+        net.run.note(|| format!("client {} ends its hold", self.number));
         self.end_claim(net);
     }
 
@@ -391,15 +391,15 @@ impl Client {
     /// Pauses before the client wants the lock again, or ends if the faults have ended.
     fn rest(&mut self, net: &mut Net) {
         self.new_claim(net);
-        if net.now >= net.plan.faults_end {
+        if net.run.now() >= net.plan.faults_end {
             self.enter(Phase::Done);
             return;
         }
         self.enter(Phase::Idle);
-        let pause = net.plan.clients[self.number].longest_hold.mul_f64(net.rng.f64());
+        let pause = net.plan.clients[self.number].longest_hold.mul_f64(net.run.rng().f64());
         self.set_timer(pause, Timer::Acquire, net);
-        if net.rng.u8(..8) == 0 {
-            let patience = pause + net.plan.ttl.mul_f64(net.rng.f64());
+        if net.run.rng().u8(..8) == 0 {
+            let patience = pause + net.plan.ttl.mul_f64(net.run.rng().f64());
             self.schedule(self.now(net).saturating_add(patience), Input::Cancel { claim: self.claim.claim }, net);
         }
     }
@@ -407,7 +407,7 @@ impl Client {
     fn new_claim(&mut self, net: &mut Net) {
         self.next_claim += 1;
         self.claim.claim = self.next_claim * 10 + u32::try_from(self.number).expect("there are few clients");
-        self.is_renewed = net.rng.u8(..4) > 0;
+        self.is_renewed = net.run.rng().u8(..4) > 0;
         self.ticket = 0;
         self.is_uncertain = false;
     }
@@ -444,11 +444,11 @@ impl Client {
     }
 
     fn schedule(&self, moment: Moment, input: Input, net: &mut Net) {
-        net.schedule(self.clock.when(self.reading(moment)), Event::Client(self.number, input));
+        net.run.schedule(self.clock.when(self.reading(moment)), Event::Client(self.number, input));
     }
 
     fn now(&self, net: &Net) -> Moment {
-        self.origin.saturating_add(Duration::from_nanos(self.clock.reading(net.now).unsigned_abs()))
+        self.origin.saturating_add(Duration::from_nanos(self.clock.reading(net.run.now()).unsigned_abs()))
     }
 
     fn reading(&self, moment: Moment) -> Nanos {

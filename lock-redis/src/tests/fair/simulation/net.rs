@@ -1,10 +1,6 @@
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-use std::ops::Range;
-
 use fastrand::Rng;
 use lock_core::Effect;
-use lock_testkit::simulation::{Nanos, show};
+use lock_testkit::simulation::Run;
 
 use super::plan::{Fault, Plan};
 use crate::tests::fair::model::{Answer, Entry, Freed};
@@ -13,16 +9,9 @@ use crate::tests::fair::model::{Answer, Entry, Freed};
 #[derive(Debug)]
 pub(super) struct Net {
     pub(super) plan: Plan,
-    pub(super) now: Nanos,
-    pub(super) rng: Rng,
+    pub(super) run: Run<Event>,
     /// The number of each client's connection for hand-overs. If the client has only one, requests use it too.
     pub(super) connections: Vec<u32>,
-    /// All events, in the order in which they were scheduled.
-    events: Vec<Event>,
-    /// The times and indices of the events that are still to happen. Events of the same time happen in the order in
-    /// which they were scheduled.
-    due: BinaryHeap<Reverse<(Nanos, usize)>>,
-    trace: Option<Vec<String>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -127,43 +116,28 @@ pub(super) enum Timer {
 
 impl Net {
     pub(super) fn new(plan: Plan, rng: Rng, traced: bool) -> Self {
-        let trace = traced.then(|| vec![format!("{plan:?}")]);
-        let connections = vec![0; plan.clients.len()];
-        let (events, due) = (Vec::new(), BinaryHeap::new());
-        let mut net = Self { plan, now: 0, rng, connections, events, due, trace };
-        for (at, fault) in std::mem::take(&mut net.plan.faults) {
-            net.schedule(at, Event::Fault(fault));
+        let mut run = Run::new(rng, plan.network.clone(), plan.faults_end, traced);
+        run.note(|| format!("{plan:?}"));
+        for &(at, fault) in &plan.faults {
+            run.schedule(at, Event::Fault(fault));
         }
-        net
-    }
-
-    /// The next event. Advances the time to it.
-    pub(super) fn next(&mut self) -> Option<Event> {
-        let Reverse((at, event)) = self.due.pop()?;
-        self.now = at;
-        Some(self.events[event])
-    }
-
-    pub(super) fn schedule(&mut self, at: Nanos, event: Event) {
-        self.due.push(Reverse((at.max(self.now), self.events.len())));
-        self.events.push(event);
+        Self { connections: vec![0; plan.clients.len()], plan, run }
     }
 
     /// Sends a request to the server.
     pub(super) fn send(&mut self, message: Message) {
         let Message { client, request, .. } = message;
-        self.note(|| format!("client {client} sends {request:?}"));
-        if self.happens(self.plan.network.refused) {
+        self.run.note(|| format!("client {client} sends {request:?}"));
+        if self.run.refuses() {
             self.reply(message, Reply::Failed(Effect::None));
             return;
         }
-        if self.happens(self.plan.network.doubled) {
-            let at = self.now + self.rng.i64(self.plan.network.long_delay.clone());
-            self.schedule(at, Event::Request(Message { number: None, ..message }));
+        if self.run.doubles() {
+            let at = self.run.now() + self.run.rng().i64(self.plan.network.long_delay.clone());
+            self.run.schedule(at, Event::Request(Message { number: None, ..message }));
         }
         if self.passes(client, false) {
-            let at = self.arrival(client);
-            self.schedule(at, Event::Request(message));
+            self.transmit(client, Event::Request(message));
         }
     }
 
@@ -178,7 +152,7 @@ impl Net {
 
     /// Tells a client that it has the lock.
     pub(super) fn push(&mut self, client: usize, connection: u32, hand_over: HandOver) {
-        if self.happens(self.plan.network.doubled) {
+        if self.run.doubles() {
             self.deliver(client, connection, Input::HandOver(hand_over));
         }
         if self.passes(client, true) {
@@ -192,8 +166,8 @@ impl Net {
         self.connections[client] += 1;
         let plan = &self.plan.clients[client];
         let delay = if plan.has_two_connections { &self.plan.network.long_delay } else { &plan.delay };
-        let at = self.now + self.rng.i64(delay.clone());
-        self.schedule(at, Event::Client(client, Input::Disconnected));
+        let at = self.run.now() + self.run.rng().i64(delay.clone());
+        self.run.schedule(at, Event::Client(client, Input::Disconnected));
         ended
     }
 
@@ -202,42 +176,24 @@ impl Net {
         self.plan.clients[client].has_two_connections || self.connections[client] == connection
     }
 
-    pub(super) fn note(&mut self, note: impl FnOnce() -> String) {
-        if let Some(trace) = &mut self.trace {
-            trace.push(format!("{} {}", show(self.now), note()));
-        }
-    }
-
-    pub(super) fn into_trace(self) -> Vec<String> {
-        self.trace.unwrap_or_default()
-    }
-
     fn deliver(&mut self, client: usize, connection: u32, input: Input) {
-        let at = self.arrival(client);
-        self.schedule(at, Event::Arrival { client, connection, input });
+        self.transmit(client, Event::Arrival { client, connection, input });
     }
 
     /// Whether a message between the client and the server gets through.
     fn passes(&mut self, client: usize, is_hand_over: bool) -> bool {
         let blackouts = &self.plan.clients[client].blackouts;
-        let is_blocked = self.now < self.plan.faults_end
-            && blackouts
-                .iter()
-                .any(|blackout| blackout.time.contains(&self.now) && (is_hand_over || !blackout.only_hand_overs));
-        let lost = is_blocked || self.happens(self.plan.network.lost);
+        let is_blocked = blackouts
+            .iter()
+            .any(|blackout| blackout.time.contains(&self.run.now()) && (is_hand_over || !blackout.only_hand_overs));
+        let lost = self.run.loses(is_blocked);
         if lost {
-            self.note(|| format!("a message between client {client} and the server is lost"));
+            self.run.note(|| format!("a message between client {client} and the server is lost"));
         }
         !lost
     }
 
-    fn arrival(&mut self, client: usize) -> Nanos {
-        let delayed = self.happens(self.plan.network.delayed);
-        let delay: &Range<_> = if delayed { &self.plan.network.long_delay } else { &self.plan.clients[client].delay };
-        self.now + self.rng.i64(delay.clone())
-    }
-
-    fn happens(&mut self, chance: f64) -> bool {
-        self.now < self.plan.faults_end && self.rng.f64() < chance
+    fn transmit(&mut self, client: usize, arrival: Event) {
+        self.run.transmit(self.plan.clients[client].delay.clone(), arrival);
     }
 }

@@ -40,10 +40,7 @@ impl World {
     }
 
     pub(super) fn run(mut self) -> Report {
-        while let Some(event) = self.net.next() {
-            if self.net.now > self.net.plan.end {
-                break;
-            }
+        while let Some(event) = self.net.run.advance(self.net.plan.end) {
             match event {
                 Event::Fault(fault) => self.inject(fault),
                 Event::Request(message) => self.serve(message),
@@ -55,13 +52,13 @@ impl World {
                     let is_hand_over = matches!(input, Input::HandOver(_));
                     let is_noticed = is_hand_over && self.clients[client].connection() != connection;
                     if self.net.is_open(client, connection) && !is_noticed {
-                        self.net.schedule(self.net.now, Event::Client(client, input));
+                        self.net.run.schedule(self.net.run.now(), Event::Client(client, input));
                     }
                 }
                 Event::Client(number, input) => {
                     let client = &mut self.clients[number];
-                    match client.stopped_until(self.net.now) {
-                        Some(until) => self.net.schedule(until, event),
+                    match client.stopped_until(self.net.run.now()) {
+                        Some(until) => self.net.run.schedule(until, event),
                         None => client.handle(input, &mut self.net),
                     }
                 }
@@ -73,11 +70,11 @@ impl World {
     /// Runs a request on the server.
     fn serve(&mut self, message: Message) {
         let Message { client, connection, request, .. } = message;
-        if self.net.now < self.down_until || !self.net.is_open(client, connection) {
+        if self.net.run.now() < self.down_until || !self.net.is_open(client, connection) {
             return;
         }
         // In microseconds, and long after the clock's beginning.
-        let now = 1_000_000_000_000 + self.server_clock.reading(self.net.now) / 1_000;
+        let now = 1_000_000_000_000 + self.server_clock.reading(self.net.run.now()) / 1_000;
         self.server.begin(now);
         self.referee.before(&self.server, &request, now);
         let reply = match request {
@@ -90,11 +87,11 @@ impl World {
             }
             Request::Subscribe => Reply::Failed(Effect::Unknown),
         };
-        self.net.note(|| format!("server to client {client}: {request:?}: {reply:?}"));
+        self.net.run.note(|| format!("server to client {client}: {request:?}: {reply:?}"));
         self.referee.after(&self.server, now);
         if let Some((woken, (_, token))) = self.server.woken.zip(self.server.granted) {
             let (to, hand_over) = (woken.client, HandOver { claim: woken.claim, token });
-            self.net.note(|| format!("server to client {to}: {hand_over:?}"));
+            self.net.run.note(|| format!("server to client {to}: {hand_over:?}"));
             if let Some(connection) = self.server.subscribed[to] {
                 self.net.push(to, connection, hand_over);
             }
@@ -103,21 +100,21 @@ impl World {
     }
 
     fn inject(&mut self, fault: Fault) {
-        self.net.note(|| format!("{fault:?}"));
-        let now = self.net.now;
+        self.net.run.note(|| format!("{fault:?}"));
+        let now = self.net.run.now();
         match fault {
             Fault::Stop { client, during } => self.clients[client].stop(now + during),
             Fault::ClientJump { client, by } => self.clients[client].clock.step(now, by),
             Fault::Crash { client } => {
                 // The kernel closes the socket.
                 let connection = self.net.disconnect(client);
-                self.net.schedule(now, Event::ConnectionEnded { client, connection });
+                self.net.run.schedule(now, Event::ConnectionEnded { client, connection });
                 self.referee.ended(self.clients[client].claim());
                 self.clients[client].crash(&mut self.net);
             }
             Fault::Disconnect { client, noticed_after } => {
                 let connection = self.net.disconnect(client);
-                self.net.schedule(now + noticed_after, Event::ConnectionEnded { client, connection });
+                self.net.run.schedule(now + noticed_after, Event::ConnectionEnded { client, connection });
             }
             Fault::Outage { during } => self.down_until = self.down_until.max(now + during),
             Fault::RestartEmpty { during } => {
@@ -143,7 +140,7 @@ impl World {
             .enumerate()
             .flat_map(|(holder, client)| client.holds.iter().map(move |held| (holder, *held)));
         self.referee.judge(&holds.collect::<Vec<_>>(), &mut report);
-        report.trace = self.net.into_trace();
+        report.trace = self.net.run.into_trace();
         report
     }
 }

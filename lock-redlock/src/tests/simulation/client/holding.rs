@@ -15,12 +15,12 @@ impl Client {
         let open = &self.rounds[&won_by];
         let deadline = self.deadline_of(open, open.ttl, net);
         let (sent_at, ttl) = (open.sent_at, open.ttl);
-        net.note(|| format!("client {} holds until {:?} of its clock", self.number, self.reading(deadline)));
+        net.run.note(|| format!("client {} holds until {:?} of its clock", self.number, self.reading(deadline)));
         let hold =
-            Hold { since: net.now, deadline, ttl, longest: ttl, won_by, token, is_renewing: false, forced: None };
+            Hold { since: net.run.now(), deadline, ttl, longest: ttl, won_by, token, is_renewing: false, forced: None };
         self.enter(Phase::Holding(hold));
-        let work = net.plan.ttl.mul_f64(net.rng.f64() * 3.0);
-        let left = Duration::from_nanos((net.plan.faults_end - net.now).max(0).unsigned_abs());
+        let work = net.plan.ttl.mul_f64(net.run.rng().f64() * 3.0);
+        let left = Duration::from_nanos((net.plan.faults_end - net.run.now()).max(0).unsigned_abs());
         self.set_timer(work.min(left), Timer::WorkDone, net);
         self.set_timer_at(deadline, Timer::Deadline, net);
         self.set_timer_at(sent_at.saturating_add(ttl / 3), Timer::Renew, net);
@@ -32,9 +32,9 @@ impl Client {
             return;
         }
         hold.is_renewing = true;
-        if net.rng.u8(..6) == 0 {
+        if net.run.rng().u8(..6) == 0 {
             // In one of six cases, extend the lease by a random ttl.
-            hold.ttl = net.plan.ttl.mul_f64(0.5 + net.rng.f64() * 1.5);
+            hold.ttl = net.plan.ttl.mul_f64(0.5 + net.run.rng().f64() * 1.5);
         }
         hold.longest = hold.longest.max(hold.ttl);
         let (ttl, longest, round) = (hold.ttl, hold.longest, hold.won_by);
@@ -56,7 +56,7 @@ impl Client {
         self.has_revived |= hold.forced.is_some_and(|(_, first_round)| first_round <= round);
         let (deadline, token) = (hold.deadline, hold.token);
         self.has_lease(round, token, net);
-        net.note(|| format!("client {} holds until {:?} of its clock", self.number, self.reading(deadline)));
+        net.run.note(|| format!("client {} holds until {:?} of its clock", self.number, self.reading(deadline)));
         self.set_timer_at(deadline, Timer::Deadline, net);
         self.set_timer_at(next, Timer::Renew, net);
     }
@@ -73,7 +73,7 @@ impl Client {
     /// Releases the lock, even if it may already be lost.
     pub(super) fn end_hold(&mut self, net: &mut Net) {
         let Phase::Holding(hold) = &self.phase else { return };
-        let until = self.clock.when(self.reading(hold.deadline)).min(net.now);
+        let until = self.clock.when(self.reading(hold.deadline)).min(net.run.now());
         // A forced release breaks the lock on purpose.
         self.holds.push((hold.since, hold.forced.map_or(until, |(at, _)| until.min(at))));
         let won_by = hold.won_by;
@@ -83,7 +83,7 @@ impl Client {
             open.releasing = (0..net.plan.nodes.len()).collect();
             won_by
         });
-        net.note(|| format!("client {} ends its hold", self.number));
+        net.run.note(|| format!("client {} ends its hold", self.number));
         if let Some(round) = open {
             let limit = self.now(net).saturating_add(net.plan.request_limit);
             self.schedule(limit, Input::ReleaseLimit { round }, net);

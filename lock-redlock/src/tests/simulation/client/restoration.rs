@@ -72,7 +72,7 @@ impl Client {
         let Check { restoration, round, .. } = check;
         if self.is_valid(restoration, net) {
             self.votes(restoration.claim).checked(restoration.node, round, verdict);
-            net.note(|| format!("client {}: the check of a restored vote is {verdict:?}", self.number));
+            net.run.note(|| format!("client {}: the check of a restored vote is {verdict:?}", self.number));
         }
         self.undo_restored(check, net);
     }
