@@ -50,20 +50,22 @@ fn frame_len(bytes: &[u8]) -> io::Result<Option<usize>> {
         let Some(header) = line(&bytes[at..]) else { return Ok(None) };
         let text = &bytes[at..][header.clone()];
         at += header.end + 2;
-        values_due -= 1;
-        match kind {
+        let count = || integer(text).map(|count| u64::try_from(count).unwrap_or(0));
+        let nested = match kind {
             b'$' | b'!' | b'=' => {
                 if let Ok(length) = usize::try_from(integer(text)?) {
-                    at += length + 2;
+                    at = at.saturating_add(length).saturating_add(2);
                 }
+                0
             }
-            b'*' | b'~' | b'>' => values_due += u64::try_from(integer(text)?).unwrap_or(0),
-            b'%' => values_due += 2 * u64::try_from(integer(text)?).unwrap_or(0),
+            b'*' | b'~' | b'>' => count()?,
+            b'%' => 2 * count()?,
             // Attributes come before the value that they belong to.
-            b'|' => values_due += 2 * u64::try_from(integer(text)?).unwrap_or(0) + 1,
+            b'|' => 2 * count()? + 1,
             // All other types, and inline commands, are a single line.
-            _ => {}
-        }
+            _ => 0,
+        };
+        values_due = (values_due - 1).saturating_add(nested);
         if at > bytes.len() {
             return Ok(None);
         }
@@ -126,6 +128,12 @@ mod tests {
             assert_eq!(words[1].len(), 3);
         }
         assert_eq!(arguments(&Bytes::from_static(b"GET  a\r\n")).unwrap(), ["GET", "a"]);
+    }
+
+    #[test]
+    fn a_frame_with_more_values_than_can_be_counted_is_incomplete() {
+        let mut bytes = BytesMut::from(format!("*3\r\n%{}\r\n", i64::MAX).as_str());
+        assert_eq!(split_frame(&mut bytes).unwrap(), None);
     }
 
     #[test]
