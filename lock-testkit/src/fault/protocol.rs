@@ -3,6 +3,8 @@ mod http2;
 mod kind;
 mod opaque;
 mod postgres;
+#[cfg(test)]
+mod properties;
 mod refusal;
 mod resp;
 mod scripts;

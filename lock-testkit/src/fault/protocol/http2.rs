@@ -8,7 +8,7 @@ use super::{Frame, Part, invalid};
 use crate::fault::flow::Direction;
 
 /// The first bytes of a client (RFC 9113, section 3.4).
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The length of a frame header: length, type, flags and stream (RFC 9113, section 4.1).
 pub(super) const HEAD: usize = 9;
@@ -20,17 +20,17 @@ const PAYLOAD: usize = 16_384;
 const LONGEST_BLOCK: usize = 1 << 20;
 
 /// Types of frames (RFC 9113, section 6). Other types are forwarded unchanged.
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
+pub(super) const DATA: u8 = 0;
+pub(super) const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const PUSH_PROMISE: u8 = 5;
-const CONTINUATION: u8 = 9;
+pub(super) const CONTINUATION: u8 = 9;
 
 /// Flags of frames.
-const END_STREAM: u8 = 0x1;
-const END_HEADERS: u8 = 0x4;
-const PADDED: u8 = 0x8;
-const PRIORITY: u8 = 0x20;
+pub(super) const END_STREAM: u8 = 0x1;
+pub(super) const END_HEADERS: u8 = 0x4;
+pub(super) const PADDED: u8 = 0x8;
+pub(super) const PRIORITY: u8 = 0x20;
 
 /// One direction of an HTTP/2 connection that carries gRPC. Finds the messages in it. Each stream is a lane. Lane 0 is
 /// for frames of the whole connection, and for frames that may overtake others, such as window updates.
@@ -261,21 +261,22 @@ fn put(bytes: &mut BytesMut, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     /// RFC 7541, appendix C.4: two Huffman-coded requests. The second one needs the dynamic table of the first.
-    const FIRST: &[u8] = b"\x82\x86\x84\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";
+    pub(in crate::fault::protocol) const FIRST: &[u8] =
+        b"\x82\x86\x84\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";
     const SECOND: &[u8] = b"\x82\x86\x84\xbe\x58\x86\xa8\xeb\x10\x64\x9c\xbf";
 
-    fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> BytesMut {
+    pub(in crate::fault::protocol) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> BytesMut {
         let mut bytes = BytesMut::new();
         put(&mut bytes, kind, flags, stream, payload);
         bytes
     }
 
     /// A message with its prefix.
-    fn message(text: &[u8]) -> Vec<u8> {
+    pub(in crate::fault::protocol) fn message(text: &[u8]) -> Vec<u8> {
         let length = u32::try_from(text.len()).unwrap().to_be_bytes();
         [&[0][..], &length, text].concat()
     }
@@ -347,19 +348,6 @@ mod tests {
             expected,
             "the forwarded bytes mean the same"
         );
-    }
-
-    #[test]
-    fn replies_and_the_ends_of_calls_are_found() {
-        let bytes = [
-            &frame(HEADERS, END_HEADERS, 1, b"\x88")[..],
-            &frame(DATA, 0, 1, &message(b"reply")),
-            &frame(HEADERS, END_HEADERS | END_STREAM, 1, b"\x88"),
-            &frame(HEADERS, END_HEADERS | END_STREAM, 3, b"\x88"),
-        ]
-        .concat();
-        let parts = split(Http2::new(Direction::ToClient), bytes.chunks(1)).0;
-        assert_eq!(parts, [(1, Part::Reply("reply".into())), (1, Part::End), (3, Part::End)]);
     }
 
     #[test]
