@@ -1,40 +1,33 @@
 //! A simulated client. It handles rounds as `redlock.rs` and the driver do, but without tasks and sockets. Its rounds,
 //! limits, pauses and deadlines are the crate's own code.
 
-mod holding;
-mod restoration;
+mod host;
+mod restorations;
+mod rounds;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lock_core::{Effect, Moment};
-use lock_redis::Ttl;
-use lock_testkit::simulation::{Clock, Nanos, nanos};
+use lock_testkit::simulation::{Clock, Nanos};
 
-use self::restoration::Check;
+use self::host::Host;
+use self::restorations::Restorations;
+use self::rounds::{OpenRound, Purpose, Rounds};
 use super::Flaw;
-use super::net::{Event, Input, Message, Net, Restoration, Timer};
+use super::net::{Input, Net, Timer};
 use super::node::{Answer, Request};
-use crate::lease::valid_until;
-use crate::mint::{self, Reading};
-use crate::round::{Reply, Round, RoundKind, Verdict};
-use crate::votes::Votes;
+use crate::mint;
+use crate::round::{Reply, Verdict};
+use crate::votes::End;
 
 pub(super) struct Client {
-    number: usize,
-    pub(super) clock: Clock,
-    flaw: Option<Flaw>,
-    /// The moment at which the client's clock reads zero.
-    origin: Moment,
-    paused_until: Nanos,
+    host: Host,
+    /// Until then the client's process is paused, and handles no input.
+    pub(super) paused_until: Nanos,
+    /// The current claim. Its last digit is the number of the client.
     claim: u64,
-    next_round: u64,
-    /// The rounds that have calls which have not ended.
-    rounds: BTreeMap<u64, OpenRound>,
-    /// The restorations whose requests have not ended, by their numbers.
-    restoring: BTreeMap<u64, Restoration>,
-    /// For each claim, which votes count.
-    votes: BTreeMap<u64, Votes>,
+    rounds: Rounds,
+    restorations: Restorations,
     phase: Phase,
     /// Increases with every change of the phase, so that timers of earlier phases can be ignored.
     phase_number: u64,
@@ -70,51 +63,14 @@ struct Hold {
     forced: Option<(Nanos, u64)>,
 }
 
-/// What a round asks for.
-#[derive(Clone, Copy, Debug)]
-enum Purpose {
-    Acquire,
-    /// A token for the round `won_by`, which was sent at `won_at`.
-    Mint {
-        won_by: u64,
-        won_at: Moment,
-        token: u64,
-    },
-    Renew,
-    Check(Check),
-}
-
-/// A round that has calls which have not ended.
-struct OpenRound {
-    purpose: Purpose,
-    state: Round,
-    claim: u64,
-    sent_at: Moment,
-    ttl: Duration,
-    /// The reply of each node; `None` until its call has ended.
-    replies: Vec<Option<Reply>>,
-    readings: Vec<Reading>,
-    /// The token of the lease that this round has granted or renewed; zero without fencing.
-    lease: Option<u64>,
-    /// The nodes whose release requests have not ended.
-    releasing: Vec<usize>,
-    limit_has_passed: bool,
-    is_decided: bool,
-}
-
 impl Client {
     pub(super) fn new(number: usize, flaw: Option<Flaw>, net: &mut Net) -> Self {
         let mut client = Self {
-            number,
-            clock: Clock::new(net.plan.clients[number].ppm),
-            flaw,
-            origin: Moment::now(),
+            host: Host { number, clock: Clock::new(net.plan.clients[number].ppm), origin: Moment::now() },
             paused_until: 0,
-            claim: 0,
-            next_round: 0,
-            rounds: BTreeMap::new(),
-            restoring: BTreeMap::new(),
-            votes: BTreeMap::new(),
+            claim: number as u64,
+            rounds: Rounds::new(flaw),
+            restorations: Restorations::new(flaw),
             phase: Phase::Idle,
             phase_number: 0,
             holds: Vec::new(),
@@ -125,13 +81,8 @@ impl Client {
         client
     }
 
-    /// Pauses the client's process: it handles no input until then.
-    pub(super) fn pause(&mut self, until: Nanos) {
-        self.paused_until = self.paused_until.max(until);
-    }
-
-    pub(super) fn paused_until(&self, now: Nanos) -> Option<Nanos> {
-        (now < self.paused_until).then_some(self.paused_until)
+    pub(super) fn clock(&mut self) -> &mut Clock {
+        &mut self.host.clock
     }
 
     pub(super) fn is_done(&self) -> bool {
@@ -142,12 +93,13 @@ impl Client {
         self.check_deadline(net);
         match input {
             Input::Reply { round, node, reply, answer } => self.call_ended(round, node, reply, answer, net),
-            Input::Restore(restoration) => self.restore(restoration, net),
+            Input::Restore(restoration) => {
+                self.restorations.restore(restoration, self.rounds.next_number(), &self.host, net)
+            }
             Input::RoundLimit { round } => {
-                let now = self.now(net);
-                if let Some(open) = self.rounds.get_mut(&round) {
-                    open.limit_has_passed = true;
-                    open.state.time_passed(now);
+                let now = self.host.now(net);
+                if let Some(open) = self.rounds.open.get_mut(&round) {
+                    open.limit_passed(now);
                     self.update(round, net);
                 }
             }
@@ -156,10 +108,12 @@ impl Client {
                     self.call_ended(round, node, Reply::Failed(Effect::Unknown), Answer::default(), net);
                 }
             }
-            Input::Released { round, node, has_deleted } => self.release_ended(round, node, has_deleted, net),
+            Input::Released { round, node, has_deleted } => {
+                self.rounds.release_ended(round, node, has_deleted, &self.host, net)
+            }
             Input::ReleaseLimit { round } => {
                 for node in 0..net.plan.nodes.len() {
-                    self.release_ended(round, node, false, net);
+                    self.rounds.release_ended(round, node, false, &self.host, net);
                 }
             }
             Input::Timer { phase, .. } if phase != self.phase_number => {}
@@ -168,8 +122,15 @@ impl Client {
                     self.end_claim(None, net);
                 } else {
                     self.enter(Phase::Acquiring);
-                    let (claim, round, ttl) = (self.claim(), self.next_round, net.plan.ttl);
-                    self.start_round(Purpose::Acquire, Request::Acquire { claim, round, ttl }, ttl, ttl, net);
+                    let (claim, round, ttl) = (self.claim, self.rounds.next, net.plan.ttl);
+                    self.rounds.start(
+                        Purpose::Acquire,
+                        Request::Acquire { claim, round, ttl },
+                        ttl,
+                        ttl,
+                        &self.host,
+                        net,
+                    );
                 }
             }
             Input::Timer { timer: Timer::Renew, .. } => self.renew(net),
@@ -180,77 +141,44 @@ impl Client {
     }
 
     fn call_ended(&mut self, round: u64, node: usize, mut reply: Reply, answer: Answer, net: &mut Net) {
-        let now = self.now(net);
-        let Some(open) = self.rounds.get_mut(&round) else { return self.restored(round, reply, answer.round, net) };
+        let now = self.host.now(net);
+        let Some(open) = self.rounds.open.get_mut(&round) else {
+            return self.restorations.restored(round, reply, answer.round, &mut self.rounds, &self.host, net);
+        };
         if open.replies[node].is_some() {
             return;
         }
         if reply == Reply::Yes {
             open.readings.push(answer.reading);
             let is_held = matches!(open.purpose, Purpose::Renew | Purpose::Check(_));
-            if is_held && !self.votes.entry(open.claim).or_default().counts(node, answer.round) {
+            if is_held && !self.restorations.votes(open.claim).counts(node, answer.round) {
                 reply = Reply::No;
             }
         }
         open.replies[node] = Some(reply);
         open.state.answered(node, reply, now);
         if reply == Reply::No {
-            self.start_restoration(round, node, net);
+            open.start_restoration(node, &self.host, net);
         }
         self.update(round, net);
     }
 
-    /// Repeats the release on a node where it has missed the vote.
-    fn release_ended(&mut self, round: u64, node: usize, has_deleted: bool, net: &mut Net) {
-        let Some(open) = self.rounds.get_mut(&round) else { return };
-        open.releasing.retain(|releasing| *releasing != node);
-        if open.state.release_ended(node, has_deleted) {
-            let request = Request::Release { claim: claim_of(self.number, open.claim), round: None };
-            net.send(node, Message { client: self.number, request, round: None, is_copy: false });
-        }
-        self.remove_if_ended(round);
-    }
-
-    /// Undoes the votes of a round that must be undone, and acts on its verdict when there is one.
+    /// Acts on the verdict of a round when there is one.
     fn update(&mut self, round: u64, net: &mut Net) {
-        let now = self.now(net);
-        let Some(open) = self.rounds.get_mut(&round) else { return };
-        let verdict = if self.flaw == Some(Flaw::QuorumOfAnswered) {
-            open.verdict_of_answered(now, self.flaw)
-        } else {
-            open.state.verdict()
-        };
-        let is_flawed_win = verdict == Some(Verdict::Won) && open.state.verdict() != verdict;
-        let new_verdict = verdict.filter(|_| !std::mem::replace(&mut open.is_decided, verdict.is_some()));
-        self.undo(round, is_flawed_win, net);
-        if let Some(verdict) = new_verdict {
-            net.run.note(|| format!("client {}: round {round} is {verdict:?}", self.number));
+        if let Some(verdict) = self.rounds.update(round, &self.host, net) {
             self.decided(round, verdict, net);
         }
-        self.remove_if_ended(round);
-    }
-
-    fn remove_if_ended(&mut self, round: u64) {
-        let is_minting = |open: &OpenRound| {
-            !open.is_decided && matches!(open.purpose, Purpose::Mint { won_by, .. } if won_by == round)
-        };
-        if self.rounds.values().any(is_minting) {
-            return;
-        }
-        let has_ended = |open: &OpenRound| open.replies.iter().all(Option::is_some) && open.releasing.is_empty();
-        if self.rounds.get(&round).is_some_and(has_ended) {
-            self.rounds.remove(&round);
-        }
+        self.rounds.remove_if_ended(round);
     }
 
     fn decided(&mut self, round: u64, verdict: Verdict, net: &mut Net) {
-        let open = &self.rounds[&round];
+        let open = &self.rounds.open[&round];
         let is_current = open.claim == self.claim;
         match (open.purpose, &mut self.phase, verdict) {
             (Purpose::Acquire, Phase::Acquiring, Verdict::Won) if net.plan.is_fenced => {
                 let (won_at, ttl, token) = (open.sent_at, open.ttl, mint::proposal(&open.readings));
-                let request = Request::Mint { claim: self.claim(), token };
-                self.start_round(Purpose::Mint { won_by: round, won_at, token }, request, ttl, ttl, net);
+                let request = Request::Mint { claim: self.claim, token };
+                self.rounds.start(Purpose::Mint { won_by: round, won_at, token }, request, ttl, ttl, &self.host, net);
             }
             (Purpose::Acquire, Phase::Acquiring, Verdict::Won) => self.hold(round, 0, net),
             (Purpose::Mint { won_by, token, .. }, Phase::Acquiring, verdict) => {
@@ -258,13 +186,12 @@ impl Client {
                     self.tokens.push((net.run.now(), token));
                     self.hold(won_by, token, net);
                 } else {
-                    self.rounds.get_mut(&won_by).expect("the round waits for its token").state.revoke();
-                    self.undo(won_by, false, net);
+                    self.rounds.revoke(won_by, &self.host, net);
                     self.try_again(net.plan.ttl / 20, net);
                 }
-                self.remove_if_ended(won_by);
+                self.rounds.remove_if_ended(won_by);
             }
-            (Purpose::Check(check), _, verdict) => self.checked(check, verdict, net),
+            (Purpose::Check(check), _, verdict) => self.restorations.checked(check, verdict, &self.host, net),
             (Purpose::Acquire, Phase::Acquiring, Verdict::Refused) => {
                 self.try_again(net.plan.options.retry_delay(), net);
             }
@@ -287,13 +214,93 @@ impl Client {
         }
     }
 
+    fn hold(&mut self, won_by: u64, token: u64, net: &mut Net) {
+        let deadline = self.rounds.deadline_of(won_by, &self.host, net);
+        let open = self.rounds.open.get_mut(&won_by).expect("the round is open");
+        open.has_lease(token, &self.host, net);
+        let OpenRound { sent_at, ttl, .. } = *open;
+        net.run
+            .note(|| format!("client {} holds until {:?} of its clock", self.host.number, self.host.reading(deadline)));
+        let hold =
+            Hold { since: net.run.now(), deadline, ttl, longest: ttl, won_by, token, is_renewing: false, forced: None };
+        self.enter(Phase::Holding(hold));
+        let work = net.plan.ttl.mul_f64(net.run.rng().f64() * 3.0);
+        let left = Duration::from_nanos((net.plan.faults_end - net.run.now()).max(0).unsigned_abs());
+        self.set_timer(work.min(left), Timer::WorkDone, net);
+        self.set_timer_at(deadline, Timer::Deadline, net);
+        self.set_timer_at(sent_at.saturating_add(ttl / 3), Timer::Renew, net);
+    }
+
+    fn renew(&mut self, net: &mut Net) {
+        let Phase::Holding(hold) = &mut self.phase else { return };
+        if hold.is_renewing {
+            return;
+        }
+        hold.is_renewing = true;
+        if net.run.rng().u8(..6) == 0 {
+            // In one of six cases, extend the lease by a random ttl.
+            hold.ttl = net.plan.ttl.mul_f64(0.5 + net.run.rng().f64() * 1.5);
+        }
+        hold.longest = hold.longest.max(hold.ttl);
+        let (ttl, longest, round) = (hold.ttl, hold.longest, hold.won_by);
+        let request = Request::Renew { claim: self.claim, round, ttl: longest };
+        self.rounds.start(Purpose::Renew, request, ttl, longest, &self.host, net);
+    }
+
+    fn renewed(&mut self, round: u64, net: &mut Net) {
+        let deadline = self.rounds.deadline_of(round, &self.host, net);
+        let open = self.rounds.open.get_mut(&round).expect("the round is open");
+        let next = open.sent_at.saturating_add(open.ttl / 3);
+        let Phase::Holding(hold) = &mut self.phase else { return };
+        hold.deadline = hold.deadline.max(deadline);
+        self.has_revived |= hold.forced.is_some_and(|(_, first_round)| first_round <= round);
+        let (deadline, token) = (hold.deadline, hold.token);
+        open.has_lease(token, &self.host, net);
+        net.run
+            .note(|| format!("client {} holds until {:?} of its clock", self.host.number, self.host.reading(deadline)));
+        self.set_timer_at(deadline, Timer::Deadline, net);
+        self.set_timer_at(next, Timer::Renew, net);
+    }
+
+    /// Ends the hold if its deadline has passed.
+    fn check_deadline(&mut self, net: &mut Net) {
+        if let Phase::Holding(hold) = &self.phase
+            && hold.deadline <= self.host.now(net)
+        {
+            self.end_hold(net);
+        }
+    }
+
+    /// Releases the lock, even if it may already be lost.
+    fn end_hold(&mut self, net: &mut Net) {
+        let Phase::Holding(hold) = &self.phase else { return };
+        let until = self.host.clock.when(self.host.reading(hold.deadline)).min(net.run.now());
+        // A forced release breaks the lock on purpose.
+        self.holds.push((hold.since, hold.forced.map_or(until, |(at, _)| until.min(at))));
+        let won_by = hold.won_by;
+        self.restorations.votes(self.claim).end(End::Released);
+        let open = self.rounds.release(won_by, &self.host, net);
+        net.run.note(|| format!("client {} ends its hold", self.host.number));
+        self.end_claim(open, net);
+    }
+
+    /// Records that the lock of this claim is released by force. Returns false if the client does not hold it.
+    pub(super) fn force_release(&mut self, claim: u64, now: Nanos) -> bool {
+        let is_current = claim == self.claim;
+        let Phase::Holding(hold) = &mut self.phase else { return false };
+        if is_current {
+            hold.forced.get_or_insert((now, self.rounds.next));
+        }
+        is_current
+    }
+
     /// Releases all votes of the current claim, and continues with a new claim. `round` gets the replies.
     fn end_claim(&mut self, round: Option<u64>, net: &mut Net) {
         for node in 0..net.plan.nodes.len() {
-            let request = Request::Release { claim: self.claim(), round: None };
-            net.send(node, Message { client: self.number, request, round, is_copy: false });
+            let request = Request::Release { claim: self.claim, round: None };
+            self.host.send(node, request, round, net);
         }
-        self.claim += 1;
+        self.claim += 10;
         self.rest(net);
     }
 
@@ -317,128 +324,16 @@ impl Client {
         self.set_timer(pause, Timer::Acquire, net);
     }
 
-    /// Starts a round. The client counts on a lease of `ttl`, and the nodes get a ttl of `sent`.
-    /// Returns the number of the round.
-    fn start_round(&mut self, purpose: Purpose, request: Request, ttl: Duration, sent: Duration, net: &mut Net) -> u64 {
-        let number = self.next_round();
-        let (sent_at, nodes) = (self.now(net), net.plan.nodes.len());
-        let limit = sent_at.saturating_add(net.plan.options.node_limit(sent));
-        let since = if let Purpose::Mint { won_at, .. } = purpose { won_at } else { sent_at };
-        let valid_until = match self.flaw {
-            Some(Flaw::DeadlineFromReply) => None,
-            Some(Flaw::NoDriftAllowance) => Some(since.saturating_add(sent)),
-            _ => Some(valid_until(&lease(sent), since)),
-        };
-        let kind = if matches!(purpose, Purpose::Acquire) { RoundKind::Acquire } else { RoundKind::Held };
-        let open = OpenRound {
-            purpose,
-            state: Round::new(kind, nodes, limit, valid_until),
-            claim: self.claim,
-            sent_at,
-            ttl,
-            replies: vec![None; nodes],
-            readings: Vec::new(),
-            lease: None,
-            releasing: Vec::new(),
-            limit_has_passed: false,
-            is_decided: false,
-        };
-        self.rounds.insert(number, open);
-        for node in 0..nodes {
-            net.send(node, Message { client: self.number, request, round: Some(number), is_copy: false });
-        }
-        self.schedule(limit, Input::RoundLimit { round: number }, net);
-        let request_limit = sent_at.saturating_add(net.plan.request_limit);
-        self.schedule(request_limit, Input::RequestLimit { round: number }, net);
-        number
-    }
-
-    /// Sends the requests that undo a round's votes, unless the client counts the round as won because of its flaw.
-    fn undo(&mut self, round: u64, is_flawed_win: bool, net: &mut Net) {
-        let Some(open) = self.rounds.get_mut(&round) else { return };
-        while let Some(node) = open.state.next_undo() {
-            let claim = claim_of(self.number, open.claim);
-            if !is_flawed_win {
-                let round = (self.flaw != Some(Flaw::UndoOfAnyRound)).then_some(round);
-                let request = Request::Release { claim, round };
-                net.send(node, Message { client: self.number, request, round: None, is_copy: false });
-            }
-        }
-    }
-
-    /// The deadline of a lease of `ttl` that this round has won or renewed.
-    fn deadline_of(&self, open: &OpenRound, ttl: Duration, net: &Net) -> Moment {
-        match self.flaw {
-            Some(Flaw::DeadlineFromReply) => valid_until(&lease(ttl), self.now(net)),
-            Some(Flaw::NoDriftAllowance) => open.sent_at.saturating_add(ttl),
-            _ => valid_until(&lease(ttl), open.sent_at),
-        }
-    }
-
-    fn next_round(&mut self) -> u64 {
-        self.next_round += 1;
-        self.next_round - 1
-    }
-
-    fn votes(&mut self, claim: u64) -> &mut Votes {
-        self.votes.entry(claim).or_default()
-    }
-
     fn enter(&mut self, phase: Phase) {
         self.phase = phase;
         self.phase_number += 1;
     }
 
     fn set_timer(&self, pause: Duration, timer: Timer, net: &mut Net) {
-        self.set_timer_at(self.now(net).saturating_add(pause), timer, net);
+        self.set_timer_at(self.host.now(net).saturating_add(pause), timer, net);
     }
 
     fn set_timer_at(&self, moment: Moment, timer: Timer, net: &mut Net) {
-        self.schedule(moment, Input::Timer { phase: self.phase_number, timer }, net);
+        self.host.schedule(moment, Input::Timer { phase: self.phase_number, timer }, net);
     }
-
-    fn schedule(&self, moment: Moment, input: Input, net: &mut Net) {
-        net.run.schedule(self.clock.when(self.reading(moment)), Event::Client(self.number, input));
-    }
-
-    fn claim(&self) -> u64 {
-        claim_of(self.number, self.claim)
-    }
-
-    fn now(&self, net: &Net) -> Moment {
-        self.origin.saturating_add(Duration::from_nanos(self.clock.reading(net.run.now()).unsigned_abs()))
-    }
-
-    fn reading(&self, moment: Moment) -> Nanos {
-        nanos(moment.saturating_duration_since(self.origin))
-    }
-}
-
-impl OpenRound {
-    /// The verdict of a client that counts a majority of the nodes that answered as a majority of all nodes.
-    fn verdict_of_answered(&self, now: Moment, flaw: Option<Flaw>) -> Option<Verdict> {
-        debug_assert_eq!(flaw, Some(Flaw::QuorumOfAnswered));
-        let count = |wanted| self.replies.iter().filter(|reply| **reply == Some(wanted)).count();
-        let (yes, no) = (count(Reply::Yes), count(Reply::No));
-        if !self.limit_has_passed && self.replies.iter().any(Option::is_none) {
-            return None;
-        }
-        Some(if valid_until(&lease(self.ttl), self.sent_at) <= now {
-            Verdict::TooLate
-        } else if yes > no {
-            Verdict::Won
-        } else if no > 0 {
-            Verdict::Refused
-        } else {
-            Verdict::Failed
-        })
-    }
-}
-
-fn claim_of(client: usize, claim: u64) -> u64 {
-    claim * 10 + client as u64
-}
-
-fn lease(ttl: Duration) -> Ttl {
-    Ttl::new(ttl, "redlock", "simulated").expect("the ttl is within the range")
 }

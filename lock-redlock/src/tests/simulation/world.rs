@@ -34,13 +34,10 @@ impl World {
             match event {
                 Event::Fault(fault) => self.inject(fault),
                 Event::Request { node, message } => self.deliver(node, message),
-                Event::Client(number, input) => {
-                    let client = &mut self.clients[number];
-                    match client.paused_until(self.net.run.now()) {
-                        Some(until) => self.net.run.schedule(until, event),
-                        None => client.handle(input, &mut self.net),
-                    }
+                Event::Client(number, _) if self.net.run.now() < self.clients[number].paused_until => {
+                    self.net.run.schedule(self.clients[number].paused_until, event);
                 }
+                Event::Client(number, input) => self.clients[number].handle(input, &mut self.net),
             }
         }
         self.end()
@@ -83,8 +80,10 @@ impl World {
         self.net.run.note(|| format!("{fault:?}"));
         let now = self.net.run.now();
         match fault {
-            Fault::Pause { client, during } => self.clients[client].pause(now + during),
-            Fault::ClientJump { client, by } => self.clients[client].clock.step(now, by),
+            Fault::Pause { client, during } => {
+                self.clients[client].paused_until = self.clients[client].paused_until.max(now + during);
+            }
+            Fault::ClientJump { client, by } => self.clients[client].clock().step(now, by),
             Fault::Outage { node, during } => {
                 self.nodes[node].down_until = self.nodes[node].down_until.max(now + during);
             }
