@@ -16,12 +16,13 @@ use crate::command::compare::Compare;
 use crate::command::faults::Faults;
 use crate::command::list;
 use crate::command::mutants::Mutants;
+use crate::command::or_interrupted;
 use crate::command::report::Report;
 use crate::command::soak::Soak;
 use crate::command::sweep::Sweep;
 use crate::command::timeline::Timeline;
-use crate::command::{Misuse, or_interrupted};
 use crate::comparison::data::Comparison;
+use crate::exit::Misuse;
 use crate::servers::runtime;
 
 /// Show how fast each lock strategy is, and which faults break it.

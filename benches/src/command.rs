@@ -11,7 +11,6 @@ pub(crate) mod soak;
 pub(crate) mod sweep;
 pub(crate) mod timeline;
 
-use std::fmt;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
@@ -19,23 +18,9 @@ use std::path::Path;
 use lock_lab::failure::Failure;
 
 use crate::comparison::data::Comparison;
+use crate::exit::INTERRUPTED;
 use crate::report::{html, text};
 use crate::results::{Output, Results};
-
-/// A mistake of the user, other than an unknown name.
-#[derive(Debug)]
-pub(crate) struct Misuse(pub(crate) String);
-
-impl fmt::Display for Misuse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Misuse {}
-
-/// The exit code of a program that Ctrl-C ended, as shells report it.
-pub(crate) const INTERRUPTED: u8 = 130;
 
 /// Ends a command early if the user interrupts it (Ctrl-C).
 pub(crate) async fn or_interrupted(command: impl Future<Output = Result<u8, Failure>>) -> Result<u8, Failure> {

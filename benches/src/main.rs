@@ -5,6 +5,7 @@
 mod cli;
 mod command;
 mod comparison;
+mod exit;
 mod limits;
 mod performance_page;
 mod report;

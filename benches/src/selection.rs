@@ -5,10 +5,11 @@ use std::str::FromStr;
 use clap::{Args, ValueEnum};
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
+use lock_lab::named;
+use lock_lab::strategy::Strategy;
 use lock_lab::strategy::kind::Store;
-use lock_lab::strategy::{Strategy, named};
 
-use crate::command::Misuse;
+use crate::exit::Misuse;
 
 /// The option `--stores`.
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::command::INTERRUPTED;
+use crate::exit::INTERRUPTED;
 
 /// The option `--servers`.
 #[derive(Clone, Args)]

@@ -24,9 +24,9 @@ use self::client::RemoteClient;
 use self::link::{Link, PendingAnswer};
 use self::protocol::Command;
 use self::setup::{Role, Setup};
+use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::lab::Lab;
-use crate::lab::deployment::Deployment;
 use crate::transcript::{Transcript, log_action_on};
 
 /// A child process with one client of the same name; [`client`](Contender::client) adds more. Dropping it kills the

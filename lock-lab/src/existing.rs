@@ -12,8 +12,8 @@ mod removal;
 use std::fmt;
 use std::net::SocketAddr;
 
+use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::lab::deployment::Deployment;
 use crate::strategy::address::with_setting;
 use crate::strategy::kind::Store;
 

@@ -1,6 +1,5 @@
 //! Private servers that scenarios share, and clocks that scenarios can set.
 
-pub mod deployment;
 pub mod durable;
 
 use std::io;
@@ -11,7 +10,7 @@ use std::time::Duration;
 use lock_clock::{Clock, Clocks, Slot};
 use lock_testkit::{EtcdCluster, PostgresServer, PostgresServerBuilder, RedisServer, TempFolder, ZooKeeperEnsemble};
 
-use self::deployment::Deployment;
+use crate::deployment::Deployment;
 use crate::existing::ExistingServers;
 use crate::failure::{Failure, NotPlayable};
 use crate::strategy::kind::{NODES, Store};

@@ -18,14 +18,17 @@
 //! | [`faults_page`] | the generated tables of `docs/faults.md` |
 
 pub mod contender;
+pub mod deployment;
 pub mod existing;
 pub mod failure;
 pub mod faults_page;
+pub mod figure;
 pub mod lab;
 pub mod matrix;
 pub mod mutant;
 pub mod mutation;
 mod mutex;
+pub mod named;
 mod observer;
 pub mod outline;
 pub mod progress;

@@ -7,10 +7,10 @@ use lock_testkit::sweep::Outcome;
 
 use crate::existing::ExistingServers;
 use crate::failure::Failure;
+use crate::figure::Figure;
 use crate::matrix::{self, Cell};
 use crate::mutant::{Mutant, catalogue as mutants, hidden, swept};
 use crate::progress::Progress;
-use crate::scenario::figure::Figure;
 use crate::scenario::{Expected, Observed, catalogue as scenarios};
 use crate::sweep::Subject;
 

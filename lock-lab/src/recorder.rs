@@ -15,8 +15,8 @@ use lock_testkit::history::{Event as HistoryEvent, Op, Violation};
 use self::hold::Hold;
 use self::span::Period;
 use self::step::{Step, Who};
+use crate::figure::Figure;
 use crate::recording::{Event, EventKind, Lane, LaneKind, Recording, Span};
-use crate::scenario::figure::Figure;
 use crate::strategy::kind::Store;
 use crate::transcript::{Affected, Log};
 

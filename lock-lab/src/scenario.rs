@@ -11,7 +11,6 @@ pub(crate) mod case;
 pub mod catalogue;
 mod clocks;
 mod controls;
-pub mod figure;
 mod network;
 mod pause;
 mod reentry;
@@ -30,8 +29,8 @@ use futures_util::future::BoxFuture;
 use lock_testkit::history::{Anomaly, History, Violation};
 
 use self::case::Case;
-use self::figure::Figure;
 use crate::failure::{Failure, NotPlayable, is_missing_program};
+use crate::figure::Figure;
 use crate::lab::Lab;
 use crate::recorder::Play;
 use crate::recording::Recording;

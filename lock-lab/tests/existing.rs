@@ -4,9 +4,9 @@ use std::path::Path;
 
 use lock_lab::existing::ExistingServers;
 use lock_lab::matrix;
+use lock_lab::named;
 use lock_lab::progress::Progress;
 use lock_lab::scenario::{Observed, catalogue};
-use lock_lab::strategy::named;
 use lock_testkit::PostgresServer;
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,8 +6,8 @@ use std::io::BufReader;
 use std::path::Path;
 use std::time::Duration;
 
+use lock_lab::named;
 use lock_lab::soak::{SoakOptions, pauses, runtimes, soak};
-use lock_lab::strategy::named;
 use lock_testkit::history::{Anomaly, read_jsonl};
 
 fn options(strategy: &str, seconds: u64, seed: u64) -> SoakOptions {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use lock_lab::mutation;
-use lock_lab::strategy::named;
+use lock_lab::named;
 use lock_lab::sweep::{self, Subject};
 use lock_naive::{BlindDelete, NaiveOptions};
 use lock_testkit::RedisServer;

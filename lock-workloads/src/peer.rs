@@ -70,7 +70,7 @@ impl Peer {
 
 #[cfg(test)]
 mod tests {
-    use lock_lab::strategy::named;
+    use lock_lab::named;
 
     use super::*;
 

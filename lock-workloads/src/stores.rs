@@ -5,8 +5,8 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use lock_lab::deployment::Deployment;
 use lock_lab::existing::ExistingServers;
-use lock_lab::lab::deployment::Deployment;
 use lock_lab::lab::durable;
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::endpoint::Endpoint;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use clap::Args;
 use lock_lab::failure::Failure;
 
-use super::Misuse;
 use crate::comparison::file;
+use crate::exit::Misuse;
 use crate::report::html::overview_picture::picture;
 
 /// Write the reports of an earlier comparison again.

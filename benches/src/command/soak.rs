@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use lock_lab::failure::Failure;
+use lock_lab::named;
 use lock_lab::soak::{SoakOptions, pauses, runtimes, soak};
-use lock_lab::strategy::named;
 
 /// Inject random faults into one strategy, for as long as you like, and check the history.
 ///

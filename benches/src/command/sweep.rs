@@ -4,11 +4,11 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::TryStreamExt;
 use lock_lab::failure::Failure;
-use lock_lab::strategy::named;
+use lock_lab::named;
 use lock_lab::sweep::{self, Subject};
 use lock_testkit::sweep::{Case, Sweep as Options};
 
-use crate::command::Misuse;
+use crate::exit::Misuse;
 
 /// Disturb each message of a strategy in each way, and check that a lock never has two holders.
 ///

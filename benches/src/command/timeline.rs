@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use lock_lab::failure::Failure;
+use lock_lab::named;
 use lock_lab::scenario::{Scenario, catalogue};
+use lock_lab::strategy::Strategy;
 use lock_lab::strategy::kind::Store;
-use lock_lab::strategy::{Strategy, named};
 use lock_lab::timeline::{self, Style, timeline};
 
-use super::Misuse;
+use crate::exit::Misuse;
 use crate::report::html::picture::picture;
 use crate::selection::StoreOptions;
 use crate::table::wants_colours;

@@ -6,7 +6,7 @@ use lock_lab::failure::Failure;
 use serde::Deserialize;
 
 use super::data::{Comparison, FORMAT};
-use crate::command::Misuse;
+use crate::exit::Misuse;
 
 /// Reads a `compare.json`.
 ///

@@ -7,8 +7,8 @@ use lock_testkit::RedisServer;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::block_in_place;
 
+use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::lab::deployment::Deployment;
 use crate::lab::{Clocked, Lab};
 use crate::strategy::kind::Store;
 

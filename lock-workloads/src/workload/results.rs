@@ -49,7 +49,7 @@ fn spread(values: impl Iterator<Item = f64>) -> Option<Spread> {
 
 #[cfg(test)]
 mod tests {
-    use lock_lab::strategy::named;
+    use lock_lab::named;
 
     use super::*;
     use crate::measure::Figures;

@@ -4,8 +4,8 @@ use lock_testkit::history::{Actor, History};
 
 use crate::contender::protocol::{Limits, LockSpec};
 use crate::failure::Failure;
+use crate::named;
 use crate::strategy::endpoint::Endpoint;
-use crate::strategy::named;
 
 /// A client's locks, and its actor in the history.
 #[derive(Clone)]

@@ -6,8 +6,8 @@ use lock_testkit::history::Anomaly;
 use lock_testkit::{EtcdCluster, ZooKeeperEnsemble};
 
 use crate::contender::setup::{STEP_LIMIT, Setup};
+use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::lab::deployment::Deployment;
 use crate::scenario::Expected::{CannotApply, Holds};
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use crate::contender::protocol::Answer;
 use crate::contender::setup::Setup;
+use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::lab::deployment::Deployment;
 use crate::scenario::Expected::{CannotApply, Holds};
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;

@@ -5,8 +5,8 @@ use lock_testkit::PgBouncer;
 use lock_testkit::history::Anomaly;
 
 use crate::contender::setup::Setup;
+use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::lab::deployment::Deployment;
 use crate::scenario::Expected::{Breaks, CannotApply, Holds};
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;

@@ -12,10 +12,10 @@ use super::failover::Replicated;
 use crate::contender::handles::RemoteHold;
 use crate::contender::protocol::Answer;
 use crate::failure::Failure;
+use crate::figure::Figure;
 use crate::scenario::Expected::{CannotApply, Holds};
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;
-use crate::scenario::figure::Figure;
 use crate::strategy::kind::Kind;
 
 /// A DNS name, a load balancer and a Kubernetes Service all behave like this: none of them closes existing connections.

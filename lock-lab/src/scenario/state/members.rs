@@ -1,8 +1,8 @@
 use lock_testkit::{EtcdCluster, ZooKeeperEnsemble};
 use serde_json::json;
 
+use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::lab::deployment::Deployment;
 use crate::scenario::case::Case;
 use crate::strategy::kind::Store;
 

@@ -4,8 +4,8 @@ use lock_testkit::PostgresServer;
 
 use crate::contender::Contender;
 use crate::contender::setup::Setup;
+use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::lab::deployment::Deployment;
 use crate::scenario::case::Case;
 
 /// A `PostgreSQL` server with a replica.

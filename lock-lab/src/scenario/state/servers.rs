@@ -2,9 +2,9 @@ use lock_testkit::RedisServer;
 
 use crate::contender::Contender;
 use crate::contender::setup::Setup;
+use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::lab::Clocked;
-use crate::lab::deployment::Deployment;
 use crate::scenario::case::Case;
 use crate::strategy::kind::Store;
 

@@ -1,9 +1,8 @@
-//! Finds strategies by name.
+//! Finds strategies and mutants by name.
 
-use super::Strategy;
-use super::ours;
 use crate::failure::{Failure, Unknown};
 use crate::mutant::{catalogue, swept};
+use crate::strategy::{Strategy, ours};
 
 /// The strategies and mutants with these names, in this order; all strategies, but no mutant, if the list is empty.
 /// Their stores need not be built.
