@@ -2,14 +2,11 @@
 
 pub(crate) mod baseline;
 pub(crate) mod data;
-mod environment;
 pub(crate) mod file;
-mod guarantee;
-mod results;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::{Failure, NotPlayable};
@@ -24,7 +21,7 @@ use lock_workloads::workload::Workload;
 use lock_workloads::workload::series::{Measured, measure};
 use lock_workloads::workload::size::Size;
 
-use self::data::{Comparison, Effect, Environment, FORMAT, FaultResult, PeerInfo, Profile, ScenarioInfo, StrategyInfo};
+use self::data::{Comparison, Effect, Environment, FaultResult, Profile};
 
 /// The faults in which the strategies differ most.
 pub(crate) const REPRESENTATIVE_FAULTS: [&str; 9] = ["S01", "S04", "S07", "S07+f", "S11", "S18", "S19", "S33", "S36"];
@@ -44,32 +41,6 @@ pub(crate) struct Plan {
     pub(crate) has_redis: bool,
     /// The stores that are missing, a sentence each.
     pub(crate) left_out: Vec<String>,
-}
-
-impl Comparison {
-    /// An empty comparison.
-    fn new(plan: &Plan) -> Self {
-        let mut strategies: Vec<_> = plan.strategies.iter().map(StrategyInfo::new).collect();
-        strategies.sort_by_key(|strategy| strategy.group);
-        Self {
-            format: FORMAT,
-            hasp: env!("CARGO_PKG_VERSION").to_owned(),
-            profile: plan.profile,
-            started: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
-            took_s: 0.0,
-            interrupted: false,
-            as_documented: true,
-            environment: Environment::read(),
-            strategies,
-            peers: plan.peers.iter().copied().map(PeerInfo::from).collect(),
-            workloads: Vec::new(),
-            measurements: Vec::new(),
-            scenarios: plan.scenarios.iter().map(|scenario| ScenarioInfo::new(scenario)).collect(),
-            faults: Vec::new(),
-            left_out: plan.left_out.clone(),
-            changes: None,
-        }
-    }
 }
 
 /// Runs the comparison until it ends, or until the user interrupts it (Ctrl-C). An interrupted comparison has all

@@ -1,10 +1,21 @@
 //! The result of a comparison, which is also the content of `compare.json`. Everything that a report shows is computed
 //! from it, so a report can be written again later.
 
-use lock_lab::recording::Recording;
+mod environment;
+mod fault;
+mod strategy;
+
+use std::collections::HashSet;
+use std::time::SystemTime;
+
 pub(crate) use lock_workloads::data::{FigureInfo, Measurement, Profile, Ratio, Spread, StoreInfo, WorkloadInfo};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+pub(crate) use self::environment::Environment;
+pub(crate) use self::fault::{Documented, Effect, FaultResult, ScenarioInfo};
+pub(crate) use self::strategy::{PeerInfo, StrategyGroup, StrategyInfo};
+use super::Plan;
 
 /// The version of the format of `compare.json`. It changes when a field is removed, or gets another meaning.
 pub(crate) const FORMAT: u32 = 1;
@@ -51,172 +62,38 @@ pub(crate) struct Comparison {
     pub(crate) changes: Option<Changes>,
 }
 
-/// The machine and the stores of a run.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Environment {
-    /// The operating system and its kernel.
-    pub(crate) system: String,
-    /// The name of the processor.
-    pub(crate) processor: String,
-    /// How many processors the run could use.
-    pub(crate) cores: usize,
-    /// The memory, in MiB.
-    pub(crate) memory_mib: u64,
-    /// The machine's load before the run: the average number of processes that ran or waited in the last minute.
-    pub(crate) load: f64,
-    /// The stores.
-    pub(crate) stores: Vec<StoreInfo>,
-}
+impl Comparison {
+    /// An empty comparison.
+    pub(super) fn new(plan: &Plan) -> Self {
+        let mut strategies: Vec<_> = plan.strategies.iter().map(StrategyInfo::new).collect();
+        strategies.sort_by_key(|strategy| strategy.group);
+        Self {
+            format: FORMAT,
+            hasp: env!("CARGO_PKG_VERSION").to_owned(),
+            profile: plan.profile,
+            started: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
+            took_s: 0.0,
+            interrupted: false,
+            as_documented: true,
+            environment: Environment::read(),
+            strategies,
+            peers: plan.peers.iter().copied().map(PeerInfo::from).collect(),
+            workloads: Vec::new(),
+            measurements: Vec::new(),
+            scenarios: plan.scenarios.iter().map(|scenario| ScenarioInfo::new(scenario)).collect(),
+            faults: Vec::new(),
+            left_out: plan.left_out.clone(),
+            changes: None,
+        }
+    }
 
-/// A strategy.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct StrategyInfo {
-    /// Its name, such as `redis-token`.
-    pub(crate) name: String,
-    /// What it does, in half a line.
-    pub(crate) summary: String,
-    /// Its group. Reports separate the groups.
-    pub(crate) group: StrategyGroup,
-    /// What it guarantees, in a few words.
-    pub(crate) guarantee: String,
-    /// Whether it promises that there is only one holder while no fault occurs.
-    pub(crate) excludes: bool,
-}
-
-/// Another lock library, with its default settings. No faults are played with it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct PeerInfo {
-    /// Its name in the measurements, such as `rslock`.
-    pub(crate) name: String,
-    /// Its version.
-    pub(crate) version: String,
-    /// What is measured, in half a line.
-    pub(crate) summary: String,
-    /// The group of the strategies that use the same store.
-    pub(crate) group: StrategyGroup,
-}
-
-/// A group of strategies, in the order in which reports show them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum StrategyGroup {
-    /// On one Redis server.
-    Redis,
-    /// On a majority of Redis servers.
-    Redlock,
-    /// On a store with consensus.
-    Consensus,
-    /// In PostgreSQL.
-    Postgres,
-    /// In one process.
-    Memory,
-    /// Wrong on purpose.
-    Naive,
-    /// Strategies with a deliberate flaw, which test the faults.
-    Mutant,
-}
-
-/// A fault.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct ScenarioInfo {
-    /// Its number, such as `S07`.
-    pub(crate) id: String,
-    /// Its name in two to five words, such as "restart without persistence".
-    pub(crate) name: String,
-    /// What happens, in half a line.
-    pub(crate) title: String,
-    /// The family that it belongs to, such as "The store loses data".
-    pub(crate) family: String,
-    /// What happens, step by step.
-    pub(crate) steps: Vec<String>,
-}
-
-/// The effect of one fault on one strategy.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct FaultResult {
-    /// The fault.
-    pub(crate) scenario: String,
-    /// The strategy.
-    pub(crate) strategy: String,
-    /// The documented effect.
-    pub(crate) expected: Documented,
-    /// Why this effect is expected.
-    pub(crate) reason: String,
-    /// The observed effect.
-    pub(crate) observed: Effect,
-    /// Whether the observed effect is the documented one.
-    pub(crate) as_documented: bool,
-    /// Why the play was inconclusive, or why the fault was not played although it applies.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) inconclusive_because: Option<String>,
-    /// The anomalies in the history, with the events that show them.
-    pub(crate) seen: Vec<Seen>,
-    /// What the play measured.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) figures: Vec<PlayFigure>,
-    /// How long it took, repetitions included, in seconds.
-    pub(crate) took_s: f64,
-    /// What happened. None if the fault does not apply.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) recording: Option<Recording>,
-}
-
-/// The documented effect of a fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Documented {
-    /// The lock breaks.
-    Breaks,
-    /// The lock holds.
-    Holds,
-    /// The fault does not apply to the strategy.
-    NotApplicable,
-}
-
-/// The effect of a fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Effect {
-    /// The lock broke, and damage was possible: two clients acted as holders, or a late write was accepted.
-    Unsafe,
-    /// The lock broke, but only time was lost: it was stuck, or a waiter was late.
-    Stuck,
-    /// The lock held.
-    Holds,
-    /// The fault does not apply to the strategy, or was not played.
-    NotPlayed,
-    /// The play could not be finished. This says nothing about the lock.
-    Inconclusive,
-}
-
-/// An anomaly that was seen.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Seen {
-    /// Its name, such as `LostUpdate`.
-    pub(crate) anomaly: String,
-    /// What the name means.
-    pub(crate) means: String,
-    /// The events that show it.
-    pub(crate) events: String,
-}
-
-/// A figure that a play measured.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct PlayFigure {
-    /// What was counted.
-    pub(crate) of: String,
-    /// The count.
-    pub(crate) value: f64,
-    /// The limit. None if the figure is only reported.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) at_most: Option<f64>,
+    /// The strategies that broke without a fault although they promise exclusion, each with the measurement.
+    pub(crate) fn unsound(&self) -> impl Iterator<Item = &Measurement> {
+        let promises: HashSet<_> =
+            self.strategies.iter().filter(|strategy| strategy.excludes).map(|strategy| &strategy.name).collect();
+        let measurements = self.measurements.iter();
+        measurements.filter(move |measurement| promises.contains(&measurement.subject) && measurement.has_broken())
+    }
 }
 
 /// The differences from an earlier run.

@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::comparison::data::{
-    Comparison, Documented, Effect, FaultResult, Measurement, Ratio, ScenarioInfo, StoreInfo, StrategyGroup,
-    StrategyInfo, WorkloadInfo,
+    Comparison, Effect, FaultResult, Measurement, Ratio, ScenarioInfo, StoreInfo, StrategyInfo, WorkloadInfo,
 };
 
 /// The floor that is the unit of the verdict: a SET NX PX and a script that compares and deletes, on one Redis.
@@ -132,23 +131,5 @@ impl<'a> Findings<'a> {
         let (workload, measured) = (self.workload("handover")?, self.measurement("handover", strategy)?);
         let unit = workload.unit(&workload.main);
         measured.figures.get(&workload.main).map(|spread| super::number::quantity(spread.median, unit))
-    }
-}
-
-impl StrategyInfo {
-    /// Whether somebody could choose it.
-    pub(crate) fn is_serious(&self) -> bool {
-        !matches!(self.group, StrategyGroup::Naive | StrategyGroup::Mutant)
-    }
-}
-
-impl FaultResult {
-    pub(crate) fn broke(&self) -> bool {
-        matches!(self.observed, Effect::Unsafe | Effect::Stuck)
-    }
-
-    /// Whether the fault cannot happen to the strategy.
-    pub(crate) fn cannot_apply(&self) -> bool {
-        self.observed == Effect::NotPlayed && self.expected == Documented::NotApplicable
     }
 }

@@ -287,18 +287,6 @@ pub(crate) const fn conclusion(run: &Comparison) -> &'static str {
     }
 }
 
-impl Effect {
-    pub(crate) const fn in_words(self) -> &'static str {
-        match self {
-            Self::Unsafe => "breaks",
-            Self::Stuck => "stuck",
-            Self::Holds => "holds",
-            Self::NotPlayed => "-",
-            Self::Inconclusive => "inconclusive",
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use pulldown_cmark::{Event, Options, Parser, Tag};

@@ -3,7 +3,28 @@
 use std::fs;
 use std::thread::available_parallelism;
 
-use super::data::Environment;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::StoreInfo;
+
+/// The machine and the stores of a run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Environment {
+    /// The operating system and its kernel.
+    pub(crate) system: String,
+    /// The name of the processor.
+    pub(crate) processor: String,
+    /// How many processors the run could use.
+    pub(crate) cores: usize,
+    /// The memory, in MiB.
+    pub(crate) memory_mib: u64,
+    /// The machine's load before the run: the average number of processes that ran or waited in the last minute.
+    pub(crate) load: f64,
+    /// The stores.
+    pub(crate) stores: Vec<StoreInfo>,
+}
 
 impl Environment {
     /// Reads it. What cannot be read is shown as unknown, because a report does not depend on it.
