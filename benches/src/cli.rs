@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use lock_lab::contender::process;
-use lock_lab::existing::Unclear;
+use lock_lab::existing::ParseError;
 use lock_lab::failure::{Failure, Unknown};
 use lock_lab::soak::expectation::NotSoakable;
 use lock_stores::client::NotBuilt;
@@ -97,7 +97,7 @@ pub(crate) fn run() -> ExitCode {
 fn is_usage(error: &Failure) -> bool {
     let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
     error.is::<Unknown>()
-        || error.is::<Unclear>()
+        || error.is::<ParseError>()
         || error.is::<Misuse>()
         || error.is::<NotBuilt>()
         || error.is::<NotSoakable>()

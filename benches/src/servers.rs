@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
-use lock_lab::existing::ExistingServers;
+use lock_lab::existing::{Evictions, ExistingServers};
 use lock_lab::failure::Failure;
 use lock_lab::strategy::kind::Store;
 use tokio::runtime::{Builder, Runtime};
@@ -64,14 +64,14 @@ impl ServerOptions {
             return runtime.block_on(command(ExistingServers::default()));
         }
         let mut existing = ExistingServers::new(&self.servers)?;
-        let evictions = runtime.block_on(existing.check_memory(locks))?;
+        let evictions = runtime.block_on(Evictions::check_room(&existing, locks))?;
         let checked_and_run = async {
             tokio::select! {
                 biased;
                 interrupted = ctrl_c() => return Ok(interrupted.map(|()| INTERRUPTED)?),
                 checked = existing.check() => checked?,
             }
-            if existing.has_unknown_memory(&evictions) {
+            if evictions.has_unknown_memory(&existing) {
                 eprintln!("warning: a Redis does not tell its free memory (INFO); if it fills up, it may evict keys");
             }
             // The command handles Ctrl-C itself, so that it can report what it has done.

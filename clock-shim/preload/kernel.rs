@@ -29,11 +29,36 @@ unsafe extern "C" {
     fn __errno_location() -> *mut c_int;
 }
 
+const SECOND: i64 = 1_000_000_000;
+
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub(crate) struct Timespec {
     pub(crate) seconds: i64,
     pub(crate) nanoseconds: i64,
+}
+
+impl Timespec {
+    /// The time that is `offset` nanoseconds later.
+    pub(crate) fn plus(self, offset: i64) -> Self {
+        let nanoseconds = self.nanoseconds + offset.rem_euclid(SECOND);
+        let seconds = self.seconds.saturating_add(offset.div_euclid(SECOND));
+        if nanoseconds < SECOND {
+            return Self { seconds, nanoseconds };
+        }
+        Self { seconds: seconds.saturating_add(1), nanoseconds: nanoseconds - SECOND }
+    }
+
+    /// Converts a time of a clock that is `offset` ahead to the real clock; `None` for a time that the kernel refuses.
+    ///
+    /// The kernel takes no negative time, so a time before the clock's start becomes the start. Both are in the past.
+    pub(crate) fn to_real(self, offset: i64) -> Option<Self> {
+        if !(0..SECOND).contains(&self.nanoseconds) {
+            return None;
+        }
+        let real = self.plus(offset.saturating_neg());
+        Some(if real.seconds < 0 { Self { seconds: 0, nanoseconds: 0 } } else { real })
+    }
 }
 
 /// Makes any system call. An error is a negative number of errno(3).

@@ -4,7 +4,7 @@ use core::ffi::{CStr, c_char, c_int};
 use core::ptr;
 use core::sync::atomic::{AtomicI64, AtomicPtr, AtomicUsize, Ordering::Relaxed};
 
-use crate::kernel::{self, Timespec};
+use crate::kernel;
 use crate::layout;
 
 pub(crate) const REALTIME: c_int = 0;
@@ -17,34 +17,9 @@ const REALTIME_ALARM: c_int = 8;
 const BOOTTIME_ALARM: c_int = 9;
 const TAI: c_int = 11;
 
-const SECOND: i64 = 1_000_000_000;
-
 /// The table, once it is mapped. It stays mapped until the process ends.
 static TABLE: AtomicPtr<AtomicI64> = AtomicPtr::new(ptr::null_mut());
 static SLOT: AtomicUsize = AtomicUsize::new(0);
-
-impl Timespec {
-    /// The time that is `offset` nanoseconds later.
-    pub(crate) fn plus(self, offset: i64) -> Self {
-        let nanoseconds = self.nanoseconds + offset.rem_euclid(SECOND);
-        let seconds = self.seconds.saturating_add(offset.div_euclid(SECOND));
-        if nanoseconds < SECOND {
-            return Self { seconds, nanoseconds };
-        }
-        Self { seconds: seconds.saturating_add(1), nanoseconds: nanoseconds - SECOND }
-    }
-
-    /// Converts a time of this process's clock to the real clock; `None` for a time that the kernel refuses.
-    ///
-    /// The kernel takes no negative time, so a time before the clock's start becomes the start. Both are in the past.
-    pub(crate) fn to_real(self, clock: c_int) -> Option<Self> {
-        if !(0..SECOND).contains(&self.nanoseconds) {
-            return None;
-        }
-        let real = self.plus(offset(clock).saturating_neg());
-        Some(if real.seconds < 0 { Self { seconds: 0, nanoseconds: 0 } } else { real })
-    }
-}
 
 /// How far this process's clock is ahead of the real clock, in nanoseconds. Clocks of processor time are never moved.
 pub(crate) fn offset(clock: c_int) -> i64 {

@@ -9,7 +9,7 @@ use core::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 
 use crate::kernel::{self, Timespec};
 use crate::original::Original;
-use crate::time::{MONOTONIC, REALTIME};
+use crate::time::{MONOTONIC, REALTIME, offset};
 
 static CLOCK_NANOSLEEP: Original = Original::named(c"clock_nanosleep");
 static COND_TIMEDWAIT: Original = Original::named(c"pthread_cond_timedwait");
@@ -59,7 +59,7 @@ impl Deadline {
     /// `until` must be null or a timespec.
     unsafe fn on(clock: c_int, until: *const Timespec) -> Self {
         // SAFETY: as above.
-        let real = unsafe { until.as_ref() }.and_then(|until| until.to_real(clock));
+        let real = unsafe { until.as_ref() }.and_then(|until| until.to_real(offset(clock)));
         real.map_or(Self::AsGiven(until), Self::Real)
     }
 
@@ -163,7 +163,7 @@ unsafe extern "C" fn timerfd_settime(file: c_int, flags: c_int, new: *const Itim
         let real = |timer: Itimerspec| {
             // Zero disarms the timer. It is not a time.
             let disarms = timer.value.seconds == 0 && timer.value.nanoseconds == 0;
-            let mut value = timer.value.to_real(clock_of_timer(file)?).filter(|_| !disarms)?;
+            let mut value = timer.value.to_real(offset(clock_of_timer(file)?)).filter(|_| !disarms)?;
             if value.seconds == 0 && value.nanoseconds == 0 {
                 value.nanoseconds = 1;
             }
@@ -185,7 +185,7 @@ pub(crate) unsafe fn futex_deadline(number: c_long, arguments: &[c_long; 6]) -> 
         return None;
     }
     let clock = if operation & FUTEX_CLOCK_REALTIME == 0 { MONOTONIC } else { REALTIME };
-    unsafe { (arguments[3] as *const Timespec).as_ref() }?.to_real(clock)
+    unsafe { (arguments[3] as *const Timespec).as_ref() }?.to_real(offset(clock))
 }
 
 /// The clock of a timer, which the kernel shows in proc(5). This also works for a duplicated file descriptor.

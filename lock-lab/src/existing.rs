@@ -4,21 +4,22 @@
 //! no handle with which a scenario could stop, configure or flush such a server: [`Lab`](crate::lab) refuses it, and
 //! the fault is left out. At the end, [`remove_keys`](ExistingServers::remove_keys) deletes the keys of the run.
 
-mod check;
 mod memory;
 mod option;
-mod removal;
+mod store;
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::time::Duration;
+
+use lock_stores::client;
 
 use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::strategy::address::with_setting;
 use crate::strategy::kind::Store;
 
 pub use self::memory::Evictions;
-pub use self::option::Unclear;
+pub use self::option::ParseError;
+use self::store::ExistingStore;
 
 /// The servers that existed before the run, by store. The default has none.
 #[derive(Clone, Default)]
@@ -28,15 +29,6 @@ pub struct ExistingServers {
     stores: Vec<ExistingStore>,
 }
 
-#[derive(Clone)]
-struct ExistingStore {
-    store: Store,
-    /// The URLs as the user has given them.
-    urls: Vec<String>,
-    /// Their addresses, for proxies. Empty before the check.
-    addrs: Vec<SocketAddr>,
-}
-
 impl ExistingServers {
     /// The servers that `options` name. Each option is a list such as
     /// `redis=redis://host:6379,etcd=http://host:2379,zookeeper=host:2181`. No I/O: [`check`](Self::check) must follow.
@@ -44,7 +36,7 @@ impl ExistingServers {
     /// # Errors
     ///
     /// If an option cannot be read. The error does not repeat it, because it may contain a password.
-    pub fn new(options: &[String]) -> Result<Self, Unclear> {
+    pub fn new(options: &[String]) -> Result<Self, ParseError> {
         let stores = option::parse(options)?.into_iter();
         let stores = stores.map(|(store, urls)| ExistingStore { store, urls, addrs: Vec::new() }).collect();
         Ok(Self { run: format!("hasp-compare-{:016x}", fastrand::u64(..)), stores })
@@ -69,6 +61,42 @@ impl ExistingServers {
         checked
     }
 
+    async fn check_all(&mut self) -> Result<(), Failure> {
+        for existing in &mut self.stores {
+            existing.resolve().await?;
+        }
+        for existing in &self.stores {
+            existing.check(&self.run, &self.key("check")).await?;
+        }
+        Ok(())
+    }
+
+    /// Removes every key of the run. Call it when all clients of the run have ended.
+    ///
+    /// # Errors
+    ///
+    /// If a store cannot be reached, or refuses a request. The error names the keys that may be left.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: the remaining keys are left, and it can be called again.
+    pub async fn remove_keys(&self) -> Result<(), Failure> {
+        const LIMIT: Duration = Duration::from_secs(60);
+
+        let removing = async {
+            for existing in &self.stores {
+                // The last request of a client that was killed may arrive late, so look again.
+                while client(existing.store)?.remove(&existing.urls, &self.run).await? > 0 {}
+            }
+            Ok(())
+        };
+        let removed = tokio::time::timeout(LIMIT, removing).await;
+        let removed: Result<(), Failure> = removed.unwrap_or_else(|_| Err(format!("not done after {LIMIT:?}").into()));
+        removed.map_err(|error| {
+            format!("keys of this run may be left on your servers: {error}; remove those with `{}`", self.run).into()
+        })
+    }
+
     /// Whether all stores are private.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
@@ -89,18 +117,14 @@ impl ExistingServers {
     }
 
     /// The servers of a store; none if they are private.
-    ///
-    /// Some keys of etcd and `ZooKeeper` do not contain the name of their lock. So these stores have a prefix, which is
-    /// a path in the URL. On `PostgreSQL` the run has its own schema.
     #[must_use]
     pub fn deployment(&self, store: Store) -> Option<Deployment> {
-        let ExistingStore { urls, addrs, .. } = self.stores.iter().find(|existing| existing.store == store)?;
-        let prefixed = |url: &String| match store {
-            Store::Etcd | Store::ZooKeeper => format!("{}/{}", url.trim_end_matches('/'), self.run),
-            Store::Postgres => with_setting(url, "search_path", &format!("\"{}\"", self.run)),
-            Store::Process | Store::Redis | Store::Nodes => url.clone(),
-        };
-        Some(Deployment::existing(store, urls.iter().map(prefixed).zip(addrs.iter().copied())))
+        Some(self.stores.iter().find(|existing| existing.store == store)?.deployment(&self.run))
+    }
+
+    fn redis_urls(&self) -> Vec<(Store, &String)> {
+        let stores = self.stores.iter().filter(|existing| matches!(existing.store, Store::Redis | Store::Nodes));
+        stores.flat_map(|existing| existing.urls.iter().map(|url| (existing.store, url))).collect()
     }
 }
 

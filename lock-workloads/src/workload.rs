@@ -19,20 +19,22 @@ mod takeover;
 
 use std::time::Duration;
 
+use clap::ValueEnum;
 use lock_lab::failure::Failure;
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::kind::{Kind, Store};
 
 use self::crowd::Crowd;
+use self::info::Texts;
 use self::run::{Round, Run};
 use self::size::Size;
 use self::subject::Subject;
-use crate::data::Profile;
+use crate::data::{Profile, WorkloadInfo};
 use crate::floor::FloorKind;
 use crate::peer::Peer;
 
 /// A workload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Workload {
     /// The latency of an acquire and a release, by one task with one key.
     Uncontended,
@@ -81,6 +83,22 @@ impl Workload {
             // `Leases` measures `lock-core`, and not what the strategies differ in.
             Profile::Default | Profile::Full => Self::ALL.into_iter().filter(|one| *one != Self::Leases).collect(),
         }
+    }
+
+    /// Its name on the command line.
+    pub fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// Its name and the value of its parameter, as in "throughput, 256 tasks".
+    pub fn name_with(self, at: Option<u32>) -> String {
+        let at = at.zip(Texts::of(self).parameter).map(|(at, parameter)| format!(", {at} {parameter}"));
+        self.name() + &at.unwrap_or_default()
+    }
+
+    /// What reports say about it.
+    pub fn info(self) -> WorkloadInfo {
+        Texts::of(self).into_info(self.name())
     }
 
     /// Whether other lock libraries take part.

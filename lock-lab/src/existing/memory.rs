@@ -20,7 +20,7 @@ const BYTES_OF_A_LOCK: u64 = 1_024;
 #[allow(missing_debug_implementations, reason = "its URLs may contain passwords")]
 pub struct Evictions(Vec<(String, u64)>);
 
-impl ExistingServers {
+impl Evictions {
     /// Checks that each Redis has room for a run that uses `locks` locks on its store. This writes nothing, and must
     /// come first, because a full server evicts keys even for a test lock.
     ///
@@ -31,9 +31,9 @@ impl ExistingServers {
     /// # Cancel safety
     ///
     /// Cancel safe: nothing is kept.
-    pub async fn check_memory(&self, locks: impl Fn(Store) -> u64 + Send) -> Result<Evictions, Failure> {
-        let mut evictions = Evictions::default();
-        for (store, url) in self.redis_urls() {
+    pub async fn check_room(servers: &ExistingServers, locks: impl Fn(Store) -> u64 + Send) -> Result<Self, Failure> {
+        let mut evictions = Self::default();
+        for (store, url) in servers.redis_urls() {
             let Some(info) = Info::read(url).await else { continue };
             let Some((limit, free)) = free_memory(&info) else { continue };
             let needed = BYTES_OF_A_RUN + BYTES_OF_A_LOCK * locks(store);
@@ -50,19 +50,12 @@ impl ExistingServers {
         Ok(evictions)
     }
 
-    /// Whether a Redis did not tell [`check_memory`](Self::check_memory) how much memory it has.
+    /// Whether one of the `servers` did not tell how much memory it has.
     #[must_use]
-    pub fn has_unknown_memory(&self, checked: &Evictions) -> bool {
-        self.redis_urls().len() > checked.0.len()
+    pub fn has_unknown_memory(&self, servers: &ExistingServers) -> bool {
+        servers.redis_urls().len() > self.0.len()
     }
 
-    fn redis_urls(&self) -> Vec<(Store, &String)> {
-        let stores = self.stores.iter().filter(|existing| matches!(existing.store, Store::Redis | Store::Nodes));
-        stores.flat_map(|existing| existing.urls.iter().map(|url| (existing.store, url))).collect()
-    }
-}
-
-impl Evictions {
     /// Checks that no server has evicted a key since. Other programs may have filled it during the run.
     ///
     /// # Errors

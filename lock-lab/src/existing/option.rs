@@ -10,21 +10,21 @@ use crate::strategy::kind::{NODES, Store};
 
 /// An option that cannot be read, and how to write it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unclear(String);
+pub struct ParseError(String);
 
-impl fmt::Display for Unclear {
+impl fmt::Display for ParseError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl Error for Unclear {}
+impl Error for ParseError {}
 
 const FORM: &str = "write --servers redis=redis://host:6379,etcd=http://host:2379,zookeeper=host:2181, or \
                     postgres=postgres://user@host:5432/database";
 
 /// The URLs of each store. A value continues until the next `NAME=`, so it may contain commas.
-pub(super) fn parse(options: &[String]) -> Result<Vec<(Store, Vec<String>)>, Unclear> {
+pub(super) fn parse(options: &[String]) -> Result<Vec<(Store, Vec<String>)>, ParseError> {
     let mut stores: Vec<(Store, Vec<String>)> = Vec::new();
     for option in options {
         let mut last = None;
@@ -32,7 +32,9 @@ pub(super) fn parse(options: &[String]) -> Result<Vec<(Store, Vec<String>)>, Unc
             let (store, url) = match (named(part)?, last) {
                 (Some(named), _) => named,
                 (None, Some(last)) => (last, part),
-                (None, None) => return Err(Unclear(format!("--servers begins without the name of a store; {FORM}"))),
+                (None, None) => {
+                    return Err(ParseError(format!("--servers begins without the name of a store; {FORM}")));
+                }
             };
             last = Some(store);
             match stores.iter_mut().find(|(other, _)| *other == store) {
@@ -53,12 +55,12 @@ pub(super) fn parse(options: &[String]) -> Result<Vec<(Store, Vec<String>)>, Unc
 const STORES: [Store; 5] = [Store::Redis, Store::Nodes, Store::Etcd, Store::ZooKeeper, Store::Postgres];
 
 /// The store and the rest of `NAME=rest`; none if this is not the beginning of a value.
-fn named(part: &str) -> Result<Option<(Store, &str)>, Unclear> {
+fn named(part: &str) -> Result<Option<(Store, &str)>, ParseError> {
     let Some((before, url)) = part.split_once('=') else { return Ok(None) };
     let store = STORES.into_iter().find(|store| store.name() == before);
     if store.is_none() && !before.is_empty() && before.bytes().all(|byte| byte.is_ascii_lowercase()) {
         let known = STORES.map(Store::name).join(", ");
-        return Err(Unclear(format!(
+        return Err(ParseError(format!(
             "--servers names an unknown store; choose one of {known}, and write commas in a password as `%2C`"
         )));
     }
@@ -74,12 +76,12 @@ fn repeat_path(urls: &mut [String]) {
     }
 }
 
-fn check(store: Store, urls: &[String]) -> Result<(), Unclear> {
-    let unclear = |says: String| Err(Unclear(says));
+fn check(store: Store, urls: &[String]) -> Result<(), ParseError> {
+    let refuse = |says: String| Err(ParseError(says));
     match store {
         Store::Process => {}
         Store::Redis if urls.len() > 1 => {
-            return unclear(
+            return refuse(
                 "--servers has several URLs after `redis=`; give one, write commas in it as `%2C`, and name the \
                  servers of Redlock after `redlock=`"
                     .to_owned(),
@@ -87,13 +89,13 @@ fn check(store: Store, urls: &[String]) -> Result<(), Unclear> {
         }
         Store::Nodes if urls.len() != NODES => {
             let count = urls.len();
-            return unclear(format!(
+            return refuse(format!(
                 "--servers has {count} URLs after `redlock=`, but Redlock needs {NODES} independent Redis servers; \
                  leave it out to use private ones"
             ));
         }
         Store::Redis | Store::Nodes if urls.iter().any(|url| !url.starts_with("redis://")) => {
-            return unclear(
+            return refuse(
                 "--servers needs a Redis URL such as redis://user:password@host:6379/0; for TLS or a Unix socket, \
                  forward a local port, as with `socat TCP-LISTEN:6380,fork,reuseaddr OPENSSL:host:6379`"
                     .to_owned(),
@@ -101,17 +103,17 @@ fn check(store: Store, urls: &[String]) -> Result<(), Unclear> {
         }
         Store::Redis | Store::Nodes => {}
         Store::Etcd if urls.iter().any(|url| !url.starts_with("http://")) => {
-            return unclear(
+            return refuse(
                 "--servers has a URL after `etcd=` that does not begin with http://; write \
                  etcd=http://user:password@host:2379, and forward a local port if the server needs TLS"
                     .to_owned(),
             );
         }
         Store::Etcd if urls.iter().any(|url| !url[host_in(url).end..].trim_matches('/').is_empty()) => {
-            return unclear("--servers has an etcd URL with a path; write etcd=http://host:2379".to_owned());
+            return refuse("--servers has an etcd URL with a path; write etcd=http://host:2379".to_owned());
         }
         Store::Postgres if urls.len() > 1 || urls.iter().any(|url| !url.starts_with("postgres://")) => {
-            return unclear(
+            return refuse(
                 "--servers needs one URL of PostgreSQL such as postgres://user:password@host:5432/database; write \
                  commas in it as `%2C`"
                     .to_owned(),
@@ -121,7 +123,7 @@ fn check(store: Store, urls: &[String]) -> Result<(), Unclear> {
     }
     if matches!(store, Store::Redis | Store::Nodes) {
         for url in urls {
-            Connection::server_at(url).map_err(|error| Unclear(format!("--servers: {error}")))?;
+            Connection::server_at(url).map_err(|error| ParseError(format!("--servers: {error}")))?;
         }
     }
     Ok(())
@@ -131,7 +133,7 @@ fn check(store: Store, urls: &[String]) -> Result<(), Unclear> {
 mod tests {
     use super::*;
 
-    fn parsed(options: &[&str]) -> Result<Vec<(Store, Vec<String>)>, Unclear> {
+    fn parsed(options: &[&str]) -> Result<Vec<(Store, Vec<String>)>, ParseError> {
         parse(&options.iter().map(ToString::to_string).collect::<Vec<_>>())
     }
 

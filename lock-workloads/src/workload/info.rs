@@ -1,7 +1,5 @@
 //! The texts of the workloads in reports.
 
-use clap::ValueEnum;
-
 use super::Workload;
 use crate::data::{FigureInfo, WorkloadInfo};
 
@@ -26,36 +24,24 @@ const LOST_UPDATES: Figure =
     ("lost_updates", "the increments that are missing from the counter that the lock guards", "");
 const ANOMALIES: Figure = ("anomalies", "the anomalies in the history of the lock, such as two holders at once", "");
 
-struct Texts {
+pub(super) struct Texts {
     title: &'static str,
     method: &'static str,
-    parameter: Option<&'static str>,
+    pub(super) parameter: Option<&'static str>,
     /// The first one is the main figure.
     figures: &'static [Figure],
 }
 
-impl Workload {
-    /// Its name on the command line.
-    pub fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
-    }
-
-    /// Its name and the value of its parameter, as in "throughput, 256 tasks".
-    pub fn name_with(self, at: Option<u32>) -> String {
-        let at = at.zip(self.texts().parameter).map(|(at, parameter)| format!(", {at} {parameter}"));
-        self.name() + &at.unwrap_or_default()
-    }
-
-    /// What reports say about it.
-    pub fn info(self) -> WorkloadInfo {
-        let Texts { title, method, parameter, figures } = self.texts();
+impl Texts {
+    pub(super) fn into_info(self, name: String) -> WorkloadInfo {
+        let Self { title, method, parameter, figures } = self;
         let info = |(name, what, unit): &Figure| FigureInfo {
             name: (*name).to_owned(),
             what: (*what).to_owned(),
             unit: (*unit).to_owned(),
         };
         WorkloadInfo {
-            name: self.name(),
+            name,
             title: title.to_owned(),
             method: method.to_owned(),
             parameter: parameter.map(ToOwned::to_owned),
@@ -65,9 +51,9 @@ impl Workload {
         }
     }
 
-    const fn texts(self) -> Texts {
-        match self {
-            Self::Uncontended => Texts {
+    pub(super) const fn of(workload: Workload) -> Self {
+        match workload {
+            Workload::Uncontended => Self {
                 title: "One task, one lock",
                 method: "One task acquires and releases a lock that no other client wants. The floor is the same pair \
                          of raw commands: SET NX PX, and a script that compares and deletes; on five Redis servers \
@@ -76,14 +62,14 @@ impl Workload {
                 parameter: None,
                 figures: PAIRS,
             },
-            Self::Throughput => Texts {
+            Workload::Throughput => Self {
                 title: "Many tasks, a lock each",
                 method: "The tasks of one client acquire and release in a loop, each with its own lock. The floor is \
                          the same number of tasks with raw commands on one connection.",
                 parameter: Some("tasks"),
                 figures: &[OPS_PER_S, P50, P95, P99, READS, OPS],
             },
-            Self::Contended => Texts {
+            Workload::Contended => Self {
                 title: "Many clients, one lock",
                 method: "Each client acquires the lock, increments a counter that the lock guards, and releases it, in \
                          a loop. The latencies are those of the waits. The floor is a single client with raw \
@@ -105,7 +91,7 @@ impl Workload {
                     OPS,
                 ],
             },
-            Self::Handover => Texts {
+            Workload::Handover => Self {
                 title: "Hand-over",
                 method: "A holds the lock, and B waits for it. A releases it after a random pause of 20 to 120 ms. \
                          Measured from the start of the release until B has the lock. The floor is one raw request \
@@ -114,7 +100,7 @@ impl Workload {
                 parameter: None,
                 figures: &[P50, P95, P99, OPS],
             },
-            Self::Herd => Texts {
+            Workload::Herd => Self {
                 title: "A herd of waiters",
                 method: "100 tasks of 10 clients wait for one lock. Each grant holds it for 1 ms. The latencies are \
                          those of the waits. The floor is a single task that does the same with raw commands, and \
@@ -136,7 +122,7 @@ impl Workload {
                     OPS,
                 ],
             },
-            Self::Renewal => Texts {
+            Workload::Renewal => Self {
                 title: "Holding many leases",
                 method: "One client holds leases that are renewed again and again. Measured is the client's processor \
                          time in whole periods, divided by the renewals that the store confirmed in them. \
@@ -151,7 +137,7 @@ impl Workload {
                     ("lost", "how many leases were lost, because the machine was too slow to renew all in time", ""),
                 ],
             },
-            Self::Leases => Texts {
+            Workload::Leases => Self {
                 title: "Many leases in one process",
                 method: "One thread holds leases with a ttl of 9 s, which are renewed every 3 s, and then releases all \
                          of them at once. Another task of this thread sleeps for 5 ms again and again. `lock-core` is \
@@ -169,7 +155,7 @@ impl Workload {
                     ("lost", "how many leases were lost, because the machine was too slow to renew all in time", ""),
                 ],
             },
-            Self::Loss => Texts {
+            Workload::Loss => Self {
                 title: "Noticing a loss",
                 method: "The network of a holder becomes silent at a random moment. Its lease has a ttl of 3 s and was \
                          renewed before. The guard reports the loss at its deadline, without an answer from the \
@@ -184,7 +170,7 @@ impl Workload {
                     ),
                 ],
             },
-            Self::Takeover => Texts {
+            Workload::Takeover => Self {
                 title: "Take-over after a crash",
                 method: "A process that holds the lock is killed: just after a renewal, between two, or just before \
                          the next one. The entry lives for 3 s after the last renewal, and a client of another process \
@@ -201,7 +187,7 @@ impl Workload {
                     ("total_ms", "the time from the crash until the next client had the lock", "ms"),
                 ],
             },
-            Self::SlowNetwork => Texts {
+            Workload::SlowNetwork => Self {
                 title: "Slow network",
                 method: "One task acquires and releases. A proxy delays each message to the server, and not the \
                          replies, so each round trip takes this much longer. The floor is the raw pair through the \
@@ -209,7 +195,7 @@ impl Workload {
                 parameter: Some("ms added to each round trip"),
                 figures: &[P50, P95, P99, ("round_trips", "the round trips of a pair that follow each other", ""), OPS],
             },
-            Self::FarNode => Texts {
+            Workload::FarNode => Self {
                 title: "Redlock over two regions",
                 method: "One task acquires and releases. The round trip to some of the five servers takes 50 ms \
                          longer. Up to two of them cost little, because the three others are a majority. The floor is \
