@@ -292,7 +292,7 @@ fn servers_that_cannot_be_used_are_refused_with_a_sentence() {
         .start()
         .unwrap();
     let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    for (option, code, says) in [
+    for (option, code, message) in [
         (format!("redis=redis://{free}"), 69, format!("redis: cannot connect to {free} (")),
         (format!("redis=redis://:{PASSWORD}@{}", master.addr()), 69, "check user and password".to_owned()),
         (
@@ -308,6 +308,6 @@ fn servers_that_cannot_be_used_are_refused_with_a_sentence() {
         let (actual, stdout, stderr) = finish(&mut lock_bench(&["faults", "C1", "--servers", &option]));
         assert_eq!((actual, &*stdout), (code, ""), "{option}: {stderr}");
         assert!(stderr.starts_with("error: ") && stderr.lines().count() == 1, "{option}: {stderr}");
-        assert!(stderr.contains(&says) && stderr.contains("; ") && !stderr.contains(PASSWORD), "{option}: {stderr}");
+        assert!(stderr.contains(&message) && stderr.contains("; ") && !stderr.contains(PASSWORD), "{option}: {stderr}");
     }
 }

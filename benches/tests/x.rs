@@ -133,7 +133,7 @@ fn a_command_builds_the_clients_of_its_strategies() {
 #[test]
 fn nothing_is_installed_or_built_for_a_mistake() {
     let machine = Machine::with(&[]);
-    for (arguments, says) in [
+    for (arguments, message) in [
         ("compare --quik", "has no option --quik"),
         ("compare --stores mysql", "there is no store `mysql`"),
         ("test --strategy postgres", "there is no strategy `postgres`"),
@@ -141,7 +141,7 @@ fn nothing_is_installed_or_built_for_a_mistake() {
         ("timeline S07 redis-token", "needs --strategy NAME"),
     ] {
         let Ended { code, stderr, .. } = machine.x(arguments);
-        assert!(code == 64 && stderr.lines().count() == 1 && stderr.contains(says), "{arguments}: {stderr}");
+        assert!(code == 64 && stderr.lines().count() == 1 && stderr.contains(message), "{arguments}: {stderr}");
     }
 }
 

@@ -116,9 +116,9 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
         // The rest of the lease is left to the script, which may still work for a moment. So there is no release.
         () = not_renewed => {
             let rest = duration::rounded(guard.remaining());
-            let says = format!("`{key}` cannot be renewed, and is lost in {rest}");
+            let message = format!("`{key}` cannot be renewed, and is lost in {rest}");
             let cause = watch.renewal_error().map_or_else(|| "check the store".to_owned(), |error| error.to_string());
-            return Err(Failure::new(LOST, format!("{says}; stop the work before ({cause})")));
+            return Err(Failure::new(LOST, format!("{message}; stop the work before ({cause})")));
         }
         reason = end.reached() => reason,
     };
@@ -191,9 +191,9 @@ impl Reason {
         match self {
             Self::Signal(signal) => Ok(signals::exit_code(signal)),
             Self::InputClosed => {
-                let says =
+                let message =
                     format!("standard input closed before `{key}` was free; keep it open while you need the lock");
-                Err(Failure::new(NOT_OBTAINED, says))
+                Err(Failure::new(NOT_OBTAINED, message))
             }
         }
     }

@@ -88,8 +88,8 @@ impl StoreOptions {
     /// Reads the URL and the credentials. No I/O, except for a file with a password.
     pub(crate) fn read(&self) -> Result<Store, Failure> {
         let Some(text) = self.url.as_deref().filter(|text| !text.is_empty()) else {
-            let says = format!("there is no store; set {STORE} or --store, such as --store redis://127.0.0.1");
-            return Err(Failure::usage(says));
+            let message = format!("there is no store; set {STORE} or --store, such as --store redis://127.0.0.1");
+            return Err(Failure::usage(message));
         };
         let nodes = text.strip_prefix("redlock:");
         let mut urls = match nodes {
@@ -119,9 +119,9 @@ impl StoreOptions {
                 }
             };
         };
-        let refused = |says: &str| {
+        let refused = |message: &str| {
             let path = path.display();
-            Failure::usage(format!("cannot use the password file {path}: {says}; correct --password-file"))
+            Failure::usage(format!("cannot use the password file {path}: {message}; correct --password-file"))
         };
         let text = fs::read_to_string(path).map_err(|error| refused(&error.to_string()))?;
         // Editors end the last line, too.

@@ -52,8 +52,8 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let key = &options.key;
     if !options.force {
-        let says = "the holder may still work, and would not stop before its next renewal";
-        return Err(Failure::usage(format!("{says}; see `hasp status '{key}'`, then add --force if you are sure")));
+        let message = "the holder may still work, and would not stop before its next renewal";
+        return Err(Failure::usage(format!("{message}; see `hasp status '{key}'`, then add --force if you are sure")));
     }
     let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
     if !options.yes && !can_ask {
@@ -75,8 +75,8 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
             }
             let now = backend.inspect(key).await?;
             if now.held && now.holder != last.holder {
-                let says = format!("`{key}` has passed on to {}; to take it away, start again", describe(&now));
-                return Err(Failure::new(UNCHANGED, says));
+                let message = format!("`{key}` has passed on to {}; to take it away, start again", describe(&now));
+                return Err(Failure::new(UNCHANGED, message));
             }
             last = now;
         }

@@ -14,7 +14,7 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
     };
     let invalid = error.get(ContextKind::InvalidArg);
     let has_command = std::env::args_os().any(|argument| argument == "--");
-    let says = match (error.kind(), invalid) {
+    let message = match (error.kind(), invalid) {
         (ErrorKind::UnknownArgument, Some(ContextValue::String(word))) if name == "run" && !word.starts_with('-') => {
             if has_command {
                 format!("`{word}` is one word too many before `--`; write a key with spaces in quotes")
@@ -37,7 +37,7 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
         }
         _ => without_usage(&error.render().to_string()),
     };
-    format!("{says}; see `{help}`")
+    format!("{message}; see `{help}`")
 }
 
 /// Returns the message and the tips of clap, in one line.

@@ -46,11 +46,11 @@ fn read(json: &Path) -> Result<Crate> {
     let docs: Value = serde_json::from_str(&text)?;
     let format = &docs["format_version"];
     if *format != FORMAT_VERSION {
-        let says = format!(
+        let message = format!(
             "This rustdoc writes JSON of format {format}, and the crate public-api reads format {FORMAT_VERSION}. Run: \
              rustup run {RUST} ./x check\nFor a newer compiler, update public-api and rustdoc-types in Cargo.toml."
         );
-        return Err(says.into());
+        return Err(message.into());
     }
     Ok(serde_json::from_value(docs)?)
 }

@@ -47,9 +47,9 @@ impl Running {
         }
     }
 
-    fn fail(&mut self, says: &str) -> ! {
+    fn fail(&mut self, message: &str) -> ! {
         self.child.kill().unwrap();
-        panic!("{} {says}: {}", self.command, io::read_to_string(self.child.stderr.take().unwrap()).unwrap());
+        panic!("{} {message}: {}", self.command, io::read_to_string(self.child.stderr.take().unwrap()).unwrap());
     }
 }
 

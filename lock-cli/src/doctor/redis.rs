@@ -204,8 +204,11 @@ fn unreachable(what: &str, error: &RedisError) -> Finding {
 
 /// The text of an error, without the parts that may quote the URL or a password.
 fn reason(error: &RedisError) -> String {
-    let says = error.to_string();
-    [" - ", ", with args"].iter().fold(&*says, |says, rest| says.split(rest).next().unwrap_or(says)).to_owned()
+    let message = error.to_string();
+    [" - ", ", with args"]
+        .iter()
+        .fold(&*message, |message, rest| message.split(rest).next().unwrap_or(message))
+        .to_owned()
 }
 
 /// A client with the same login for another server, which is `host:port`.

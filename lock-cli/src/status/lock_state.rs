@@ -50,8 +50,8 @@ impl Selection {
 fn explain(error: Error) -> Failure {
     match error.kind() {
         ErrorKind::Unsupported => {
-            let says = "without a prefix, the locks of this store cannot be distinguished from its other keys";
-            Failure::usage(format!("{says}; name the locks: hasp status KEY"))
+            let message = "without a prefix, the locks of this store cannot be distinguished from its other keys";
+            Failure::usage(format!("{message}; name the locks: hasp status KEY"))
         }
         _ => error.into(),
     }

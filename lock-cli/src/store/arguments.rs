@@ -17,8 +17,8 @@ pub(crate) fn hide_password_in_arguments() -> Result<(), Failure> {
     let arguments: Vec<_> = env::args_os().collect();
     let Some((url, others)) = split_off_secret(&arguments) else { return Ok(()) };
     let refused = |error| {
-        let says = format!("cannot hide the password in the arguments ({error}); set {STORE} instead of --store");
-        Failure::usage(says)
+        let message = format!("cannot hide the password in the arguments ({error}); set {STORE} instead of --store");
+        Failure::usage(message)
     };
     let mut program = Command::new(env::current_exe().map_err(refused)?);
     program.arg0(&arguments[0]).args(others).env(STORE, url);

@@ -29,15 +29,15 @@ impl Etcd {
             None | Some("escaped") => {}
             Some("raw") => options = options.with_names(Names::Raw),
             Some(_) => {
-                let says = "the URL of the store has an unknown value of `names`; write escaped, or raw to share locks \
+                let message = "the URL of the store has an unknown value of `names`; write escaped, or raw to share locks \
                             whose names contain a `/` with etcdctl";
-                return Err(Failure::usage(says));
+                return Err(Failure::usage(message));
             }
         }
         url.check_parameters(&[], "prefix, names")?;
         if !matches!(&*url.path, "" | "/") {
-            let says = "the URL of an etcd has no path; write ?prefix=PATH/ to keep the locks below a path";
-            return Err(Failure::usage(says));
+            let message = "the URL of an etcd has no path; write ?prefix=PATH/ to keep the locks below a path";
+            return Err(Failure::usage(message));
         }
         url.check_login("etcd")?;
         if !url.user.is_empty() {

@@ -39,9 +39,9 @@ impl Postgres {
             None | Some("false") => {}
             Some("true") => options = options.with_pooler(true),
             Some(_) => {
-                let says = "the URL of the store has an unknown value of `pooler`; write true if PgBouncer or another \
+                let message = "the URL of the store has an unknown value of `pooler`; write true if PgBouncer or another \
                             pooler is in front of the server, or false";
-                return Err(Failure::usage(says));
+                return Err(Failure::usage(message));
             }
         }
         url.check_parameters(
@@ -49,8 +49,8 @@ impl Postgres {
             "prefix, schema, pooler, retention, sslmode, sslrootcert, application_name",
         )?;
         if url.hosts.len() > 1 {
-            let says = "postgres:// is for one server; write the address that always belongs to the primary";
-            return Err(Failure::usage(says));
+            let message = "postgres:// is for one server; write the address that always belongs to the primary";
+            return Err(Failure::usage(message));
         }
         Ok(Self { url: url.with_password(), options })
     }

@@ -42,9 +42,9 @@ impl Redis {
             ("fair", None) => Strategy::Fair(FairOptions::new()),
             (_, None) => Strategy::Reentrant(ReentrantOptions::new()),
             (_, Some(_)) => {
-                let says = "the strategy `reentrant` has no prefix, because Redisson's locks have none; remove \
+                let message = "the strategy `reentrant` has no prefix, because Redisson's locks have none; remove \
                             `prefix` from the URL of the store";
-                return Err(Failure::usage(says));
+                return Err(Failure::usage(message));
             }
         };
         if let Some(retention) = url.take_duration("retention")? {
@@ -78,8 +78,8 @@ impl Server {
             Scheme::RedisCluster => {
                 url.check_parameters(&[], "strategy, prefix, retention")?;
                 if !matches!(&*url.path, "" | "/" | "/0") {
-                    let says = "a Redis Cluster has only the database 0; remove the path from the URL of the store";
-                    return Err(Failure::usage(says));
+                    let message = "a Redis Cluster has only the database 0; remove the path from the URL of the store";
+                    return Err(Failure::usage(message));
                 }
                 Ok(Self::Cluster(url.hosts.iter().map(|host| url.of_redis(host, "").with_password()).collect()))
             }
@@ -91,9 +91,9 @@ impl Server {
                 let path = url.path.trim_start_matches('/');
                 let (master, database) = path.split_once('/').unwrap_or((path, ""));
                 if master.is_empty() {
-                    let says = "the URL of the store does not name the master; write \
+                    let message = "the URL of the store does not name the master; write \
                                 redis-sentinel://HOST,HOST/MASTER, with the name that the sentinels use";
-                    return Err(Failure::usage(says));
+                    return Err(Failure::usage(message));
                 }
                 let master = url.of_redis(master, database).with_password();
                 (url.user, url.password) = (user, password);
@@ -112,14 +112,15 @@ pub(super) fn server(url: &Url) -> Result<String, Failure> {
         // lock-redis ignores the protocol in a URL, because it always needs RESP3.
         Scheme::Redis => url.check_parameters(&["protocol"], "strategy, prefix, retention")?,
         _ => {
-            let says = "each node of Redlock is a single Redis; write redlock:redis://HOST,redis://HOST,redis://HOST";
-            return Err(Failure::usage(says));
+            let message =
+                "each node of Redlock is a single Redis; write redlock:redis://HOST,redis://HOST,redis://HOST";
+            return Err(Failure::usage(message));
         }
     }
     if url.hosts.len() > 1 {
-        let says = "redis:// is for one server; write redis-cluster://HOST,HOST, redis-sentinel://HOST,HOST/MASTER or \
+        let message = "redis:// is for one server; write redis-cluster://HOST,HOST, redis-sentinel://HOST,HOST/MASTER or \
                     redlock:URL,URL,URL for several";
-        return Err(Failure::usage(says));
+        return Err(Failure::usage(message));
     }
     Ok(url.with_password())
 }

@@ -134,7 +134,7 @@ impl Url {
     /// Removes a parameter and returns its value as a duration.
     pub(super) fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, Failure> {
         let read = self.take(name).map(|text| duration::parse(&text)).transpose();
-        read.map_err(|says| Failure::usage(format!("`{name}` in the URL of the store is no duration: {says}")))
+        read.map_err(|message| Failure::usage(format!("`{name}` in the URL of the store is no duration: {message}")))
     }
 
     /// Removes the parameter `strategy`, and returns the strategy with that name. Accepts the names with `prefix`, too,
@@ -207,8 +207,8 @@ const FORMS: &str = "write redis://HOST, redis+unix:///PATH, redis-cluster://HOS
                      redis-sentinel://HOST,HOST/MASTER, redlock:URL,URL,URL, etcd://HOST,HOST, \
                      zookeeper://HOST,HOST/PATH or postgres://HOST/DATABASE";
 
-fn refuse<T>(says: &str) -> Result<T, Failure> {
-    Err(Failure::usage(format!("the URL of the store {says}")))
+fn refuse<T>(message: &str) -> Result<T, Failure> {
+    Err(Failure::usage(format!("the URL of the store {message}")))
 }
 
 fn decoded(text: &str) -> Result<String, Failure> {
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn an_unusable_url_is_explained_without_its_password() {
-        for (text, says) in [
+        for (text, message) in [
             ("", "unknown form; write redis://HOST"),
             ("localhost:6379", "unknown form; write redis://HOST"),
             ("http://:hunter2@localhost", "unknown form; write redis://HOST"),
@@ -279,7 +279,7 @@ mod tests {
         ] {
             let failure = Url::parse(text).err().expect(text);
             assert_eq!(failure.code, USAGE);
-            assert!(failure.message.contains(says) && failure.message.contains("; "), "{text}: {failure}");
+            assert!(failure.message.contains(message) && failure.message.contains("; "), "{text}: {failure}");
             assert!(!failure.message.contains("hunter2"), "{text}: {failure}");
         }
     }

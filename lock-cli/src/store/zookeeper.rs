@@ -31,9 +31,9 @@ impl ZooKeeper {
             None | Some("curator") => {}
             Some("kazoo") => options = options.with_naming(Naming::Kazoo),
             Some(_) => {
-                let says = "the URL of the store has an unknown value of `naming`; write curator or kazoo, after the \
+                let message = "the URL of the store has an unknown value of `naming`; write curator or kazoo, after the \
                             library that uses the same locks";
-                return Err(Failure::usage(says));
+                return Err(Failure::usage(message));
             }
         }
         url.check_parameters(&[], "prefix, naming")?;

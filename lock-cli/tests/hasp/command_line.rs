@@ -33,7 +33,7 @@ fn the_help_of_each_command_has_an_example() {
 
 #[test]
 fn an_error_is_one_sentence_that_names_the_fix() {
-    for (arguments, says) in [
+    for (arguments, message) in [
         ("stats", "a similar subcommand exists: 'status'; see `hasp --help`"),
         ("status", "write: hasp status KEY, or hasp status --all; see `hasp status --help`"),
         ("status k --jsn", "a similar argument exists: '--json'; see `hasp status --help`"),
@@ -51,7 +51,7 @@ fn an_error_is_one_sentence_that_names_the_fix() {
     ] {
         let refused = run("redis://127.0.0.1:1", arguments);
         assert_eq!((refused.code, &*refused.output), (64, ""), "{arguments}");
-        assert!(refused.messages.contains(says), "{arguments}: {}", refused.messages);
+        assert!(refused.messages.contains(message), "{arguments}: {}", refused.messages);
         assert_eq!(refused.messages.lines().count(), 1, "{arguments}: {}", refused.messages);
     }
     let empty = outcome(hasp("", "status").arg(""));

@@ -43,7 +43,7 @@ fn a_check_whose_command_is_refused_is_reported_as_not_checked() {
 }
 
 #[test]
-fn the_masters_of_a_cluster_are_checked_whatever_their_flags_are_or_reported_as_not_checked() {
+fn each_master_of_a_cluster_is_checked_or_reported_as_not_checked() {
     let cluster = RedisCluster::start().unwrap();
     for node in cluster.iter() {
         set_user(node, "-cluster|nodes");

@@ -70,14 +70,14 @@ fn a_held_lock_is_exit_code_75_and_names_the_holder() {
     let server = RedisServer::start().unwrap();
     let (holder, _input) = Running::hold(&server.url(), "k");
     let name = format!("hasp hold (pid {}", holder.pid());
-    for (options, says) in [
+    for (options, message) in [
         ("--no-wait", "to wait for it, use --wait 5m"),
         ("--wait 0s", "to wait for it, use --wait 5m"),
         ("--wait 200ms", "`k` was not free within 200ms"),
     ] {
         let refused = run(&server.url(), &format!("hold k {options}"));
         assert_eq!((refused.code, &*refused.output), (75, ""), "{options}");
-        assert!(refused.messages.contains(&name) && refused.messages.contains(says), "{}", refused.messages);
+        assert!(refused.messages.contains(&name) && refused.messages.contains(message), "{}", refused.messages);
         assert_eq!(refused.messages.lines().count(), 1, "{}", refused.messages);
     }
 }
@@ -200,7 +200,7 @@ fn nothing_is_held_if_the_store_or_the_options_are_wrong() {
     assert_eq!((refused.code, &*refused.output), (69, ""), "{}", refused.messages);
 
     let server = RedisServer::start().unwrap();
-    for (options, says) in [
+    for (options, message) in [
         ("--ttl 1ms", "below the minimum of 100ms"),
         ("--ttl 30", "write 30s for seconds"),
         ("--ttl -1s", "unexpected argument"),
@@ -209,7 +209,7 @@ fn nothing_is_held_if_the_store_or_the_options_are_wrong() {
     ] {
         let refused = run(&server.url(), &format!("hold k {options}"));
         assert_eq!((refused.code, &*refused.output), (64, ""), "{options}");
-        assert!(refused.messages.contains(says), "{options}: {}", refused.messages);
+        assert!(refused.messages.contains(message), "{options}: {}", refused.messages);
     }
     assert_eq!(server.command::<u64>(&["EXISTS", "hasp:k"]).unwrap(), 0);
 }

@@ -48,7 +48,7 @@ fn the_exit_code_says_what_happened() {
     let text = folder.path().join("text");
     fs::write(&text, "text").unwrap();
     let (holder, _input) = Running::hold(&url, "held");
-    for (arguments, code, says) in [
+    for (arguments, code, message) in [
         ("run k -- no-such-program".to_owned(), 127, "`no-such-program` does not exist; check"),
         (format!("run k -- {}", text.display()), 126, "is it an executable file?"),
         ("run held --no-wait -- true".to_owned(), 75, "to wait for it, use --wait 5m"),
@@ -64,7 +64,7 @@ fn the_exit_code_says_what_happened() {
     ] {
         let ended = run(&url, &arguments);
         assert_eq!(ended.code, code, "{arguments}: {}", ended.messages);
-        assert!(ended.messages.contains(says), "{arguments}: {}", ended.messages);
+        assert!(ended.messages.contains(message), "{arguments}: {}", ended.messages);
         assert_eq!(ended.messages.trim_end().lines().count(), 1, "{arguments}: {}", ended.messages);
     }
     drop(holder);

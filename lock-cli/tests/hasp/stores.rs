@@ -275,7 +275,7 @@ fn a_command_runs_after_three_round_trips_to_redis() {
 fn a_url_that_cannot_be_used_is_explained_in_one_sentence() {
     let message = fails(hasp().args(["hold", "orders/42"]), USAGE);
     assert!(message.contains("--store redis://127.0.0.1"), "{message}");
-    for (store, says) in [
+    for (store, expected) in [
         ("http://:hunter2@localhost", "write redis://HOST"),
         ("redis://a,b", "write redis-cluster://"),
         ("redis://a?strategy=x", "one of: token, reentrant, fair"),
@@ -302,7 +302,7 @@ fn a_url_that_cannot_be_used_is_explained_in_one_sentence() {
         ("postgres://a/db?sslmode=x", "the URL is not valid"),
     ] {
         let message = fails(&mut hold(store), USAGE);
-        assert!(message.contains(says), "{store}: {message}");
+        assert!(message.contains(expected), "{store}: {message}");
     }
 }
 

@@ -10,20 +10,20 @@ use lock_testkit::RedisServer;
 fn a_script_needs_force_and_yes() {
     let server = RedisServer::start().unwrap();
     let (holder, _input) = Running::hold(&server.url(), "k --ttl 2s");
-    for (options, says) in [
+    for (options, message) in [
         ("", "the holder may still work"),
         ("--yes", "the holder may still work"),
         ("--force", "there is no terminal to ask on; add --yes"),
     ] {
         let refused = run(&server.url(), &format!("unlock k {options}"));
         assert_eq!(refused.code, 64, "{options}");
-        assert!(refused.messages.contains(says), "{options}: {}", refused.messages);
+        assert!(refused.messages.contains(message), "{options}: {}", refused.messages);
         assert_eq!(status(&server.url(), "k")["held"], true, "{options}");
     }
     let unlocked = run(&server.url(), "unlock k --force --yes");
     assert_eq!(unlocked.code, 0);
-    let says = format!("`k` is free; hasp hold (pid {}", holder.pid());
-    assert!(unlocked.messages.contains(&says), "{}", unlocked.messages);
+    let message = format!("`k` is free; hasp hold (pid {}", holder.pid());
+    assert!(unlocked.messages.contains(&message), "{}", unlocked.messages);
     assert!(unlocked.messages.contains("may work on until its next renewal, for at most 1s"), "{}", unlocked.messages);
     assert_eq!(holder.end().code, 76);
 

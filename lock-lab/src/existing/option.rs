@@ -77,7 +77,7 @@ fn repeat_path(urls: &mut [String]) {
 }
 
 fn check(store: Store, urls: &[String]) -> Result<(), ParseError> {
-    let refuse = |says: String| Err(ParseError(says));
+    let refuse = |message: String| Err(ParseError(message));
     match store {
         Store::Process => {}
         Store::Redis if urls.len() > 1 => {
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn an_option_that_cannot_be_read_is_explained_without_its_password() {
-        for (option, says) in [
+        for (option, message) in [
             ("redis://:hunter2@host", "begins without the name of a store; write --servers redis="),
             ("mysql=root:hunter2@host", "an unknown store; choose one of redis,"),
             ("redis=redis://a:hunter2@host,etc=http://host", "an unknown store"),
@@ -164,7 +164,7 @@ mod tests {
             ("postgres=root:hunter2@host", "needs one URL of PostgreSQL such as postgres://"),
         ] {
             let error = parsed(&[option]).unwrap_err().to_string();
-            assert!(error.contains(says) && !error.contains("hunter"), "{option}: {error}");
+            assert!(error.contains(message) && !error.contains("hunter"), "{option}: {error}");
         }
     }
 }

@@ -82,7 +82,7 @@ pub(super) const LEGEND: [(Mark, &str); 5] = [
 pub(super) fn legend() -> Markup {
     html! {
         ul.legend {
-            @for (mark, says) in LEGEND { li { span.mark.(class(mark)) { (sign(mark)) } " " (says) } }
+            @for (mark, message) in LEGEND { li { span.mark.(class(mark)) { (sign(mark)) } " " (message) } }
             li { span.mark.holds.surprise { (sign(Mark::Holds)) } " not as documented" }
         }
     }

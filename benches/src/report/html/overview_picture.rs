@@ -105,12 +105,12 @@ fn mark(mark: Mark, x: usize) -> Markup {
 }
 
 fn legend() -> Markup {
-    let places = LEGEND.iter().scan(EDGE + 11, |next, (_, says)| {
+    let places = LEGEND.iter().scan(EDGE + 11, |next, (_, message)| {
         let x = *next;
-        *next += 44 + LETTER * says.len();
+        *next += 44 + LETTER * message.len();
         Some(x)
     });
     html! {
-        @for ((one, says), x) in LEGEND.iter().zip(places) { (mark(*one, x)) text.small x=(x + 16) y="17" { (says) } }
+        @for ((one, message), x) in LEGEND.iter().zip(places) { (mark(*one, x)) text.small x=(x + 16) y="17" { (message) } }
     }
 }

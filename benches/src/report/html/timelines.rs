@@ -54,9 +54,9 @@ fn telling<'a>(findings: &Findings<'a>) -> Vec<&'a FaultResult> {
 }
 
 fn legend() -> Markup {
-    let bar = |class, says| {
+    let bar = |class, message| {
         html! {
-            li { svg width="22" height="11" aria-hidden="true" { rect.(class) width="22" height="11" {} } " " (says) }
+            li { svg width="22" height="11" aria-hidden="true" { rect.(class) width="22" height="11" {} } " " (message) }
         }
     };
     html! {

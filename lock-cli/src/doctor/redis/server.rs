@@ -130,7 +130,7 @@ impl Server {
 
     fn eviction(&self) -> Known<Finding> {
         let policy = self.info.field(&["maxmemory_policy"])?;
-        let found = |says: &str| format!("{policy}, {says}");
+        let found = |message: &str| format!("{policy}, {message}");
         let has_limit = policy != "noeviction" && self.info.field(&["maxmemory"])? != "0";
         Ok(match (policy, has_limit) {
             ("noeviction", _) => {
