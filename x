@@ -10,6 +10,7 @@ source scripts/api.sh
 source scripts/check.sh
 source scripts/common.sh
 source scripts/comparison.sh
+source scripts/dependencies.sh
 source scripts/install.sh
 source scripts/interop.sh
 source scripts/setup.sh
@@ -39,7 +40,7 @@ main() {
         interop) setup_stores "${STORES[*]}" languages; interop "$@" ;;
         compat) setup_stores "${STORES[*]}" git; compat/run.sh "$@" ;;
         packages) setup_stores redis protoc git; compat/packages.sh "$@" ;;
-        check) setup_stores "${STORES[*]}" shellcheck; check ;;
+        check) setup_stores "${STORES[*]}" shellcheck jq; check ;;
         api) setup_stores "${STORES[*]}"; update_api ;;
         help | -h | --help) print_help "${1:-}" ;;
         *)

@@ -9,6 +9,7 @@ check() {
     step "programs for Redis alone" programs_for_redis
     step "docs" build_docs
     step "dependency directions" dependency_directions
+    step "unused dependencies" unused_dependencies
     step "crates in a user's build" crates_of_users
     if ! cargo deny --version >/dev/null 2>&1; then
         echo "Installing cargo-deny $CARGO_DENY with cargo, which checks the licences (about a minute, once)"
@@ -36,30 +37,6 @@ build_programs() {
 }
 
 readonly CARGO_DENY=0.20.2
-
-# Each crate, and the crates of this workspace that it may depend on (docs/design.md, section 1). `*` means all crates,
-# and `-` none. This does not apply to dev-dependencies.
-readonly DIRECTIONS='
-lock-clock     -
-lock-core      -
-lock-memory    lock-core
-lock-naive     lock-core
-lock-redis     lock-core
-lock-redlock   lock-core lock-redis
-lock-etcd      lock-core
-lock-postgres  lock-core
-lock-zookeeper lock-core
-lock-testkit   lock-core
-lock-stores    lock-core lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-testkit
-lock-lab       lock-core lock-memory lock-redis lock-redlock lock-stores lock-testkit lock-clock
-lock-workloads lock-core lock-memory lock-stores lock-testkit lock-lab
-lock-cli       lock-core lock-redis lock-redlock lock-etcd lock-postgres lock-zookeeper
-lock-bench     *
-lock-examples  *
-lock-compat    *
-lock-interop   *
-lock-docs      *
-'
 
 # In a build of the workspace, a dependency has the features that any of the crates enables. So a crate may compile
 # there and fail for its users, who get only the features that this crate enables. Only published crates have users.
@@ -99,44 +76,3 @@ published_libraries() {
 }
 
 published() { grep -L '^publish = false' -- */Cargo.toml | xargs -n 1 dirname; }
-
-dependency_directions() {
-    local tree crate dependency depth line allowed broken=0
-    tree=$(cargo tree --workspace --all-features --edges normal,build --depth 1 --prefix depth) || return 1
-    while read -r line; do
-        depth=${line:0:1} line=${line:1}
-        # Crates of this workspace are printed with their path; a `*` marks one that was printed before.
-        [[ $line == *"($PWD"* ]] || continue
-        if [ "$depth" = 0 ]; then
-            crate=${line%% *}
-            if ! allowed=$(awk -v crate="$crate" '$1 == crate { $1 = ""; print; found = 1 } END { exit !found }' <<<"$DIRECTIONS"); then
-                echo "$crate is not in the table DIRECTIONS of scripts/check.sh; add it, with the crates that it may depend on"
-                broken=1
-            fi
-        else
-            dependency=${line%% *}
-            if [[ "$allowed " != *" $dependency "* && $allowed != " *" ]]; then
-                echo "$crate depends on $dependency, which docs/design.md, section 1, does not allow"
-                broken=1
-            fi
-        fi
-    done <<<"$tree"
-    return "$broken"
-}
-
-# The most crates that a user of lock-redis builds. Each one makes the first build of every user longer.
-readonly MOST_CRATES=76
-
-# Counts them for one platform, so that the number is the same on every machine.
-crates_of_users() {
-    local list="cargo tree -p lock-redis --target x86_64-unknown-linux-gnu -e normal,build --prefix none --no-dedupe"
-    local crates count
-    crates=$($list) || return 1
-    count=$(sort -u <<<"$crates" | wc -l)
-    [ "$count" -gt "$MOST_CRATES" ] || return 0
-    echo "A user of lock-redis builds $count crates, and MOST_CRATES in scripts/check.sh allows $MOST_CRATES."
-    echo "To see which are new, run this with and without your change: $list | sort -u"
-    echo "To see what needs one of them: cargo tree -p lock-redis -e normal,build --invert CRATE"
-    echo "If users gain from the new ones, raise MOST_CRATES, and say in the commit what they gain."
-    return 1
-}
