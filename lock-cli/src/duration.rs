@@ -37,19 +37,42 @@ pub(crate) fn rounded(duration: Duration) -> humantime::FormattedDuration {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+    use crate::tests::seeded;
+
+    proptest! {
+        #![proptest_config(seeded())]
+
+        #[test]
+        fn the_parts_of_a_duration_add_up(hours in 0..9_000_u64, minutes in 0..99_u64, millis in 0..9_999_u64, gap in " ?") {
+            let sum = Duration::from_secs(hours * 3_600 + minutes * 60) + Duration::from_millis(millis);
+            prop_assert_eq!(parse(&format!("{gap}{hours}h{gap}{minutes}m{gap}{millis}ms")), Ok(sum));
+        }
+
+        #[test]
+        fn a_duration_that_is_shown_can_be_typed(nanos: u64, shift in 0..64) {
+            let duration = Duration::from_nanos(nanos >> shift);
+            let typed = parse(&rounded(duration).to_string()).unwrap();
+            let unit = Duration::from_millis(if duration.as_secs() == 0 { 1 } else { 1_000 });
+            prop_assert!(typed <= duration && duration - typed < unit, "{typed:?} for {duration:?}");
+        }
+
+        #[test]
+        fn any_text_is_a_limit_in_range_or_gets_advice(
+            text in r"((0|1|366|[0-9]{1,21}|18446744073709551615|1000000000|999999999)(\.[0-9]{0,21})?(ns|ms|s|h|d|y|\PC|) ?){0,3}"
+        ) {
+            match parse_limit(&text) {
+                Ok(limit) => prop_assert!(!limit.is_zero() && limit <= Lease::MAX_TTL),
+                Err(message) => prop_assert!(message.contains("write "), "{message}"),
+            }
+        }
+    }
 
     #[test]
     fn a_duration_needs_a_unit() {
-        for (text, expected) in [
-            ("30s", Duration::from_secs(30)),
-            ("1h30m", Duration::from_secs(5_400)),
-            ("1h 30m", Duration::from_secs(5_400)),
-            ("250ms", Duration::from_millis(250)),
-            ("0s", Duration::ZERO),
-        ] {
-            assert_eq!(parse(text), Ok(expected), "{text}");
-        }
+        assert_eq!(parse("0s"), Ok(Duration::ZERO));
         assert_eq!(parse("30").unwrap_err(), "the unit is missing; write 30s for seconds");
         assert_eq!(parse_ttl("8760h"), Ok(Lease::MAX_TTL));
         assert!(parse_ttl("8761h").unwrap_err().contains("365 days"));

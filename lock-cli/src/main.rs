@@ -27,6 +27,8 @@ mod runtime;
 mod signals;
 mod status;
 mod store;
+#[cfg(test)]
+mod tests;
 mod unlock;
 mod usage_error;
 

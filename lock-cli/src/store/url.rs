@@ -66,6 +66,8 @@ impl Scheme {
 
 /// `scheme://user:password@host:port,host:port/path?name=value`, or `scheme:///path?name=value` for a socket.
 #[derive(Clone, PartialEq, Eq)]
+// Only in tests, because it would show the password.
+#[cfg_attr(test, derive(Debug))]
 pub(crate) struct Url {
     pub(crate) scheme: Scheme,
     pub(crate) is_tls: bool,
@@ -252,8 +254,62 @@ fn with_port(host: &str, scheme: Scheme) -> Result<String, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::{btree_map, vec};
+    use proptest::prelude::*;
+    use proptest::sample::{Index, select};
+
     use super::*;
     use crate::failure::USAGE;
+    use crate::tests::seeded;
+
+    /// Mostly characters that have a meaning in a URL.
+    const TEXT: &str = r"([:/?#@,&=%+ \[\]]|%41|[a-c]|\PC){0,8}";
+
+    fn urls() -> impl Strategy<Value = Url> {
+        let names = select(&["redis", "valkeys", "unix", "redis-cluster", "rediss-sentinel", "etcds", "postgres"][..]);
+        let hosts = vec(r"(a|b\.example|10\.0\.0\.1|\[::1\]):[1-9][0-9]{0,3}", 1..4);
+        let parameters = btree_map("prefix|db|sentinel-user|sentinel-password", TEXT, 0..3);
+        (names, TEXT, TEXT, hosts, "(/[a-z0-9.]{1,4}){0,2}", parameters).prop_map(
+            |(name, user, password, hosts, path, parameters)| {
+                let (scheme, is_tls) = Scheme::parse(name).unwrap();
+                let (hosts, path) =
+                    if scheme == Scheme::RedisSocket { (vec![], path + "/socket") } else { (hosts, path) };
+                let parameters = parameters.into_iter().collect();
+                Url { scheme, is_tls, name: name.to_owned(), user, password, hosts, path, parameters }
+            },
+        )
+    }
+
+    proptest! {
+        #![proptest_config(seeded())]
+
+        #[test]
+        fn a_url_is_read_as_it_was_written(url in urls()) {
+            let text = url.with_password();
+            prop_assert!(Url::parse(&text).is_ok_and(|read| read == url), "{text}");
+        }
+
+        #[test]
+        fn a_url_without_its_passwords_keeps_all_the_rest(url in urls()) {
+            let text = url.without_password();
+            let mut rest = Url { password: String::new(), ..url };
+            rest.parameters.retain(|(name, _)| name != SENTINEL_PASSWORD);
+            prop_assert!(Url::parse(&text).is_ok_and(|read| read == rest), "{text}");
+        }
+
+        /// A child process gets the URL as it is written again, and must reach the same store.
+        #[test]
+        fn a_damaged_url_is_refused_or_keeps_its_meaning(url in urls(), at: Index, removed in 0..3_usize, added in TEXT) {
+            let mut text: Vec<_> = url.with_password().chars().collect();
+            let at = at.index(text.len());
+            text.splice(at..text.len().min(at + removed), added.chars());
+            let text = String::from_iter(text);
+            match Url::parse(&text) {
+                Ok(url) => prop_assert!(Url::parse(&url.with_password()).is_ok_and(|again| again == url), "{text}"),
+                Err(failure) => prop_assert!(failure.code == USAGE && failure.message.contains("; "), "{text}: {failure}"),
+            }
+        }
+    }
 
     #[test]
     fn an_unusable_url_is_explained_without_its_password() {
@@ -285,32 +341,18 @@ mod tests {
     }
 
     #[test]
-    fn a_url_is_written_as_it_was_read_with_or_without_its_password() {
-        for (text, written, without_password) in [
-            ("redis://localhost", "redis://localhost:6379", "redis://localhost:6379"),
-            ("valkeys://u:p@h:1/3", "valkeys://u:p@h:1/3", "valkeys://u@h:1/3"),
-            ("redis://:p@@[::1]/0", "redis://:p%40@[::1]:6379/0", "redis://[::1]:6379/0"),
-            ("redis://a%2Fb:c%2Cd%25@h:", "redis://a%2Fb:c%2Cd%25@h:6379", "redis://a%2Fb@h:6379"),
-            ("redis-cluster://u@a,b:1,c", "redis-cluster://u@a:6379,b:1,c:6379", "redis-cluster://u@a:6379,b:1,c:6379"),
-            (
-                "redis-sentinel://:p@a,b/m?sentinel-password=q&prefix=x:",
-                "redis-sentinel://:p@a:26379,b:26379/m?sentinel-password=q&prefix=x:",
-                "redis-sentinel://a:26379,b:26379/m?prefix=x:",
-            ),
-            ("unix:/r.sock?pass=a%26b&db=1", "unix:///r.sock?db=1&pass=a%26b", "unix:///r.sock?db=1"),
-            ("etcds://u:p@a,b", "etcds://u:p@a:2379,b:2379", "etcds://u@a:2379,b:2379"),
-            (
-                "zookeeper://a,b/x/y?prefix=",
-                "zookeeper://a:2181,b:2181/x/y?prefix=",
-                "zookeeper://a:2181,b:2181/x/y?prefix=",
-            ),
-            ("postgresql://u:p@a/db", "postgresql://u:p@a:5432/db", "postgresql://u@a:5432/db"),
-            ("postgres://%2Frun%2Fpg/db", "postgres://%2Frun%2Fpg:5432/db", "postgres://%2Frun%2Fpg:5432/db"),
+    fn a_short_form_is_completed() {
+        for (text, written) in [
+            ("redis://localhost", "redis://localhost:6379"),
+            ("redis://:p@@[::1]/0", "redis://:p%40@[::1]:6379/0"),
+            ("redis-cluster://u@a:,b:1", "redis-cluster://u@a:6379,b:1"),
+            ("redis-sentinel://a,b/m?prefix=x:", "redis-sentinel://a:26379,b:26379/m?prefix=x:"),
+            ("unix:/r.sock?pass=a%26b&db=1", "unix:///r.sock?db=1&pass=a%26b"),
+            ("etcds://a", "etcds://a:2379"),
+            ("zookeeper://a/x/y?prefix=", "zookeeper://a:2181/x/y?prefix="),
+            ("postgresql://%2Frun%2Fpg/db", "postgresql://%2Frun%2Fpg:5432/db"),
         ] {
-            let url = Url::parse(text).unwrap();
-            assert_eq!(url.with_password(), written);
-            assert_eq!(url.without_password(), without_password);
-            assert!(Url::parse(written).unwrap() == url, "{text} can be read again");
+            assert_eq!(Url::parse(text).unwrap().with_password(), written);
         }
     }
 }
