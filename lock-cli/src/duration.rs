@@ -10,8 +10,21 @@ pub(crate) fn parse(text: &str) -> Result<Duration, String> {
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("the unit is missing; write {text}s for seconds"));
     }
-    humantime::parse_duration(text)
-        .map_err(|_| "write a number with a unit, such as 500ms, 30s, 5m or 1h30m".to_owned())
+    sum_of_parts(text).ok_or_else(|| "write a number with a unit, such as 500ms, 30s, 5m or 1h30m".to_owned())
+}
+
+/// humantime 2.4 panics if a carry from the nanoseconds overflows its own sum, so it reads one part at a time.
+fn sum_of_parts(mut text: &str) -> Option<Duration> {
+    let mut sum = Duration::ZERO;
+    loop {
+        let unit = text.find(char::is_alphabetic)?;
+        let end = text[unit..].find(|next: char| next.is_ascii_digit()).map_or(text.len(), |length| unit + length);
+        sum = sum.checked_add(humantime::parse_duration(&text[..end]).ok()?)?;
+        text = &text[end..];
+        if text.is_empty() {
+            return Some(sum);
+        }
+    }
 }
 
 /// Reads how long a store has to keep a lock without a renewal.
@@ -76,7 +89,8 @@ mod tests {
         assert_eq!(parse("30").unwrap_err(), "the unit is missing; write 30s for seconds");
         assert_eq!(parse_ttl("8760h"), Ok(Lease::MAX_TTL));
         assert!(parse_ttl("8761h").unwrap_err().contains("365 days"));
-        for text in ["", " ", "-5s", "1.5.s", "s", "99999999999999999999s", "5 parsecs", "1e9s", "∞"] {
+        let carry = "18446744073709551615s 1000000000ns";
+        for text in [carry, "5s 0", "", " ", "-5s", "1.5.s", "s", "99999999999999999999s", "5 parsecs", "1e9s", "∞"] {
             assert!(parse(text).unwrap_err().starts_with("write a number with a unit"), "{text}");
         }
     }
