@@ -9,6 +9,7 @@ use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, async_trait};
 use lock_core::{Moment, Result};
 use lock_redlock::Redlock;
+use lock_redlock::lab::{renew_vote, undo_vote, vote};
 use lock_stores::flawed::{Flaw, SharedBackend, lost, with_flaw};
 use lock_stores::redis::connect;
 use tokio::time::timeout;
@@ -92,19 +93,20 @@ impl FlawedVote {
     async fn attempt(&self, claim: &Claim) -> Result<Attempt> {
         let ttl = claim.lease.ttl();
         let sent_at = Moment::now();
-        let votes = self.ask((0..self.nodes).map(|node| self.redlock.vote(node, claim).boxed())).await;
+        let votes = self.ask((0..self.nodes).map(|node| vote(&self.redlock, node, claim).boxed())).await;
         if self.is_enough(&votes) {
             return Ok(Attempt::Granted(Grant::new(claim.clone(), self.counts_from(sent_at), ttl)));
         }
         let is_undone = |vote: &Option<bool>| self.flaw != VoteFlaw::UndoOnlyGrants || *vote == Some(true);
         let undone = (0..self.nodes).filter(|&node| is_undone(&votes[node]));
-        self.ask(undone.map(|node| self.redlock.undo_vote(node, claim).boxed())).await;
+        self.ask(undone.map(|node| undo_vote(&self.redlock, node, claim).boxed())).await;
         Ok(Attempt::Busy { remaining: None })
     }
 
     async fn renew_one(&self, renew: &Renew<'_>) -> Result<Renewal> {
         let (claim, sent_at) = (&renew.grant.claim, Moment::now());
-        let votes = self.ask((0..self.nodes).map(|node| self.redlock.renew_vote(node, claim, renew.ttl).boxed())).await;
+        let votes =
+            self.ask((0..self.nodes).map(|node| renew_vote(&self.redlock, node, claim, renew.ttl).boxed())).await;
         if self.is_enough(&votes) { Ok(Renewal::new(self.counts_from(sent_at), renew.ttl)) } else { Err(lost()) }
     }
 }

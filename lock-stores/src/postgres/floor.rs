@@ -1,5 +1,5 @@
 use lock_core::backend::async_trait;
-use lock_postgres::Lease;
+use lock_postgres::lab;
 use sqlx::postgres::{PgConnection, PgListener};
 use sqlx::{Connection as _, Executor as _};
 use tokio::sync::Mutex;
@@ -50,7 +50,7 @@ impl Floor for PostgresRows {
     async fn pair(&self, name: &str, claim: &str) -> Result<(), Failure> {
         let mut connection = self.connection.lock().await;
         acquire(&mut connection, name, claim, TTL).await?;
-        let released = connection.fetch_all(sqlx::query(Lease::RELEASE).bind(name).bind(claim)).await?;
+        let released = connection.fetch_all(sqlx::query(lab::RELEASE).bind(name).bind(claim)).await?;
         if released.len() == 1 { Ok(()) } else { Err("a raw lock was lost".into()) }
     }
 
@@ -67,14 +67,14 @@ impl Floor for PostgresRows {
     async fn renew(&self, names: &[String]) -> Result<(), Failure> {
         let (owners, ttls, are_last) =
             (vec![OWNER; names.len()], vec![HELD_TTL; names.len()], vec![false; names.len()]);
-        let renew = sqlx::query(Lease::RENEW).bind(names).bind(owners).bind(ttls).bind(are_last);
+        let renew = sqlx::query(lab::RENEW).bind(names).bind(owners).bind(ttls).bind(are_last);
         let renewed = self.connection.lock().await.fetch_all(renew).await?;
         if renewed.len() == names.len() { Ok(()) } else { Err("a raw row ended before its renewal".into()) }
     }
 }
 
 async fn acquire(connection: &mut PgConnection, name: &str, claim: &str, ttl: i64) -> Result<(), Failure> {
-    let acquire = sqlx::query(Lease::ACQUIRE).bind(name).bind(claim).bind(ttl).bind(None::<&str>);
+    let acquire = sqlx::query(lab::ACQUIRE).bind(name).bind(claim).bind(ttl).bind(None::<&str>);
     let granted = connection.fetch_all(acquire.bind(false).bind(0_i64)).await?;
     if granted.len() == 1 { Ok(()) } else { Err("a raw lock was busy".into()) }
 }

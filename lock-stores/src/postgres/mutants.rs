@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lock_core::Result;
-use lock_postgres::{Lease, LeaseOptions};
+use lock_postgres::{Lease, LeaseOptions, lab};
 use sqlx::{Connection as _, Executor as _, PgConnection};
 
 use crate::endpoint::Endpoint;
@@ -130,7 +130,7 @@ fn without_key<'a>(endpoint: &'a Endpoint, changes: &[(&str, &str)]) -> BoxFutur
 /// If no statement contains a changed part. Then the SQL has changed, and the mutant must be adapted.
 fn with_changes(lease: Lease, changes: &[(String, String)]) -> SharedBackend {
     let mut is_found = vec![false; changes.len()];
-    let lease = lease.with_statements(|sql| {
+    let lease = lab::with_statements(lease, |sql| {
         changes.iter().zip(&mut is_found).fold(sql.to_owned(), |sql, ((part, changed), is_found)| {
             *is_found |= sql.contains(part);
             sql.replace(part, changed)
