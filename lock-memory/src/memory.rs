@@ -150,8 +150,8 @@ impl Backend for Memory {
             if table.renew(&grant.claim, *ttl, now) {
                 return Ok(Renewal::new(now, *ttl));
             }
-            let message = "this claim no longer holds the lock: the lock expired or was released by force; stop the work \
-                        that it guards";
+            let message = "this claim no longer holds the lock: the lock expired or was released by force; stop the \
+                           work that it guards";
             Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message).with_key(&grant.claim.key))
         };
         batch.iter().map(renew).collect()

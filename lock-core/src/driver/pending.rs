@@ -1,4 +1,4 @@
-//! The releases that no caller waits for: those of dropped guards, lost leases, and calls that failed or were cancelled.
+//! The releases that no caller waits for: those of dropped guards, lost leases, and failed or cancelled calls.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -180,7 +180,8 @@ async fn keep_until(driver: &Arc<Driver>, held: Arc<HeldLease>, end: Moment) -> 
     if lost.is_some() { answer.map(|_| Release::NotHeld) } else { answer }
 }
 
-/// A lock whose caller waits for the end of the delay. If the caller is gone, the keeper releases the lock at that time.
+/// A lock whose caller waits for the end of the delay. If the caller is gone, the keeper releases the lock at that
+/// time.
 struct KeptLease<'a> {
     driver: &'a Arc<Driver>,
     held: &'a Arc<HeldLease>,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use super::HeldLease;
 use crate::Moment;
 
-/// The maximum number of leases that are renewed together, and that the keeper handles in one step. So a step takes less
-/// than a millisecond, and the other tasks of the runtime go on.
+/// The maximum number of leases that are renewed together, and that the keeper handles in one step. So a step takes
+/// less than a millisecond, and the other tasks of the runtime go on.
 pub(super) const BATCH: usize = 256;
 
 /// From this number on, new leases are renewed at random times instead of in the rhythm of their grants.
@@ -17,9 +17,9 @@ const MANY: usize = 1_000;
 /// Every lease from its grant until its guard has released it or its loss was handled, and until no renewal of it is in
 /// flight.
 ///
-/// Leases that are due at the same time form a group. A group that is renewed together is usually due together again, so
-/// only the time of the group changes. With 100,000 leases, most of the work of a renewal would otherwise be to sort the
-/// lease in again.
+/// Leases that are due at the same time form a group. A group that is renewed together is usually due together again,
+/// so only the time of the group changes. With 100,000 leases, most of the work of a renewal would otherwise be to sort
+/// the lease in again.
 #[derive(Default)]
 pub(super) struct Schedule {
     /// A lease knows the number of its group: the index plus one. Groups without leases are used again.
@@ -73,8 +73,8 @@ impl Schedule {
         self.order.first_key_value().map(|(place, _)| place.due).filter(|due| *due != Moment::NEVER)
     }
 
-    /// The first groups that are due by `now`, with at most [`BATCH`] leases. They stay due until they are updated, so a
-    /// keeper that panics forgets none.
+    /// The first groups that are due by `now`, with at most [`BATCH`] leases. They stay due until they are updated, so
+    /// a keeper that panics forgets none.
     pub(super) fn due(&self, now: Moment) -> impl Iterator<Item = &Arc<HeldLease>> {
         let due = self.order.range(..=Place { due: now, count: u64::MAX });
         let mut count = 0;
@@ -112,8 +112,8 @@ impl Schedule {
         let taken = group.leases.swap_remove(position);
         self.len -= 1;
         if group.leases.is_empty() {
-            // Some groups keep room for a few leases, so that a loop that uses one lock needs no allocation. Not all do,
-            // because after an outage each lease has a group of its own.
+            // Some groups keep room for a few leases, so that a loop that uses one lock needs no allocation. Not all
+            // do, because after an outage each lease has a group of its own.
             group.leases.shrink_to(if self.unused.len() < BATCH { 4 } else { 0 });
             self.order.remove(&group.place);
             self.unused.push(number);
