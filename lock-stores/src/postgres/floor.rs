@@ -1,5 +1,5 @@
 use lock_core::backend::async_trait;
-use lock_postgres::lab;
+use lock_postgres::{Lease, lab};
 use sqlx::postgres::{PgConnection, PgListener};
 use sqlx::{Connection as _, Executor as _};
 use tokio::sync::Mutex;
