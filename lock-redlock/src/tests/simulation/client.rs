@@ -1,5 +1,5 @@
-//! A simulated client. It handles rounds as `redlock.rs` and the driver do, but without tasks and sockets. Its rounds,
-//! limits, pauses and deadlines are the crate's own code.
+//! A simulated client. It handles rounds as `algorithm.rs` and the driver do, but without tasks and sockets. Its
+//! rounds, limits, pauses and deadlines are the crate's own code.
 
 mod host;
 mod restorations;

@@ -1,4 +1,4 @@
-//! How a simulated client restores a vote, as `redlock/restoration.rs` does.
+//! How a simulated client restores a vote, as `restoration.rs` does.
 
 use std::collections::BTreeMap;
 
