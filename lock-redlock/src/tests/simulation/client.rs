@@ -94,7 +94,7 @@ impl Client {
         match input {
             Input::Reply { round, node, reply, answer } => self.call_ended(round, node, reply, answer, net),
             Input::Restore(restoration) => {
-                self.restorations.restore(restoration, self.rounds.next_number(), &self.host, net)
+                self.restorations.restore(restoration, self.rounds.next_number(), &self.host, net);
             }
             Input::RoundLimit { round } => {
                 let now = self.host.now(net);
@@ -109,7 +109,7 @@ impl Client {
                 }
             }
             Input::Released { round, node, has_deleted } => {
-                self.rounds.release_ended(round, node, has_deleted, &self.host, net)
+                self.rounds.release_ended(round, node, has_deleted, &self.host, net);
             }
             Input::ReleaseLimit { round } => {
                 for node in 0..net.plan.nodes.len() {
