@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn the_error_for_an_unusable_endpoint_says_what_to_write_and_hides_the_password() {
-        for (url, says) in [
+        for (url, message) in [
             ("", "the endpoint is empty; write it as http://host:2379"),
             ("not a url", "cannot be read as an address; write it as http://host:2379"),
             ("http://[", "cannot be read as an address"),
@@ -93,7 +93,7 @@ mod tests {
             let error = all(vec![url.to_owned()]).err().expect(url);
             let text = error.to_string();
             assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None), "{url}");
-            assert!(text.starts_with("etcd: connect: ") && text.contains(says), "{url}: {text}");
+            assert!(text.starts_with("etcd: connect: ") && text.contains(message), "{url}: {text}");
             assert!(text.contains("; ") && !text.contains("hunter2"), "{url}: {text}");
         }
         let three = ["http://a:1", "b:2", "http://c:x"].map(str::to_owned);

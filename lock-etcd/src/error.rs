@@ -4,7 +4,7 @@ use std::time::Duration;
 use etcd_client::Error as ClientError;
 use lock_core::{Effect, Error, ErrorKind};
 
-use crate::meaning::{EXPIRED, FULL, KNOWN_LEASE, Meaning, NO_LEADER, OUTDATED, meaning};
+use crate::diagnosis::{Diagnosis, EXPIRED, FULL, KNOWN_LEASE, NO_LEADER, OUTDATED, diagnose};
 
 /// The strategy's name in errors and tables.
 pub(crate) const NAME: &str = "etcd";
@@ -82,7 +82,7 @@ impl Failure {
 
     /// Whether this is a refusal of the kind `Rejected`, such as a wrong password or a missing right.
     pub(crate) fn is_rejection(&self) -> bool {
-        self.is_refusal() && self.meaning("").kind == ErrorKind::Rejected
+        self.is_refusal() && self.diagnose("").kind == ErrorKind::Rejected
     }
 
     pub(crate) fn has_no_leader(&self) -> bool {
@@ -115,71 +115,72 @@ impl Failure {
 
     /// Whether another endpoint may succeed. A lease that has ended has ended on every member.
     pub(crate) fn is_outage(&self) -> bool {
-        let meaning = self.meaning("");
-        !matches!(self, Self::LeaseGone) && (meaning.is_endpoint_fault || meaning.kind == ErrorKind::Unavailable)
+        let diagnosis = self.diagnose("");
+        !matches!(self, Self::LeaseGone) && (diagnosis.is_endpoint_fault || diagnosis.kind == ErrorKind::Unavailable)
     }
 
     /// Whether the request was certainly not applied, so that it may be sent again.
     pub(crate) fn had_no_effect(&self) -> bool {
-        self.meaning("").effect == Effect::None
+        self.diagnose("").effect == Effect::None
     }
 
-    fn meaning(&self, server: &str) -> Meaning {
+    fn diagnose(&self, server: &str) -> Diagnosis {
         match self {
-            Self::Client(error) => meaning(error, server),
-            Self::Connect(error) => Meaning { effect: Effect::None, ..meaning(error, server) },
-            Self::NotConnected(limit) => Meaning::outage(
+            Self::Client(error) => diagnose(error, server),
+            Self::Connect(error) => Diagnosis { effect: Effect::None, ..diagnose(error, server) },
+            Self::NotConnected(limit) => Diagnosis::outage(
                 Effect::None,
                 format!("{server} did not answer within {limit:?} while the client connected or logged in"),
                 "check that the member is up and that this is etcd's port, or raise the connect limit if logins are slow",
             ),
-            Self::Limit(limit) => Meaning::outage(
+            Self::Limit(limit) => Diagnosis::outage(
                 Effect::Unknown,
                 format!("{server} did not answer within {limit:?}"),
                 "check that the member is up, that a majority of the members is up, and that this is etcd's port, or \
                  raise the request limit",
             ),
-            Self::LeaseGone => Meaning::outage(
+            Self::LeaseGone => Diagnosis::outage(
                 Effect::None,
                 "the lease ended while it was in use, because it was revoked or not kept alive in time".to_owned(),
                 "try again",
             ),
-            Self::LeaseUnproven => Meaning::outage(
+            Self::LeaseUnproven => Diagnosis::outage(
                 Effect::Unknown,
                 "the lease was not kept alive in time".to_owned(),
                 "check the network and the members' logs, and try again",
             ),
-            Self::LeaderChanged => Meaning::outage(
+            Self::LeaderChanged => Diagnosis::outage(
                 Effect::Unknown,
                 "the cluster elected another leader while the lease was being renewed".to_owned(),
                 "try again",
             ),
-            Self::UnexpectedAnswer(says) => Meaning::new(
+            Self::UnexpectedAnswer(message) => Diagnosis::new(
                 ErrorKind::Backend,
                 Effect::Unknown,
-                format!("the server sent an unexpected answer ({says})"),
+                format!("the server sent an unexpected answer ({message})"),
                 "check that the server is etcd 3.4 or newer, or report it as a bug",
             ),
-            Self::OtherCluster { found, expected } => Meaning::outage(
+            Self::OtherCluster { found, expected } => Diagnosis::outage(
                 Effect::None,
                 format!("{server} leads to another cluster (id {found:x}, expected {expected:x})"),
                 "correct the address or the member, or restart this program if the cluster was restored or replaced",
             ),
-            Self::Unidentified(refusal) => Meaning { kind: ErrorKind::Unavailable, ..refusal.meaning(server) },
+            Self::Unidentified(refusal) => Diagnosis { kind: ErrorKind::Unavailable, ..refusal.diagnose(server) },
             Self::Disagreement(named) => {
                 let named: Vec<_> = named.iter().map(|(endpoint, id)| format!("{endpoint} has id {id:x}")).collect();
-                Meaning::outage(
+                Diagnosis::outage(
                     Effect::None,
                     format!("the endpoints lead to different clusters ({})", named.join(", ")),
                     "correct or remove those of the wrong cluster",
                 )
             }
             Self::AtEndpoints(tried) => {
-                let mut meanings: Vec<_> = tried.iter().map(|(endpoint, failure)| failure.meaning(endpoint)).collect();
-                let problems: Vec<_> = meanings.iter().map(|meaning| &*meaning.problem).collect();
+                let mut diagnoses: Vec<_> =
+                    tried.iter().map(|(endpoint, failure)| failure.diagnose(endpoint)).collect();
+                let problems: Vec<_> = diagnoses.iter().map(|diagnosis| &*diagnosis.problem).collect();
                 let problem = problems.join(", ");
-                let last = meanings.pop().expect("at least one endpoint was tried");
-                Meaning { problem, ..last }
+                let last = diagnoses.pop().expect("at least one endpoint was tried");
+                Diagnosis { problem, ..last }
             }
         }
     }
@@ -207,7 +208,7 @@ impl From<ClientError> for Failure {
             ClientError::GRpcStatus(status) if status.message().contains("requested lease not found") => {
                 Self::LeaseGone
             }
-            ClientError::LeaseKeepAliveError(says) if says == "lease not found" => Self::LeaseGone,
+            ClientError::LeaseKeepAliveError(message) if message == "lease not found" => Self::LeaseGone,
             _ => Self::Client(error),
         }
     }
@@ -215,7 +216,7 @@ impl From<ClientError> for Failure {
 
 /// Turns a failure into an error: its kind, its effect, and what to do. All errors of requests are made here.
 pub(crate) fn explain(failure: Failure, operation: &'static str) -> Error {
-    let Meaning { kind, effect, problem, remedy, .. } = failure.meaning("the server");
+    let Diagnosis { kind, effect, problem, remedy, .. } = failure.diagnose("the server");
     let error = Error::new(kind, effect, NAME, operation, format!("{problem}; {remedy}"));
     match failure.into_source() {
         Some(source) => error.with_source(source),
@@ -224,8 +225,8 @@ pub(crate) fn explain(failure: Failure, operation: &'static str) -> Error {
 }
 
 /// An error about an argument of the caller.
-pub(crate) fn invalid(operation: &'static str, says: impl Into<String>) -> Error {
-    Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, says)
+pub(crate) fn invalid(operation: &'static str, message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message)
 }
 
 #[cfg(test)]
@@ -307,7 +308,7 @@ mod tests {
             (Failure::LeaseUnproven, K::Unavailable, E::Unknown, "not kept alive in time"),
             (Failure::LeaderChanged, K::Unavailable, E::Unknown, "another leader"),
         ];
-        for (failure, kind, effect, says) in table {
+        for (failure, kind, effect, message) in table {
             let is_about_the_server = !matches!(
                 failure,
                 Failure::LeaseGone | Failure::LeaseUnproven | Failure::LeaderChanged | Failure::UnexpectedAnswer(_)
@@ -315,7 +316,7 @@ mod tests {
             let error = explain(failure.after(Vec::new(), &"10.0.0.7:2379".into()), "acquire");
             assert_eq!((error.kind(), error.effect()), (kind, effect), "{error:?}");
             let text = error.to_string();
-            assert!(text.contains(says), "{text}");
+            assert!(text.contains(message), "{text}");
             assert!(text.contains("10.0.0.7:2379") || !is_about_the_server, "{text}");
             assert_eq!(text.matches("; ").count(), 1, "one piece of advice: {text}");
         }

@@ -157,7 +157,7 @@ impl Etcd {
     }
 
     async fn new(options: EtcdOptions, open: impl FnOnce(Arc<Cluster>, Limits) -> Endpoints + Send) -> Result<Self> {
-        let limits = options.limits().map_err(|says| invalid("connect", says))?;
+        let limits = options.limits().map_err(|message| invalid("connect", message))?;
         let cluster_id = options.cluster_id;
         let layout = Layout::new(options)?;
         let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect")), limits));

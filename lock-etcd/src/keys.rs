@@ -39,8 +39,8 @@ impl Layout {
     pub fn queue(&self, key: &LockKey, operation: &'static str) -> Result<String> {
         let reserved = |name: &str| [LEASES, UNDONE].iter().any(|ours| format!("{name}/").starts_with(ours));
         if self.names == Names::Raw && reserved(key.as_str()) {
-            let says = format!("raw names that begin with `{LEASES}` or `{UNDONE}` are reserved; use another name");
-            return Err(invalid(operation, says).with_key(key));
+            let message = format!("raw names that begin with `{LEASES}` or `{UNDONE}` are reserved; use another name");
+            return Err(invalid(operation, message).with_key(key));
         }
         Ok(format!("{}{}/", self.prefix, self.written(key.as_str())))
     }

@@ -401,8 +401,8 @@ pub(crate) fn whole_seconds(ttl: Duration, operation: &'static str) -> Result<i6
         ));
     }
     if ttl > lock_core::Lease::MAX_TTL {
-        let says = format!("a ttl of {ttl:?} is above the maximum of 365 days; use a shorter one and renew it");
-        return Err(invalid(operation, says));
+        let message = format!("a ttl of {ttl:?} is above the maximum of 365 days; use a shorter one and renew it");
+        return Err(invalid(operation, message));
     }
     let seconds = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
     Ok(i64::try_from(seconds).expect("365 days in seconds fit into an i64"))

@@ -35,8 +35,8 @@ pub(crate) async fn inspect(endpoints: &Endpoints, layout: &Layout, key: &LockKe
 
 pub(crate) async fn list(endpoints: &Endpoints, layout: &Layout, prefix: &str) -> Result<Vec<LockKey>> {
     if !layout.is_own() {
-        let says = "without a prefix, locks cannot be distinguished from other keys; set one in `EtcdOptions`";
-        return Err(Error::new(ErrorKind::Unsupported, Effect::None, NAME, "list", says));
+        let message = "without a prefix, locks cannot be distinguished from other keys; set one in `EtcdOptions`";
+        return Err(Error::new(ErrorKind::Unsupported, Effect::None, NAME, "list", message));
     }
     let mut found = BTreeSet::new();
     let beginning = layout.beginning_with(prefix);

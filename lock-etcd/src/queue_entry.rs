@@ -160,8 +160,8 @@ impl<'a> QueueEntry<'a> {
 
     /// The error for a claim that is used again after it was abandoned.
     pub(crate) fn abandoned_error(&self) -> Error {
-        let says = "this claim was abandoned; create a new one";
-        Error::new(ErrorKind::Backend, Effect::None, NAME, "acquire", says).with_key(&self.claim.key)
+        let message = "this claim was abandoned; create a new one";
+        Error::new(ErrorKind::Backend, Effect::None, NAME, "acquire", message).with_key(&self.claim.key)
     }
 
     /// Puts our key if `condition` is true and the claim was not abandoned, and then lists the queue. Otherwise reads

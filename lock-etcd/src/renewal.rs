@@ -188,14 +188,14 @@ fn proven_renewal(lease: &Lease, is_proven: bool) -> Result<Renewal, Failure> {
 /// Returns the private state of a grant that this backend made.
 pub(crate) fn grant_state<'a>(grant: &'a lock_core::backend::Grant, operation: &'static str) -> Result<&'a GrantState> {
     grant.state.as_deref().and_then(|state| state.downcast_ref()).ok_or_else(|| {
-        let says = "the grant was made by another backend; pass it to that backend";
-        Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, says).with_key(&grant.claim.key)
+        let message = "the grant was made by another backend; pass it to that backend";
+        Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message).with_key(&grant.claim.key)
     })
 }
 
 fn lost_error(item: &BatchItem<'_>) -> Error {
     item.state.stop_using_leases();
-    let says = "the lock is not held by this claim any more: its lease ended, or its key was deleted; stop the \
+    let message = "the lock is not held by this claim any more: its lease ended, or its key was deleted; stop the \
                 work that it guards";
-    Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", says).with_key(item.key)
+    Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message).with_key(item.key)
 }

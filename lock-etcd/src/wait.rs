@@ -9,8 +9,8 @@ use lock_core::Moment;
 use lock_core::backend::Stop;
 use lock_core::backend::wait::Pace;
 
+use crate::diagnosis::{EXPIRED, OUTDATED};
 use crate::error::Failure;
-use crate::meaning::{EXPIRED, OUTDATED};
 use crate::queue_entry::{Position, Predecessor, QueueEntry};
 use crate::watch::ActiveWatch;
 

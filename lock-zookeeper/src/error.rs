@@ -110,27 +110,27 @@ pub(crate) fn ends_session(error: &ClientError) -> bool {
 
 /// Whether the runtime of the client's task has ended. The client library has no error of its own for this.
 fn is_dead(error: &ClientError) -> bool {
-    never_sent(error) || matches!(error, ClientError::UnexpectedError(says) if says.contains("but got none"))
+    never_sent(error) || matches!(error, ClientError::UnexpectedError(message) if message.contains("but got none"))
 }
 
 /// Whether the client did not accept the request, because its task has ended.
 fn never_sent(error: &ClientError) -> bool {
-    matches!(error, ClientError::UnexpectedError(says) if says.starts_with("expect error state"))
+    matches!(error, ClientError::UnexpectedError(message) if message.starts_with("expect error state"))
 }
 
 /// Turns a failure into an error: its kind, its effect, and what to do. All errors of requests are made here.
 pub(crate) fn explain(failure: &Failure, servers: &Servers, backend: &str, operation: &'static str) -> Error {
     use {Effect as E, ErrorKind as K};
 
-    let (kind, effect, says, source) = match failure {
+    let (kind, effect, message, source) = match failure {
         Failure::Uncertain(failure) => return explain(failure, servers, backend, operation).with_effect(E::Unknown),
         Failure::Client(error) => {
-            let (kind, effect, says) = meaning(error, servers);
-            (kind, effect, says, Some(error))
+            let (kind, effect, message) = diagnose(error, servers);
+            (kind, effect, message, Some(error))
         }
         Failure::Connect(error, faults) => {
-            let (kind, says) = connect_meaning(error, faults, servers);
-            (kind, E::None, says, Some(error))
+            let (kind, message) = diagnose_connect(error, faults, servers);
+            (kind, E::None, message, Some(error))
         }
         Failure::ConnectLimit(limit, faults) => (
             K::Unavailable,
@@ -215,7 +215,7 @@ pub(crate) fn explain(failure: &Failure, servers: &Servers, backend: &str, opera
             None,
         ),
     };
-    let error = Error::new(kind, effect, backend, operation, says);
+    let error = Error::new(kind, effect, backend, operation, message);
     match source {
         Some(source) => error.with_source(source.clone()),
         None => error,
@@ -229,14 +229,14 @@ fn reasons(faults: &[String], servers: &Servers) -> String {
     if faults.is_empty() { format!(" with {servers}") } else { format!(": {}", faults.join(", ")) }
 }
 
-fn meaning(error: &ClientError, servers: &Servers) -> (ErrorKind, Effect, String) {
+fn diagnose(error: &ClientError, servers: &Servers) -> (ErrorKind, Effect, String) {
     use {ClientError as C, Effect as E, ErrorKind as K};
 
     match error {
         C::ConnectionLoss | C::Custom(_) => {
-            let says =
+            let message =
                 format!("the connection to {servers} failed ({error}); check the network and the server's log");
-            (K::Unavailable, E::Unknown, says)
+            (K::Unavailable, E::Unknown, message)
         }
         // The session's nodes have ended with it, so there is no effect.
         C::SessionExpired => {
@@ -247,15 +247,17 @@ fn meaning(error: &ClientError, servers: &Servers) -> (ErrorKind, Effect, String
         }
         error if is_dead(error) => {
             let effect = if never_sent(error) { E::None } else { E::Unknown };
-            let says = "the runtime on which the session was created has ended; try again, which creates a new session";
-            (K::Unavailable, effect, says.to_owned())
+            let message =
+                "the runtime on which the session was created has ended; try again, which creates a new session";
+            (K::Unavailable, effect, message.to_owned())
         }
         C::SessionMoved | C::NotReadOnly | C::Throttled => {
             (K::Unavailable, E::None, format!("{servers} cannot serve this now ({error}); try again"))
         }
         C::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
-            let says = "the server has only local sessions, which own no nodes; set localSessionsUpgradingEnabled=true";
-            (K::Rejected, E::None, says.to_owned())
+            let message =
+                "the server has only local sessions, which own no nodes; set localSessionsUpgradingEnabled=true";
+            (K::Rejected, E::None, message.to_owned())
         }
         // The server sends `MarshallingError` for any exception. The codes without a name are faults and timeouts.
         C::MarshallingError | C::UnexpectedErrorCode(_) => {
@@ -282,40 +284,40 @@ fn meaning(error: &ClientError, servers: &Servers) -> (ErrorKind, Effect, String
         ),
         C::QuotaExceeded => (K::Rejected, E::None, "the quota of the path is used up; raise it".to_owned()),
         C::NoChildrenForEphemerals => {
-            let says =
+            let message =
                 "the lock's path contains an ephemeral node, which has no children; use another prefix or key";
-            (K::Rejected, E::None, says.to_owned())
+            (K::Rejected, E::None, message.to_owned())
         }
-        C::BadArguments(says) => {
-            let says = format!("the request is not valid ({says}); correct the options");
-            (K::InvalidInput, E::None, says)
+        C::BadArguments(message) => {
+            let message = format!("the request is not valid ({message}); correct the options");
+            (K::InvalidInput, E::None, message)
         }
         error if is_answer(error) => {
             (K::Backend, E::None, format!("the server sent an unexpected answer ({error}); report it as a bug"))
         }
         error => {
-            let says = format!(
+            let message = format!(
                 "{servers} sent an answer that was not understood ({error}); check that this is ZooKeeper, or report \
                  it as a bug"
             );
-            (K::Backend, E::Unknown, says)
+            (K::Backend, E::Unknown, message)
         }
     }
 }
 
-fn connect_meaning(error: &ClientError, faults: &[String], servers: &Servers) -> (ErrorKind, String) {
+fn diagnose_connect(error: &ClientError, faults: &[String], servers: &Servers) -> (ErrorKind, String) {
     match error {
         ClientError::Timeout | ClientError::NoHosts | ClientError::ConnectionLoss | ClientError::Custom(_) => (
             ErrorKind::Unavailable,
             format!("no session could be created{}; {CONNECT_REMEDY}", reasons(faults, servers)),
         ),
-        ClientError::BadArguments(says) => (
+        ClientError::BadArguments(message) => (
             ErrorKind::InvalidInput,
-            format!("the connect string is wrong ({says}); write it as host:port,host:port/path"),
+            format!("the connect string is wrong ({message}); write it as host:port,host:port/path"),
         ),
         error => {
-            let (kind, _, says) = meaning(error, servers);
-            (kind, says)
+            let (kind, _, message) = diagnose(error, servers);
+            (kind, message)
         }
     }
 }
@@ -331,7 +333,7 @@ mod tests {
         use ClientError as C;
 
         let limit = Duration::from_secs(2);
-        let dead = |says: &str| Failure::Client(C::UnexpectedError(says.to_owned()));
+        let dead = |message: &str| Failure::Client(C::UnexpectedError(message.to_owned()));
         let table = [
             (Failure::Client(C::ConnectionLoss), K::Unavailable, E::Unknown, "check the network"),
             (Failure::Client(C::SessionExpired), K::Unavailable, E::None, "creates a new one"),
@@ -382,12 +384,12 @@ mod tests {
                 "uses kazoo's naming for this lock (node `x__lock__0000000000`) and this client uses Curator's",
             ),
         ];
-        for (failure, kind, effect, says) in table {
+        for (failure, kind, effect, message) in table {
             let servers = Servers::parse("zk1,zk2:2182").unwrap();
             let error = explain(&failure, &servers, "zookeeper", "acquire");
             assert_eq!((error.kind(), error.effect()), (kind, effect), "{failure:?}");
             let text = error.to_string();
-            assert!(text.contains(says), "{text}");
+            assert!(text.contains(message), "{text}");
             let is_about_a_connection = error.kind() == K::Unavailable && text.contains("connection");
             assert!(!is_about_a_connection || text.contains("zk1:2181"), "{text}");
         }

@@ -19,7 +19,7 @@ const FIRST_ANSWER_LIMIT: Duration = Duration::from_millis(200);
 /// left out.
 pub(crate) async fn faults(servers: &Servers, limit: Duration) -> Vec<String> {
     let checks = servers.0.iter().map(async |server| match timeout(limit, fault(server)).await {
-        Ok(fault) => fault.map(|says| format!("{server} {says}")),
+        Ok(fault) => fault.map(|message| format!("{server} {message}")),
         Err(_elapsed) => Some(format!("{server} did not answer within {limit:?}")),
     });
     join_all(checks).await.into_iter().flatten().collect()
@@ -40,7 +40,7 @@ async fn fault(server: &Server) -> Option<String> {
         Err(error) => return Some(format!("cannot be reached ({error})")),
     };
     match answer {
-        Ok(answer) => meaning(&answer),
+        Ok(answer) => diagnose(&answer),
         Err(error) => Some(format!("ended the connection ({error})")),
     }
 }
@@ -61,12 +61,12 @@ async fn ask(mut stream: TcpStream) -> io::Result<Vec<u8>> {
 }
 
 /// Explains from the answer why there is no session; none if the answer shows no reason.
-fn meaning(answer: &[u8]) -> Option<String> {
+fn diagnose(answer: &[u8]) -> Option<String> {
     /// The type of a TLS record that contains an alert.
     const ALERT: u8 = 0x15;
 
     let text = String::from_utf8_lossy(answer);
-    let says = if text.contains("not currently serving requests") {
+    let message = if text.contains("not currently serving requests") {
         "is up but serves no requests, because it has no majority"
     } else if text.starts_with("Zookeeper version") || text.contains("whitelist") {
         return None;
@@ -81,7 +81,7 @@ fn meaning(answer: &[u8]) -> Option<String> {
     } else {
         "does not answer like ZooKeeper"
     };
-    Some(says.to_owned())
+    Some(message.to_owned())
 }
 
 #[cfg(test)]
@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn an_answer_shows_the_kind_of_server() {
-        for (answer, says) in [
+        for (answer, message) in [
             (&b"Zookeeper version: 3.8.0"[..], None),
             (b"srvr is not executed because it is not in the whitelist.\n", None),
             (b"This ZooKeeper instance is not currently serving requests\n", Some("no majority")),
@@ -101,9 +101,9 @@ mod tests {
             (b"", Some("without an answer")),
             (b"220 mail.example ESMTP", Some("does not answer like ZooKeeper")),
         ] {
-            let found = meaning(answer);
-            assert_eq!(found.is_some(), says.is_some(), "{found:?}");
-            assert!(found.unwrap_or_default().contains(says.unwrap_or_default()));
+            let found = diagnose(answer);
+            assert_eq!(found.is_some(), message.is_some(), "{found:?}");
+            assert!(found.unwrap_or_default().contains(message.unwrap_or_default()));
         }
     }
 }

@@ -27,7 +27,7 @@ impl Servers {
         let mut servers = Vec::with_capacity(parts.len());
         for (at, part) in parts.iter().enumerate() {
             let fault =
-                |says: &str| format!("server {} of {} in the connect string {says}; {FORM}", at + 1, parts.len());
+                |message: &str| format!("server {} of {} in the connect string {message}; {FORM}", at + 1, parts.len());
             let (part, is_tls) = match (part.strip_prefix("tcp://"), part.strip_prefix("tcp+tls://")) {
                 (Some(part), _) => (part, false),
                 (_, Some(part)) => (part, true),
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn the_error_for_an_unreadable_connect_string_says_what_to_write() {
-        for (connect, says) in [
+        for (connect, message) in [
             ("", "is empty; write it as host:port"),
             ("zk1:2181,:", "server 2 of 2 in the connect string has no host; write it as host:port"),
             ("zk1:2181,,zk2:2181", "server 2 of 3 in the connect string has no host"),
@@ -99,7 +99,7 @@ mod tests {
             ("zk1:2181/a,zk2:2181", "server 1 of 2 in the connect string has a path, which belongs after the last"),
         ] {
             let fault = Servers::parse(connect).unwrap_err();
-            assert!(fault.contains(says), "{connect}: {fault}");
+            assert!(fault.contains(message), "{connect}: {fault}");
             assert!(fault.matches("; ").count() == 1 && !fault.contains("hunter2"), "{fault}");
         }
     }

@@ -117,7 +117,7 @@ impl ZooKeeper {
     ///
     /// This method is cancel safe. If it has already created a session, the server ends that session after its timeout.
     pub async fn connect_with(hosts: &str, options: ZooKeeperOptions) -> Result<Self> {
-        let invalid = |says| Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "connect", says);
+        let invalid = |message| Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "connect", message);
         options.check().map_err(invalid)?;
         let servers = Servers::parse(hosts).map_err(invalid)?;
         let sessions = Arc::new(Sessions::new(options.connector.clone(), hosts.to_owned(), servers));
@@ -234,14 +234,14 @@ impl ZooKeeper {
 
     fn renew_error(&self, failure: &Failure, renew: &Renew<'_>) -> Error {
         let key = &renew.grant.claim.key;
-        let says = match failure {
+        let message = match failure {
             Failure::NodeGone => "the lock's node is gone; stop the work that it guards",
             failure if failure.is_expiry() => {
                 "the session has ended, and the lock with it; stop the work that it guards"
             }
             failure => return self.explain(failure, "renew").with_key(key),
         };
-        Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", says).with_key(key)
+        Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message).with_key(key)
     }
 
     /// Deletes the node of an entry. Uses the entry's own session, so that no new one is created for it, or another
@@ -394,8 +394,8 @@ fn check_range(ttl: Duration, operation: &'static str) -> Result<()> {
     if (MIN_TTL..=Lease::MAX_TTL).contains(&ttl) {
         return Ok(());
     }
-    let says = format!("a ttl of {ttl:?} is out of range; ask for {MIN_TTL:?} to 365 days");
-    Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, says))
+    let message = format!("a ttl of {ttl:?} is out of range; ask for {MIN_TTL:?} to 365 days");
+    Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message))
 }
 
 /// Refuses a fixed lease that is longer than the session can guarantee, because nothing renews it.

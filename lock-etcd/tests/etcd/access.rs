@@ -44,7 +44,7 @@ async fn a_user_with_rights_on_the_prefix_can_lock() {
     assert_eq!(app.force_release(&held.claim.key).await.unwrap(), Release::Released);
     app.close().await.unwrap();
 
-    for (etcd, says) in [
+    for (etcd, message) in [
         (
             Etcd::connect_with(urls(), slow_machine_options().with_client(login("app", "wrong"))).await,
             "user and password",
@@ -61,7 +61,7 @@ async fn a_user_with_rights_on_the_prefix_can_lock() {
     ] {
         let error = etcd.expect_err("not allowed");
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
     }
 
     // The right is revoked while the lock is held.
@@ -205,7 +205,7 @@ async fn unusable_options_are_refused() {
     let zero = EtcdOptions::new().with_request_limit(Duration::ZERO);
     let no_connect = EtcdOptions::new().with_connect_limit(Duration::ZERO);
     let control = EtcdOptions::new().with_prefix("a\nb");
-    for (etcd, says) in [
+    for (etcd, message) in [
         (Etcd::connect(none).await, "there is no endpoint"),
         (Etcd::connect_with(["http://127.0.0.1:1"], zero).await, "`request_limit` is zero"),
         (Etcd::connect_with(["http://127.0.0.1:1"], no_connect).await, "`connect_limit` is zero"),
@@ -213,7 +213,7 @@ async fn unusable_options_are_refused() {
     ] {
         let error = etcd.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
     }
 }
 

@@ -32,8 +32,8 @@ async fn no_answer_of_another_cluster_counts() {
             _ => renew(&etcd, &held).await.map(drop),
         })
         .await;
-        let says = format!("{} leads to another cluster (id {found:x}, expected {expected:x})", proxy.addr());
-        assert!(error.to_string().contains(&says), "{call}: {error}");
+        let message = format!("{} leads to another cluster (id {found:x}, expected {expected:x})", proxy.addr());
+        assert!(error.to_string().contains(&message), "{call}: {error}");
         assert_eq!(error.effect(), Effect::None, "{call}");
 
         // The repair leaves the connections to the other cluster open, as a change in DNS does.
@@ -54,13 +54,13 @@ async fn a_holder_continues_with_the_right_endpoints() {
         let proxies = [proxy(&ours), proxy(&ours)];
         let etcd = Etcd::connect_with(proxies.iter().map(url), options).await.unwrap();
         let held = acquire(&etcd, &renewed_claim("a", secs(60))).await;
-        let says = if has_users { "has authentication turned off" } else { "another cluster" };
+        let message = if has_users { "has authentication turned off" } else { "another cluster" };
         for (wrong, right) in [(&proxies[0], &proxies[1]), (&proxies[1], &proxies[0])] {
             // The client cannot avoid the wrong endpoint while the right one is down.
             right.refuse_connections();
             redirect(right, &ours);
             redirect(wrong, &other);
-            refusal(says, async || renew(&etcd, &held).await.map(drop)).await;
+            refusal(message, async || renew(&etcd, &held).await.map(drop)).await;
             right.accept_connections().unwrap();
             eventually("the lock is renewed", async || renew(&etcd, &held).await.is_ok()).await;
             assert!(etcd.try_acquire(&fixed_claim("a", secs(60))).await.unwrap().is_none());
@@ -125,8 +125,8 @@ async fn a_new_client_follows_the_majority_of_its_endpoints() {
     let error = Etcd::connect_with([&wrong, &first, &closed], patient()).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
     for (addr, cluster) in [(other.member(0).addr(), &other), (slow[0].addr(), &ours)] {
-        let says = format!("{addr} has id {:x}", id(cluster).await);
-        assert!(error.to_string().contains(&says), "{error}");
+        let message = format!("{addr} has id {:x}", id(cluster).await);
+        assert!(error.to_string().contains(&message), "{error}");
     }
     Etcd::connect_with([&wrong, &closed], named).await.expect_err("only the wrong cluster answers");
 }
@@ -169,14 +169,14 @@ async fn a_restored_cluster_is_refused_unless_it_has_the_same_id() {
     eventually("the lock is granted again", async || matches!(new.try_acquire(&claim).await, Ok(Some(_)))).await;
 }
 
-/// Repeats a call that fails with its connection until its error `says` this, and returns that error.
+/// Repeats a call that fails with its connection until its error contains `message`, and returns that error.
 #[allow(clippy::future_not_send, reason = "the test does not spawn it")]
-async fn refusal(says: &str, call: impl AsyncFn() -> Result<()>) -> Error {
+async fn refusal(message: &str, call: impl AsyncFn() -> Result<()>) -> Error {
     let mut refusal = None;
     eventually("the other cluster is refused", async || {
         let error = call().await.expect_err("only the other cluster can answer");
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
-        refusal.insert(error).to_string().contains(says)
+        refusal.insert(error).to_string().contains(message)
     })
     .await;
     refusal.unwrap()

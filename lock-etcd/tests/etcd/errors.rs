@@ -50,15 +50,15 @@ async fn a_failure_to_connect_names_the_endpoint() {
         let error = Etcd::connect_with([format!("http://{unknown}")], within(TEST_LIMIT).with_client(options.clone()))
             .await
             .unwrap_err();
-        let says = format!("the host name of {unknown} cannot be resolved");
-        check(&error, ErrorKind::Unavailable, Effect::None, &[&says]);
+        let message = format!("the host name of {unknown} cannot be resolved");
+        check(&error, ErrorKind::Unavailable, Effect::None, &[&message]);
         let error =
             Etcd::connect_with([format!("http://{silent}")], within(Duration::from_millis(300)).with_client(options))
                 .await
                 .unwrap_err();
-        let says = format!("{silent} did not answer within 300ms");
+        let message = format!("{silent} did not answer within 300ms");
         // The failed request was about the lease; no request of the claim was sent.
-        check(&error, ErrorKind::Unavailable, Effect::None, &[&says]);
+        check(&error, ErrorKind::Unavailable, Effect::None, &[&message]);
     }
 }
 
@@ -77,8 +77,8 @@ async fn another_kind_of_server_at_the_port_is_recognized() {
     let tls = WrongAddress::tls().unwrap();
     for addr in [redis.addr(), http.addr(), tls.addr()] {
         let error = Etcd::connect_with([format!("http://{addr}")], within(TEST_LIMIT)).await.unwrap_err();
-        let says = format!("{addr} does not answer like an etcd member");
-        check(&error, ErrorKind::Backend, Effect::None, &[&says, "check that this is etcd's port"]);
+        let message = format!("{addr} does not answer like an etcd member");
+        check(&error, ErrorKind::Backend, Effect::None, &[&message, "check that this is etcd's port"]);
     }
     // Next to a working member, the wrong server only costs a try.
     let cluster = one();
@@ -113,11 +113,11 @@ async fn errors_about_certificates_and_missing_tls_name_the_member() {
     // TLS to a port without TLS, and no TLS to a port with TLS.
     let plain = cluster.members()[0].addr();
     let error = Etcd::connect_with([format!("https://{plain}")], within(TEST_LIMIT)).await.unwrap_err();
-    let says = [&plain.to_string(), "write http:// if the port expects no TLS"];
-    check(&error, ErrorKind::Unavailable, Effect::None, &says);
+    let message = [&plain.to_string(), "write http:// if the port expects no TLS"];
+    check(&error, ErrorKind::Unavailable, Effect::None, &message);
     let error = Etcd::connect_with([format!("http://{name}")], within(TEST_LIMIT)).await.unwrap_err();
-    let says = [&name, "whether the port expects TLS"];
-    check(&error, ErrorKind::Unavailable, Effect::None, &says);
+    let message = [&name, "whether the port expects TLS"];
+    check(&error, ErrorKind::Unavailable, Effect::None, &message);
 }
 
 /// A port that expects no TLS closes the connection with unread bytes, so the kernel resets it.
@@ -128,8 +128,8 @@ async fn a_reset_tls_handshake_is_reported_as_an_ended_one() {
     let address = listener.local_addr().unwrap().to_string();
     std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(stream.peek(&mut [0]))));
     let error = Etcd::connect_with([format!("https://{address}")], within(TEST_LIMIT)).await.unwrap_err();
-    let says = [&*address, "Connection reset by peer", "write http:// if the port expects no TLS"];
-    check(&error, ErrorKind::Unavailable, Effect::None, &says);
+    let message = [&*address, "Connection reset by peer", "write http:// if the port expects no TLS"];
+    check(&error, ErrorKind::Unavailable, Effect::None, &message);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -66,13 +66,13 @@ async fn an_error_of_connect_says_what_is_wrong_at_each_server() {
 
 #[tokio::test]
 async fn a_connect_string_that_cannot_be_read_is_refused_at_once() {
-    for (hosts, says) in [
+    for (hosts, message) in [
         ("zk1:2181,:", "server 2 of 2 in the connect string has no host"),
         ("http://127.0.0.1:2181", "is a URL"),
         ("app:hunter2@127.0.0.1:2181", "Connector::with_auth"),
         ("127.0.0.1:2181/a//b", "the connect string is wrong"),
     ] {
-        check(&failure(hosts).await, ErrorKind::InvalidInput, &[says, "host:port,host:port/path"]);
+        check(&failure(hosts).await, ErrorKind::InvalidInput, &[message, "host:port,host:port/path"]);
     }
 }
 

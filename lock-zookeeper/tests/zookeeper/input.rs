@@ -10,7 +10,7 @@ use crate::fixture::{Fixture, claim, connector, millis, open};
 
 #[tokio::test]
 async fn the_error_for_an_unreadable_connect_string_or_prefix_says_what_to_write() {
-    for (hosts, prefix, says) in [
+    for (hosts, prefix, message) in [
         ("localhost:port", "/hasp", "host:port"),
         ("", "/hasp", "host:port"),
         ("localhost:2181", "hasp", "must begin with `/`"),
@@ -23,20 +23,20 @@ async fn the_error_for_an_unreadable_connect_string_or_prefix_says_what_to_write
             (ErrorKind::InvalidInput, Effect::None),
             "{hosts} {prefix}: {error}"
         );
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
     }
 }
 
 #[tokio::test]
 async fn a_limit_of_zero_is_refused() {
     let options = ZooKeeperOptions::new;
-    for (options, says) in [
+    for (options, message) in [
         (options().with_request_limit(millis(0)), "`request_limit` is zero"),
         (options().with_connect_limit(millis(0)), "`connect_limit` is zero"),
     ] {
         let error = ZooKeeper::connect_with("localhost:2181", options).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
     }
 }
 

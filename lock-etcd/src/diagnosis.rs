@@ -28,7 +28,7 @@ const CHECK_LOGIN: &str = "check user and password";
 const REPORT: &str = "search for this message, or report it as a bug";
 const SEND_FEWER: &str = "try again later, or send fewer requests";
 
-pub(crate) struct Meaning {
+pub(crate) struct Diagnosis {
     pub(crate) kind: ErrorKind,
     pub(crate) effect: Effect,
     pub(crate) problem: String,
@@ -37,7 +37,7 @@ pub(crate) struct Meaning {
     pub(crate) is_endpoint_fault: bool,
 }
 
-impl Meaning {
+impl Diagnosis {
     pub(crate) const fn new(kind: ErrorKind, effect: Effect, problem: String, remedy: &'static str) -> Self {
         Self { kind, effect, problem, remedy, is_endpoint_fault: false }
     }
@@ -51,24 +51,26 @@ impl Meaning {
     }
 }
 
-pub(crate) fn meaning(error: &ClientError, server: &str) -> Meaning {
+pub(crate) fn diagnose(error: &ClientError, server: &str) -> Diagnosis {
     match error {
-        ClientError::GRpcStatus(status) => status_meaning(status, server),
+        ClientError::GRpcStatus(status) => diagnose_status(status, server),
         ClientError::InvalidArgs(_)
         | ClientError::InvalidUri(_)
         | ClientError::InvalidMetadataValue(_)
-        | ClientError::TransportError(_) => Meaning::new(
+        | ClientError::TransportError(_) => Diagnosis::new(
             ErrorKind::InvalidInput,
             Effect::None,
             format!("the settings for {server} cannot be used ({error})"),
             "write an endpoint as http://host:2379, or https:// with the feature `tls`",
         ),
-        ClientError::IoError(_) | ClientError::WatchError(_) | ClientError::LeaseKeepAliveError(_) => Meaning::outage(
-            Effect::Unknown,
-            format!("the connection to {server} failed ({error})"),
-            "check the network and the members' logs",
-        ),
-        _ => Meaning::of_endpoint(
+        ClientError::IoError(_) | ClientError::WatchError(_) | ClientError::LeaseKeepAliveError(_) => {
+            Diagnosis::outage(
+                Effect::Unknown,
+                format!("the connection to {server} failed ({error})"),
+                "check the network and the members' logs",
+            )
+        }
+        _ => Diagnosis::of_endpoint(
             ErrorKind::Backend,
             Effect::Unknown,
             format!("the client for {server} failed ({error})"),
@@ -77,62 +79,62 @@ pub(crate) fn meaning(error: &ClientError, server: &str) -> Meaning {
     }
 }
 
-fn status_meaning(status: &Status, server: &str) -> Meaning {
+fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
     use {Effect as E, ErrorKind as K};
 
     let message = status.message();
-    if let Some(meaning) = known_refusal(message, server) {
-        return meaning;
+    if let Some(diagnosis) = known_refusal(message, server) {
+        return diagnosis;
     }
     let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
     let problem = |what: &str| format!("{server} {what} ({message})");
-    let refused = |kind, what, remedy| Meaning::new(kind, E::None, problem(what), remedy);
+    let refused = |kind, what, remedy| Diagnosis::new(kind, E::None, problem(what), remedy);
     let lost = || {
         let problem = format!("the connection to {server} failed ({})", cause(status));
-        Meaning::outage(E::Unknown, problem, "check the network, the members' logs, and whether the port expects TLS")
+        Diagnosis::outage(E::Unknown, problem, "check the network, the members' logs, and whether the port expects TLS")
     };
     match status.code() {
-        _ if cause(status).contains(DISTRUSTED) => Meaning::of_endpoint(
+        _ if cause(status).contains(DISTRUSTED) => Diagnosis::of_endpoint(
             K::Rejected,
             E::None,
             format!("the TLS certificate of {server} is not trusted ({})", cause(status)),
             "trust its authority (`TlsOptions::ca_certificate`, or `with_enabled_roots` for the system's), or correct \
              the names in it",
         ),
-        Code::Unavailable if has(&["dns error"]) => Meaning::outage(
+        Code::Unavailable if has(&["dns error"]) => Diagnosis::outage(
             E::None,
             format!("the host name of {server} cannot be resolved ({})", cause(status)),
             "check the spelling and the DNS server",
         ),
-        Code::Unavailable if io_kind(status) == Some(io::ErrorKind::ConnectionRefused) => Meaning::outage(
+        Code::Unavailable if io_kind(status) == Some(io::ErrorKind::ConnectionRefused) => Diagnosis::outage(
             E::None,
             format!("{server} refused the connection"),
             "check that the member is up and that the address is right",
         ),
-        Code::Unavailable if has(&["tcp ", "error trying to connect"]) => Meaning::outage(
+        Code::Unavailable if has(&["tcp ", "error trying to connect"]) => Diagnosis::outage(
             E::None,
             format!("cannot connect to {server} ({})", cause(status)),
             "check that the member is up and that the address is right",
         ),
         // Errors of DNS and TCP are matched above, so this one is about TLS.
-        Code::Unavailable if chain(status).any(<dyn std::error::Error>::is::<ConnectError>) => Meaning::outage(
+        Code::Unavailable if chain(status).any(<dyn std::error::Error>::is::<ConnectError>) => Diagnosis::outage(
             E::None,
             format!("{server} ended the TLS handshake ({})", cause(status)),
             "check the network and the member's log, and write http:// if the port expects no TLS",
         ),
-        _ if is_foreign(status) => Meaning::of_endpoint(
+        _ if is_foreign(status) => Diagnosis::of_endpoint(
             K::Backend,
             E::Unknown,
             format!("{server} does not answer like an etcd member ({})", cause(status)),
             "check that this is etcd's port for clients (2379 unless changed), and write https:// if the port expects \
              TLS, otherwise http://",
         ),
-        Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Aborted => Meaning::outage(
+        Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Aborted => Diagnosis::outage(
             E::Unknown,
             format!("{server} did not answer the request ({})", cause(status)),
             "check the network and the members' logs",
         ),
-        Code::Unknown if has(&["Service was not ready", "worker closed"]) => Meaning::outage(
+        Code::Unknown if has(&["Service was not ready", "worker closed"]) => Diagnosis::outage(
             E::Unknown,
             format!("the runtime of the client for {server} has ended ({message})"),
             "create a new client",
@@ -154,22 +156,22 @@ fn status_meaning(status: &Status, server: &str) -> Meaning {
         }
         Code::Unauthenticated => refused(K::Rejected, "refused the login", CHECK_LOGIN),
         // Words that we do not know may describe the state of this member, so the next one is asked.
-        Code::Unimplemented => Meaning::of_endpoint(
+        Code::Unimplemented => Diagnosis::of_endpoint(
             K::Unsupported,
             E::None,
             problem("does not support this request"),
             "use etcd 3.4 or newer",
         ),
         Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange | Code::NotFound | Code::AlreadyExists => {
-            Meaning::of_endpoint(K::Backend, E::None, problem("refused a valid request"), REPORT)
+            Diagnosis::of_endpoint(K::Backend, E::None, problem("refused a valid request"), REPORT)
         }
-        _ => Meaning::outage(E::Unknown, problem("failed"), "search for this message, and check the member's log"),
+        _ => Diagnosis::outage(E::Unknown, problem("failed"), "search for this message, and check the member's log"),
     }
 }
 
 /// The refusals of etcd 3.4 to 3.7 (`rpctypes/error.go`, `lease/lessor.go`), by their words. The codes change between
 /// versions, and `togRPCError` sends some errors as `Unknown`.
-fn known_refusal(message: &str, server: &str) -> Option<Meaning> {
+fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
     use ErrorKind as K;
 
     const REFUSALS: &[(&[&str], ErrorKind, &str, &str)] = &[
@@ -210,7 +212,7 @@ fn known_refusal(message: &str, server: &str) -> Option<Meaning> {
 
     let &(_, kind, what, remedy) =
         REFUSALS.iter().find(|(words, ..)| words.iter().any(|word| message.contains(word)))?;
-    Some(Meaning::new(kind, Effect::None, format!("{server} {what} ({message})"), remedy))
+    Some(Diagnosis::new(kind, Effect::None, format!("{server} {what} ({message})"), remedy))
 }
 
 /// Whether the server does not speak HTTP/2, or speaks another protocol inside it.
