@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
 use futures_util::FutureExt;
@@ -14,7 +15,7 @@ use crate::endpoints::Endpoints;
 use crate::error::{Failure, NAME, explain, invalid};
 use crate::keys::{self, Layout};
 use crate::lease::GrantState;
-use crate::leases::{self, Leases, explain_without_effect, whole_seconds};
+use crate::leases::{Leases, explain_without_effect, whole_seconds};
 use crate::options::Limits;
 use crate::queue_entry::{Position, QueueEntry, delete};
 use crate::renewal::grant_state;
@@ -87,8 +88,9 @@ impl Etcd {
         node_failure: NodeFailure::SurvivesMinority,
         expiry: Expiry::Session,
         outlives_client: true,
-        min_ttl: leases::MIN_TTL,
-        ttl_step: leases::MIN_TTL,
+        // The server counts in seconds. It grants more if its election time is longer than two thirds of one.
+        min_ttl: Duration::from_secs(1),
+        ttl_step: Duration::from_secs(1),
         request_limit: EtcdOptions::REQUEST_LIMIT,
     };
 

@@ -11,15 +11,12 @@ use lock_core::backend::{Claim, ClaimId, timeout};
 use lock_core::{Effect, Error, Moment, Result};
 use tokio::task::JoinHandle;
 
+use crate::Etcd;
 use crate::endpoints::Endpoints;
-use crate::error::{Failure, explain, invalid};
+use crate::error::{Failure, NAME, explain};
 use crate::keys::{self, Layout};
 use crate::lease::{Lease, LeaseUse};
 use crate::watch::ActiveWatch;
-
-/// The shortest ttl, and the unit in which the server counts. The server grants more if its election time is longer
-/// than two thirds of this.
-pub(crate) const MIN_TTL: Duration = Duration::from_secs(1);
 
 /// The pause before the watch is started again. It doubles with each failed start, up to the second value.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
@@ -394,17 +391,7 @@ where
 
 /// Converts a ttl to the server's unit, rounded up.
 pub(crate) fn whole_seconds(ttl: Duration, operation: &'static str) -> Result<i64> {
-    if ttl < MIN_TTL {
-        return Err(invalid(
-            operation,
-            format!("a ttl of {ttl:?} is below the minimum of {MIN_TTL:?}; ask for at least that"),
-        ));
-    }
-    if ttl > lock_core::Lease::MAX_TTL {
-        let message = format!("a ttl of {ttl:?} is above the maximum of 365 days; use a shorter one and renew it");
-        return Err(invalid(operation, message));
-    }
-    let seconds = ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0);
+    let seconds = Etcd::GUARANTEES.round_ttl(ttl, NAME, operation)?.as_secs();
     Ok(i64::try_from(seconds).expect("365 days in seconds fit into an i64"))
 }
 

@@ -16,6 +16,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_core::backend::drift;
 
 /// Answers that are closer together than this fraction of the timeout count as one, to limit their number.
 const GRAIN: u32 = 64;
@@ -81,8 +82,7 @@ impl Proofs {
         let before = self.answered.iter().rev().find(passed_on).copied().unwrap_or(self.made);
         // The driver subtracts a drift for its ttl, which is at most half the timeout. The whole timeout needs a larger
         // one.
-        let drift = self.timeout / 100 + Duration::from_millis(2);
-        let end = before.saturating_add(self.timeout.saturating_sub(drift));
+        let end = before.saturating_add(self.timeout.saturating_sub(drift(self.timeout)));
         end.saturating_duration_since(sent_at).min(self.timeout / 2)
     }
 }

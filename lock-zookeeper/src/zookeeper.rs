@@ -23,9 +23,6 @@ use crate::{ZooKeeperOptions, listing, parent, renewal};
 
 const NAME: &str = "zookeeper";
 
-/// The shortest ttl. The server has no limit of its own, because a lease ends by its deadline and not by a request.
-const MIN_TTL: Duration = Duration::from_millis(100);
-
 /// Keeps each lock as a queue of ephemeral sequential nodes below the lock's path. The first node holds the lock. This
 /// is the recipe "Locks" of `ZooKeeper`'s documentation, with a GUID in the node's name.
 ///
@@ -86,7 +83,8 @@ impl ZooKeeper {
         node_failure: NodeFailure::SurvivesMinority,
         expiry: Expiry::Session,
         outlives_client: false,
-        min_ttl: MIN_TTL,
+        // The server has no limit of its own, because a lease ends by its deadline and not by a request.
+        min_ttl: Duration::from_millis(100),
         ttl_step: Duration::from_nanos(1),
         request_limit: ZooKeeperOptions::REQUEST_LIMIT,
     };
@@ -225,7 +223,7 @@ impl ZooKeeper {
 
     fn renewable<'a>(&self, renew: &Renew<'a>) -> Result<&'a QueueEntry> {
         let claim = &renew.grant.claim;
-        check_range(renew.ttl, "renew").map_err(|error| error.with_key(&claim.key))?;
+        check_range(claim, renew.ttl, "renew")?;
         let entry = entry_of(renew.grant);
         entry
             .and_then(|entry| check_fixed(claim.lease, renew.ttl, &entry.session).map(|()| entry))
@@ -288,14 +286,14 @@ impl Backend for ZooKeeper {
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        check_range(claim.lease.ttl(), "acquire").map_err(|error| error.with_key(&claim.key))?;
+        check_range(claim, claim.lease.ttl(), "acquire")?;
         let was_uncertain = self.uncertain.contains(claim.id);
         let outcome = self.try_once(claim).await;
         self.conclude(claim, was_uncertain, outcome)
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        check_range(claim.lease.ttl(), "acquire").map_err(|error| error.with_key(&claim.key))?;
+        check_range(claim, claim.lease.ttl(), "acquire")?;
         let was_uncertain = self.uncertain.contains(claim.id);
         let outcome = self.wait(claim, stop).await;
         self.conclude(claim, was_uncertain, outcome)
@@ -390,12 +388,8 @@ async fn prove_ttl(session: &Session, lease: Lease, sent_at: Moment) -> Result<(
     Ok((call.sent_at, session.ttl(call.sent_at)))
 }
 
-fn check_range(ttl: Duration, operation: &'static str) -> Result<()> {
-    if (MIN_TTL..=Lease::MAX_TTL).contains(&ttl) {
-        return Ok(());
-    }
-    let message = format!("a ttl of {ttl:?} is out of range; ask for {MIN_TTL:?} to 365 days");
-    Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message))
+fn check_range(claim: &Claim, ttl: Duration, operation: &'static str) -> Result<()> {
+    ZooKeeper::GUARANTEES.round_ttl(ttl, NAME, operation).map(drop).map_err(|error| error.with_key(&claim.key))
 }
 
 /// Refuses a fixed lease that is longer than the session can guarantee, because nothing renews it.
