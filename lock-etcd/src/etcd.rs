@@ -72,8 +72,8 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// The guarantees with the default options.
-    #[doc(hidden)]
+    /// The guarantees with the default options. An instance differs only in `request_limit`, which is that of its
+    /// options.
     pub const GUARANTEES: Guarantees = Guarantees {
         exclusion: Exclusion::WhileLeaseHolds,
         fencing: Fencing::Consensus,

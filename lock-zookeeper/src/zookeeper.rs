@@ -67,8 +67,8 @@ pub struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    /// The guarantees with the default options.
-    #[doc(hidden)]
+    /// The guarantees with the default options. An instance differs only in `request_limit`, which is that of its
+    /// options.
     pub const GUARANTEES: Guarantees = Guarantees {
         exclusion: Exclusion::WhileLeaseHolds,
         fencing: Fencing::Consensus,
