@@ -16,14 +16,14 @@ const UNDONE: &str = "%undone/";
 
 /// Builds and parses the names of keys.
 #[derive(Clone, Debug)]
-pub struct Layout {
+pub(crate) struct Layout {
     prefix: String,
     names: Names,
 }
 
 impl Layout {
     /// The layout that these options describe.
-    pub fn new(options: EtcdOptions) -> Result<Self> {
+    pub(crate) fn new(options: EtcdOptions) -> Result<Self> {
         if options.prefix.contains(char::is_control) {
             return Err(invalid("connect", "the prefix has a control character; use printable text such as `hasp/`"));
         }
@@ -36,7 +36,7 @@ impl Layout {
     }
 
     /// The prefix of all keys in the queue of this lock.
-    pub fn queue(&self, key: &LockKey, operation: &'static str) -> Result<String> {
+    pub(crate) fn queue(&self, key: &LockKey, operation: &'static str) -> Result<String> {
         let reserved = |name: &str| [LEASES, UNDONE].iter().any(|ours| format!("{name}/").starts_with(ours));
         if self.names == Names::Raw && reserved(key.as_str()) {
             let message = format!("raw names that begin with `{LEASES}` or `{UNDONE}` are reserved; use another name");

@@ -55,6 +55,9 @@ mod error;
 mod etcd;
 mod heartbeat;
 mod keys;
+#[cfg(feature = "lab")]
+#[doc(hidden)]
+pub mod lab;
 mod lease;
 mod leases;
 mod listing;
@@ -69,6 +72,4 @@ mod watch;
 #[doc(hidden)]
 pub use deprecated::*;
 pub use etcd::Etcd;
-#[doc(hidden)]
-pub use keys::Layout;
 pub use options::{EtcdOptions, Names};
