@@ -4,6 +4,16 @@
 //! go to one endpoint until it fails. A request that our cluster has certainly not applied then goes to the next
 //! endpoint within the same call.
 
+mod address;
+mod attempts;
+mod channel;
+mod client;
+mod cluster;
+mod connection;
+mod managed_client;
+mod vote;
+mod watch;
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,14 +29,16 @@ use futures_util::{FutureExt, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::timeout;
 
-use crate::answer::Answer;
-use crate::cluster::Cluster;
-use crate::endpoint::Endpoint;
-use crate::endpoint_client::{ClientParts, EndpointClient};
+use self::address::Endpoint;
+pub(crate) use self::address::parse_all;
+use self::client::{ClientParts, EndpointClient};
+pub(crate) use self::cluster::Cluster;
+use self::connection::Answer;
+use self::vote::Vote;
+pub(crate) use self::watch::ActiveWatch;
+use self::watch::WatchEvents;
 use crate::error::Failure;
 use crate::options::Limits;
-use crate::vote::Vote;
-use crate::watch::{ActiveWatch, WatchEvents};
 
 /// A keep-alive that was answered.
 #[derive(Clone, Copy, Debug)]

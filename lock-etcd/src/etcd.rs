@@ -10,8 +10,7 @@ use lock_core::backend::{
 use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
 
 use crate::claim_keys::ClaimKeys;
-use crate::cluster::Cluster;
-use crate::endpoints::Endpoints;
+use crate::endpoints::{self, Cluster, Endpoints};
 use crate::error::{Failure, NAME, explain, invalid};
 use crate::keys::{self, Layout};
 use crate::lease::GrantState;
@@ -20,7 +19,7 @@ use crate::options::Limits;
 use crate::queue_entry::{Position, QueueEntry, delete};
 use crate::renewal::grant_state;
 use crate::wait::WaitOutcome;
-use crate::{EtcdOptions, endpoint, listing};
+use crate::{EtcdOptions, listing};
 
 /// How often a claim is tried again with a new lease, because the lease that it was to use had ended.
 const LEASES_TRIED: u32 = 3;
@@ -137,7 +136,7 @@ impl Etcd {
         if urls.is_empty() {
             return Err(invalid("connect", "there is no endpoint; give at least one, such as http://127.0.0.1:2379"));
         }
-        let endpoints = endpoint::all(urls)?;
+        let endpoints = endpoints::parse_all(urls)?;
         // The library would log in as a part of the request, and so within its limit.
         let client = options.client.clone().with_require_leader(true).with_auto_token_refresh(false);
         Self::new(options, |cluster, limits| Endpoints::open(endpoints, &client, cluster, limits)).await

@@ -12,11 +12,10 @@ use lock_core::{Effect, Error, Moment, Result};
 use tokio::task::JoinHandle;
 
 use crate::Etcd;
-use crate::endpoints::Endpoints;
+use crate::endpoints::{ActiveWatch, Endpoints};
 use crate::error::{Failure, NAME, explain};
 use crate::keys::{self, Layout};
 use crate::lease::{Lease, LeaseUse};
-use crate::watch::ActiveWatch;
 
 /// The pause before the watch is started again. It doubles with each failed start, up to the second value.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));

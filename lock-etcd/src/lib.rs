@@ -40,20 +40,12 @@
 //! `tls`: `https://` endpoints, with rustls and ring. The client trusts no certificate until its `TlsOptions` name one.
 //! `TlsOptions::new().with_enabled_roots()` trusts those of the system.
 
-mod answer;
-mod attempts;
-mod channel;
 mod claim_keys;
-mod cluster;
-mod connection;
 mod deprecated;
 mod diagnosis;
-mod endpoint;
-mod endpoint_client;
 mod endpoints;
 mod error;
 mod etcd;
-mod heartbeat;
 mod keys;
 #[cfg(feature = "lab")]
 #[doc(hidden)]
@@ -61,13 +53,10 @@ pub mod lab;
 mod lease;
 mod leases;
 mod listing;
-mod managed_client;
 mod options;
 mod queue_entry;
 mod renewal;
-mod vote;
 mod wait;
-mod watch;
 
 #[doc(hidden)]
 pub use deprecated::*;

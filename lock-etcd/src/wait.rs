@@ -10,9 +10,9 @@ use lock_core::backend::Stop;
 use lock_core::backend::wait::Pace;
 
 use crate::diagnosis::{EXPIRED, OUTDATED};
+use crate::endpoints::ActiveWatch;
 use crate::error::Failure;
 use crate::queue_entry::{Position, Predecessor, QueueEntry};
-use crate::watch::ActiveWatch;
 
 /// The pause after a watch has ended, because the next one may end as quickly for the same reason.
 const PAUSE: Duration = Duration::from_millis(20);

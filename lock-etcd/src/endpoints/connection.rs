@@ -1,12 +1,15 @@
-//! One connection to an endpoint.
+//! One connection to an endpoint, and the answers that it checks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use etcd_client::{Client, GetOptions, KvClient, LeaseClient, ResponseHeader, WatchClient};
+use etcd_client::{
+    Client, GetOptions, GetResponse, KvClient, LeaseClient, LeaseGrantResponse, LeaseKeepAliveResponse,
+    LeaseRevokeResponse, LeaseTimeToLiveResponse, ResponseHeader, TxnResponse, WatchClient,
+};
 use lock_core::backend::LossSignal;
 
-use crate::cluster::Membership;
+use super::cluster::Membership;
 use crate::error::Failure;
 
 /// The parts of one client. They share one connection.
@@ -70,5 +73,47 @@ impl Connection {
 
     pub(crate) fn is_replaced(&self) -> bool {
         self.replaced.as_ref().is_some_and(LossSignal::is_fired)
+    }
+}
+
+/// The result of a request. Only requests with such a result can be sent, so none can miss the check of its cluster.
+pub(crate) trait Answer: Send {
+    /// The header, which names the cluster that has answered.
+    fn origin(&self) -> Option<&ResponseHeader>;
+}
+
+impl Answer for TxnResponse {
+    fn origin(&self) -> Option<&ResponseHeader> {
+        self.header()
+    }
+}
+
+impl Answer for GetResponse {
+    fn origin(&self) -> Option<&ResponseHeader> {
+        self.header()
+    }
+}
+
+impl Answer for LeaseGrantResponse {
+    fn origin(&self) -> Option<&ResponseHeader> {
+        self.header()
+    }
+}
+
+impl Answer for LeaseKeepAliveResponse {
+    fn origin(&self) -> Option<&ResponseHeader> {
+        self.header()
+    }
+}
+
+impl Answer for LeaseRevokeResponse {
+    fn origin(&self) -> Option<&ResponseHeader> {
+        self.header()
+    }
+}
+
+impl Answer for LeaseTimeToLiveResponse {
+    fn origin(&self) -> Option<&ResponseHeader> {
+        self.header()
     }
 }

@@ -8,7 +8,7 @@ use futures_util::{FutureExt, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::timeout;
 
-use crate::endpoint_client::EndpointClient;
+use super::client::EndpointClient;
 use crate::error::Failure;
 use crate::options::Limits;
 

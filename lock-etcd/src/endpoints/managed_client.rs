@@ -10,11 +10,11 @@ use lock_core::backend::{LossSignal, timeout};
 use tokio::runtime;
 use tokio::task::JoinHandle;
 
-use crate::attempts::Attempts;
-use crate::channel;
-use crate::cluster::Membership;
-use crate::connection::Connection;
-use crate::endpoint_client::ClientParts;
+use super::attempts::Attempts;
+use super::channel;
+use super::client::ClientParts;
+use super::cluster::Membership;
+use super::connection::Connection;
 use crate::error::Failure;
 use crate::options::Limits;
 

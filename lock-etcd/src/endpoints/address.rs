@@ -16,7 +16,7 @@ pub(crate) struct Endpoint {
 }
 
 /// Parses every endpoint; fails with an explanation for the first one that cannot be used.
-pub(crate) fn all(urls: Vec<String>) -> Result<Vec<Endpoint>> {
+pub(crate) fn parse_all(urls: Vec<String>) -> Result<Vec<Endpoint>> {
     let count = urls.len();
     let endpoint = |(at, url): (usize, String)| match name(url.trim()) {
         Ok(name) => Ok(Endpoint { url: url.trim().to_owned(), name: name.into() }),
@@ -90,14 +90,14 @@ mod tests {
             ("http://127.0.0.1:2379/v3", "has a part after the port"),
             ("http://127.0.0.1:2379?foo=bar", "has a part after the port"),
         ] {
-            let error = all(vec![url.to_owned()]).err().expect(url);
+            let error = parse_all(vec![url.to_owned()]).err().expect(url);
             let text = error.to_string();
             assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None), "{url}");
             assert!(text.starts_with("etcd: connect: ") && text.contains(message), "{url}: {text}");
             assert!(text.contains("; ") && !text.contains("hunter2"), "{url}: {text}");
         }
         let three = ["http://a:1", "b:2", "http://c:x"].map(str::to_owned);
-        let error = all(three.to_vec()).err().expect("the third endpoint has no port");
+        let error = parse_all(three.to_vec()).err().expect("the third endpoint has no port");
         assert!(error.to_string().contains("endpoint 3 of 3 has no port"), "{error}");
     }
 
@@ -111,7 +111,7 @@ mod tests {
             ("http://[::1]", "[::1]:80"),
             ("https://etcd.example", "etcd.example:443"),
         ] {
-            assert_eq!(&*all(vec![url.to_owned()]).unwrap()[0].name, expected);
+            assert_eq!(&*parse_all(vec![url.to_owned()]).unwrap()[0].name, expected);
         }
     }
 }

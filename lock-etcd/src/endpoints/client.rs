@@ -8,14 +8,13 @@ use futures_util::FutureExt;
 use lock_core::Moment;
 use lock_core::backend::timeout;
 
-use crate::answer::Answer;
-use crate::attempts::Attempts;
-use crate::cluster::{Cluster, Membership};
-use crate::connection::Connection;
-use crate::endpoint::Endpoint;
+use super::address::Endpoint;
+use super::attempts::Attempts;
+use super::cluster::{Cluster, Membership};
+use super::connection::{Answer, Connection};
+use super::managed_client::ManagedClient;
+use super::watch::Heartbeat;
 use crate::error::Failure;
-use crate::heartbeat::Heartbeat;
-use crate::managed_client::ManagedClient;
 use crate::options::Limits;
 
 /// How error messages name the server of a client that the program provided. It does not expose its endpoints.
