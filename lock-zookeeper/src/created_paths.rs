@@ -19,8 +19,7 @@ use tokio::task::JoinHandle;
 use zookeeper_client::Error as ClientError;
 
 use crate::error::{Failure, is_answer};
-use crate::session::Session;
-use crate::sessions::Sessions;
+use crate::sessions::{Session, Sessions};
 
 /// How many new paths in each minute are left to the server. So a program with few names sends no additional request.
 const LEFT_TO_SERVER: usize = 32;

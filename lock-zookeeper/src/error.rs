@@ -4,7 +4,7 @@ use lock_core::{Effect, Error, ErrorKind};
 use zookeeper_client::Error as ClientError;
 
 use crate::naming::Naming;
-use crate::servers::Servers;
+use crate::sessions::Servers;
 
 /// `EPHEMERALONLOCALSESSION` of `KeeperException.Code`, for which the client library has no name.
 const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;

@@ -33,7 +33,6 @@
 //! fixed lease that asks for more is `InvalidInput`. All locks of a [`ZooKeeper`] share its session. Only a client with
 //! thousands of locks or waiters needs more than one.
 
-mod connect;
 mod created_paths;
 mod deprecated;
 mod error;
@@ -41,22 +40,16 @@ mod error;
 #[path = "../tests/zookeeper/hostile.rs"]
 mod hostile;
 mod listing;
-mod load;
 mod naming;
 mod options;
 mod parent;
 mod path;
-mod probe;
-mod proof;
 mod queue;
 mod queue_entry;
 mod recently_held;
 mod renewal;
-mod servers;
-mod session;
 mod sessions;
 mod uncertain;
-mod uncontended;
 mod wait;
 mod zookeeper;
 

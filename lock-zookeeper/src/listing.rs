@@ -8,7 +8,7 @@ use zookeeper_client::Error as ClientError;
 use crate::error::Failure;
 use crate::queue::Queue;
 use crate::queue_entry::{delete, released};
-use crate::session::Session;
+use crate::sessions::Session;
 use crate::{ZooKeeperOptions, parent, path};
 
 /// How many queues are read at once when locks are listed.

@@ -8,7 +8,7 @@ use zookeeper_client::{Acls, CreateMode, CreateOptions, Error as ClientError};
 use crate::created_paths::CreatedPaths;
 use crate::error::Failure;
 use crate::path::segment;
-use crate::session::Session;
+use crate::sessions::Session;
 use crate::{Naming, ZooKeeperOptions};
 
 /// The path of a lock.

@@ -2,7 +2,7 @@
 
 use crate::error::Failure;
 use crate::naming::Naming;
-use crate::session::Call;
+use crate::sessions::Call;
 
 /// The contenders for a lock in their order. The first one holds it.
 #[derive(Debug)]

@@ -11,8 +11,8 @@ use zookeeper_client::{Acls, CreateMode, Error as ClientError};
 use crate::created_paths::CreatedPaths;
 use crate::error::Failure;
 use crate::queue::{Position, Queue};
-use crate::session::{Call, Session, SessionUse};
-use crate::uncontended::{LastNode, PathWatch, Proof};
+use crate::sessions::{Call, Session, SessionUse};
+use crate::sessions::{LastNode, PathWatch, Proof};
 use crate::{ZooKeeperOptions, parent, path};
 
 /// How often one attempt creates the paths above a lock. A new path lives for at least a second, so once should be

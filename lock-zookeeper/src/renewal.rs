@@ -9,7 +9,7 @@ use zookeeper_client::Error as ClientError;
 
 use crate::error::Failure;
 use crate::queue_entry::QueueEntry;
-use crate::session::{Call, Session};
+use crate::sessions::{Call, Session};
 
 /// How many nodes are checked one by one. For more, one request lists all nodes of the session. With thousands of
 /// single checks, the last answers come too late, and the driver would repeat those renewals behind the next ones.

@@ -1,23 +1,32 @@
-use lock_core::backend::timeout;
-use std::fmt;
-use std::mem;
+//! The sessions of one client: creates them, chooses one for each use, and ends them.
+
+mod load;
+mod probe;
+mod proof;
+mod servers;
+mod session;
+mod uncontended;
+
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use std::{fmt, mem};
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use lock_core::Moment;
 use lock_core::backend::wait::Turn;
+use lock_core::backend::{timeout, yielding};
+use spawns::{Spawn, Task};
 use tokio::sync::watch;
 use zookeeper_client::{Client, Connector, Error as ClientError};
 
+pub(crate) use self::servers::Servers;
+pub(crate) use self::session::{Call, Purpose, Session, SessionUse};
+pub(crate) use self::uncontended::{LastNode, PathWatch, Proof};
 use crate::ZooKeeperOptions;
-use crate::connect::connect;
 use crate::error::Failure;
-use crate::probe;
-use crate::servers::Servers;
-use crate::session::{Purpose, Session, SessionUse};
 
 /// The open sessions. There is one, unless it carries too much for another claim. A client cannot be used after its
 /// session has ended, so later claims get a new session.
@@ -190,5 +199,24 @@ impl Sessions {
 impl fmt::Debug for Sessions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Sessions").field("hosts", &self.hosts).finish_non_exhaustive()
+    }
+}
+
+/// Creates a session whose connection writes the requests of several tasks together.
+async fn connect(connector: Connector, hosts: &str) -> Result<Client, ClientError> {
+    let mut connecting = connector.connect(hosts).boxed();
+    poll_fn(|context| {
+        // The client library spawns the task of the session during one of these polls.
+        let _scope = spawns::enter(&SharedConnection);
+        connecting.as_mut().poll(context)
+    })
+    .await
+}
+
+struct SharedConnection;
+
+impl Spawn for SharedConnection {
+    fn spawn(&self, task: Task) {
+        tokio::spawn(yielding(Box::into_pin(task.future), || true));
     }
 }

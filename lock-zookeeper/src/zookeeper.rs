@@ -14,9 +14,7 @@ use crate::created_paths::CreatedPaths;
 use crate::error::{Failure, explain};
 use crate::queue_entry::{self, PositionCheck, QueueEntry, delete, released};
 use crate::recently_held::RecentlyHeld;
-use crate::servers::Servers;
-use crate::session::{Purpose, Session, SessionUse};
-use crate::sessions::Sessions;
+use crate::sessions::{Purpose, Servers, Session, SessionUse, Sessions};
 use crate::uncertain::UncertainClaims;
 use crate::wait::WaitOutcome;
 use crate::{ZooKeeperOptions, listing, parent, renewal};
@@ -373,7 +371,7 @@ impl Backend for ZooKeeper {
 
 /// Returns the ttl that is proven, and the send time of the request that proves it. After a silence of the session, one
 /// request proves almost nothing. Then this sends another one, after the follower has reported the first one to the
-/// leader (see `proof.rs`).
+/// leader (see `sessions/proof.rs`).
 async fn prove_ttl(session: &Session, lease: Lease, sent_at: Moment) -> Result<(Moment, Duration), Failure> {
     let soon = session.timeout() / 4;
     let ttl = session.ttl(sent_at);

@@ -26,7 +26,7 @@ use futures_util::FutureExt;
 use tokio::sync::OwnedSemaphorePermit;
 use zookeeper_client::{Client, Error as ClientError, OneshotWatcher, StateWatcher, WatchedEvent};
 
-use crate::load::{PathBudget, UNCONTENDED_BYTES};
+use super::load::{PathBudget, UNCONTENDED_BYTES};
 
 /// How many paths are remembered.
 const REMEMBERED: usize = 1_024;

@@ -1,4 +1,3 @@
-use lock_core::backend::timeout;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,16 +6,16 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lock_core::Moment;
-use lock_core::backend::LossSignal;
 use lock_core::backend::wait::{PROOF_INTERVAL, Signal};
+use lock_core::backend::{LossSignal, timeout};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use zookeeper_client::{Client, Error as ClientError, SessionState, StateWatcher};
 
+use super::load::{NODE_BYTES, PathBudget, WAIT_BYTES};
+use super::proof::Proofs;
+use super::uncontended::KnownPaths;
 use crate::error::{Failure, ends_session, is_answer, is_server_fault};
-use crate::load::{NODE_BYTES, PathBudget, WAIT_BYTES};
-use crate::proof::Proofs;
-use crate::uncontended::KnownPaths;
 
 /// One session. The server decides when it ends, and an ended session is never used again.
 pub(crate) struct Session {
