@@ -7,18 +7,14 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
 
-use crate::claim_keys::ClaimKeys;
 use crate::endpoints::{self, Cluster, Endpoints};
 use crate::error::{Failure, NAME, explain, invalid};
 use crate::keys::{self, Layout};
-use crate::lease::GrantState;
 use crate::leases::{Leases, explain_without_effect, whole_seconds};
 use crate::options::Limits;
-use crate::queue_entry::{Position, QueueEntry, delete};
-use crate::renewal::grant_state;
-use crate::wait::WaitOutcome;
+use crate::recipe::{ClaimKeys, GrantState, Position, QueueEntry, WaitOutcome, delete, grant, renewal};
 use crate::{EtcdOptions, listing};
 
 /// How often a claim is tried again with a new lease, because the lease that it was to use had ended.
@@ -198,10 +194,15 @@ impl Etcd {
                 .await
                 .map_err(|failure| explain_without_effect(failure, "acquire"))?;
             let claim_key = self.claim_keys.choose(queue, claim.id);
-            let entry = QueueEntry::new(&self.leases, &self.endpoints, &self.layout, claim, queue, lease, claim_key);
+            let entry = QueueEntry::new(&self.leases, claim, queue, lease, claim_key);
             tried += 1;
             match self.enter_once(&entry, mode).await {
-                Ok(Position::Abandoned) => return Err(entry.abandoned_error()),
+                Ok(Position::Abandoned) => {
+                    let message = "this claim was abandoned; create a new one";
+                    return Err(
+                        Error::new(ErrorKind::Backend, Effect::None, NAME, "acquire", message).with_key(&claim.key)
+                    );
+                }
                 Ok(Position::Gone) if tried < LEASES_TRIED => {}
                 Ok(Position::KeyInUse) if tried < LEASES_TRIED => entry.claim_key.switch_to_separate_key(),
                 Ok(position) => return Ok((entry, position)),
@@ -327,21 +328,6 @@ impl Etcd {
     }
 }
 
-/// Makes the grant of an entry that is the first in its queue.
-fn grant(entry: QueueEntry<'_>, revision: i64) -> Result<Grant> {
-    let Ok(token) = u64::try_from(revision) else {
-        return Err(entry.uncertain_error(Failure::UnexpectedAnswer("a negative revision")));
-    };
-    let QueueEntry { claim, key, lease, claim_key, .. } = entry;
-    let (sent_at, ttl) = (lease.alive_since(), lease.granted);
-    let state = GrantState::new(claim.id, key, revision, lease, claim_key);
-    let signal = state.signal.clone();
-    Ok(Grant::new(claim.clone(), sent_at, ttl)
-        .with_fencing_token(FencingToken::new(token))
-        .with_loss_signal(signal)
-        .with_state(Arc::new(state)))
-}
-
 /// How a claim enters the queue.
 #[derive(Clone, Copy, Debug)]
 enum EntryMode {
@@ -379,11 +365,11 @@ impl Backend for Etcd {
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         self.leases.ensure_watch();
-        self.leases.renew(batch).await
+        renewal::renew(&self.leases, batch).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        let state = grant_state(grant, "release")?;
+        let state = GrantState::of(grant, "release")?;
         let deleted = delete(&self.endpoints, state.key.as_bytes(), state.revision).await;
         // The holder has stopped, so it does not need the lease any more, even if the deletion failed.
         state.stop_using_leases();

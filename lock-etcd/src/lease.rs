@@ -1,3 +1,5 @@
+//! One lease, its uses, and the grants that its loss notifies.
+
 use std::collections::HashMap;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
@@ -5,10 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_core::backend::LossSignal;
 use lock_core::backend::wait::Turn;
-use lock_core::backend::{ClaimId, LossSignal};
 
-use crate::claim_keys::ClaimKey;
 use crate::endpoints::KeepAlive;
 
 /// How many abandoned claims one lease may have. After that, new claims use a new lease, and the tombstones end with
@@ -211,36 +212,15 @@ impl Lease {
     }
 }
 
-/// The private state of a grant: its key, and the lease to which the key is attached.
-#[derive(Debug)]
-pub(crate) struct GrantState {
-    pub(crate) claim: ClaimId,
-    pub(crate) key: String,
-    /// The create revision of the key, which is also the fencing token.
-    pub(crate) revision: i64,
-    pub(crate) signal: LossSignal,
-    pub(crate) claim_key: ClaimKey,
-    attachment: Mutex<Attachment>,
-}
-
-#[derive(Debug)]
-struct Attachment {
-    lease: Arc<Lease>,
-    /// This lease, and those to which the key may have moved. Empty once the grant needs no lease any more.
-    subscriptions: Vec<LossSubscription>,
-    /// The revision at which the key was attached to this lease.
-    modified: i64,
-}
-
 /// A lease that a grant needs. The grant is notified when the lease is lost.
 #[derive(Debug)]
-struct LossSubscription {
-    used: LeaseUse,
+pub(crate) struct LossSubscription {
+    pub(crate) used: LeaseUse,
     number: u64,
 }
 
 impl LossSubscription {
-    fn new(used: LeaseUse, signal: &LossSignal) -> Self {
+    pub(crate) fn new(used: LeaseUse, signal: &LossSignal) -> Self {
         Self { number: used.subscribe(signal), used }
     }
 }
@@ -248,61 +228,6 @@ impl LossSubscription {
 impl Drop for LossSubscription {
     fn drop(&mut self) {
         self.used.unsubscribe(self.number);
-    }
-}
-
-impl GrantState {
-    pub(crate) fn new(claim: ClaimId, key: String, revision: i64, used: LeaseUse, claim_key: ClaimKey) -> Self {
-        let signal = LossSignal::new();
-        let lease = Arc::clone(&used);
-        let attachment =
-            Attachment { lease, subscriptions: vec![LossSubscription::new(used, &signal)], modified: revision };
-        Self { claim, key, revision, signal, claim_key, attachment: Mutex::new(attachment) }
-    }
-
-    pub(crate) fn lease(&self) -> Arc<Lease> {
-        Arc::clone(&self.attachment().lease)
-    }
-
-    /// The last known revision at which the key was written.
-    pub(crate) fn modified(&self) -> i64 {
-        self.attachment().modified
-    }
-
-    /// Notes that a request is about to move the key to another lease, and that its reply may be lost.
-    pub(crate) fn note_possible_move(&self, used: &LeaseUse) -> bool {
-        let subscriptions = LossSubscription::new(LeaseUse::of(used), &self.signal);
-        let mut attachment = self.attachment();
-        let is_new = attachment.subscriptions.iter().all(|known| known.used.id != used.id);
-        if is_new {
-            attachment.subscriptions.push(subscriptions);
-        }
-        is_new
-    }
-
-    /// Reverts the last [`note_possible_move`](Self::note_possible_move), because the request had no effect.
-    pub(crate) fn revert_possible_move(&self, used: &LeaseUse) {
-        let subscriptions: Vec<_> =
-            self.attachment().subscriptions.extract_if(.., |known| known.used.id == used.id).collect();
-        drop(subscriptions);
-    }
-
-    /// Notes that the key has moved to another lease.
-    pub(crate) fn note_move(&self, used: LeaseUse, modified: i64) {
-        let lease = Arc::clone(&used);
-        let subscriptions = vec![LossSubscription::new(used, &self.signal)];
-        let old = std::mem::replace(&mut *self.attachment(), Attachment { lease, subscriptions, modified });
-        drop(old);
-    }
-
-    /// Ends this grant's use of its leases, because the holder has stopped or has lost the lock.
-    pub(crate) fn stop_using_leases(&self) {
-        let subscriptions = std::mem::take(&mut self.attachment().subscriptions);
-        drop(subscriptions);
-    }
-
-    fn attachment(&self) -> MutexGuard<'_, Attachment> {
-        self.attachment.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -314,46 +239,10 @@ mod tests {
         Arc::new(Lease::new(id, 30, Duration::from_secs(30), true, Moment::now()))
     }
 
-    fn grant(lease: &Arc<Lease>) -> GrantState {
-        let claim = ClaimId::random();
-        let claim_key = Arc::new(crate::claim_keys::ClaimKeys::default()).choose("a/", claim);
-        GrantState::new(claim, "a/1f-2".to_owned(), 7, LeaseUse::of(lease), claim_key)
-    }
-
     #[test]
-    fn a_lost_lease_notifies_its_grants_and_later_ones() {
+    fn a_dropped_subscription_leaves_nothing_behind() {
         let lease = lease(1);
-        let early = grant(&lease);
-        lease.mark_lost();
-        assert!(early.signal.is_fired() && grant(&lease).signal.is_fired());
-    }
-
-    #[test]
-    fn a_grant_that_moved_is_notified_only_by_its_new_lease() {
-        let (old, new) = (lease(1), lease(2));
-        let grant = grant(&old);
-        grant.note_move(LeaseUse::of(&new), 9);
-        old.mark_lost();
-        assert!(!grant.signal.is_fired());
-        new.mark_lost();
-        assert!(grant.signal.is_fired());
-    }
-
-    #[test]
-    fn a_grant_uses_its_lease_until_it_stops() {
-        let (old, new) = (lease(1), lease(2));
-        let grant = grant(&old);
-        assert!(old.is_used());
-        grant.note_move(LeaseUse::of(&new), 9);
-        assert!(!old.is_used() && new.is_used());
-        grant.stop_using_leases();
-        assert!(!new.is_used());
-    }
-
-    #[test]
-    fn a_dropped_grant_leaves_nothing_behind() {
-        let lease = lease(1);
-        drop(grant(&lease));
+        drop(LossSubscription::new(LeaseUse::of(&lease), &LossSignal::new()));
         assert!(lease.subscribers().signals.is_empty() && !lease.is_used());
     }
 

@@ -23,7 +23,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from
 #[derive(Debug)]
 pub(crate) struct Leases {
     pub(crate) endpoints: Arc<Endpoints>,
-    layout: Layout,
+    pub(crate) layout: Layout,
     /// Distinguishes our keys from those of other clients.
     pub(crate) instance: String,
     table: Mutex<LeaseTable>,

@@ -40,7 +40,6 @@
 //! `tls`: `https://` endpoints, with rustls and ring. The client trusts no certificate until its `TlsOptions` name one.
 //! `TlsOptions::new().with_enabled_roots()` trusts those of the system.
 
-mod claim_keys;
 mod deprecated;
 mod diagnosis;
 mod endpoints;
@@ -54,9 +53,7 @@ mod lease;
 mod leases;
 mod listing;
 mod options;
-mod queue_entry;
-mod renewal;
-mod wait;
+mod recipe;
 
 #[doc(hidden)]
 pub use deprecated::*;

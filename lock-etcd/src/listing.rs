@@ -10,7 +10,7 @@ use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Release, Result
 use crate::endpoints::Endpoints;
 use crate::error::{Failure, NAME, explain};
 use crate::keys::{self, Layout};
-use crate::queue_entry::delete;
+use crate::recipe::delete;
 
 /// How many keys one request reads.
 const PAGE: i64 = 1_000;

@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lock_core::backend::ClaimId;
 
+use crate::keys;
+
 /// The keys in use: by claims that hold or wait, and by claims that may still have a request in flight.
 #[derive(Debug, Default)]
 pub(crate) struct ClaimKeys {
@@ -33,7 +35,7 @@ pub(crate) struct ClaimKey {
     queue: String,
     claim: ClaimId,
     /// Whether this is the client's common key of the queue.
-    pub(crate) is_common: bool,
+    is_common: bool,
     has_switched: AtomicBool,
 }
 
@@ -72,6 +74,15 @@ impl ClaimKeys {
 }
 
 impl ClaimKey {
+    /// The key in the store, for the client `instance`.
+    pub(crate) fn name(&self, instance: &str) -> String {
+        if self.is_common {
+            keys::common_key(&self.queue, instance)
+        } else {
+            keys::separate_key(&self.queue, instance, self.claim)
+        }
+    }
+
     /// Keeps the key for this claim until the claim is released or abandoned, because a request may have been applied.
     pub(crate) fn keep(&self) {
         self.keys.in_use().uncertain.insert(self.claim);

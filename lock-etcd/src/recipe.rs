@@ -1,0 +1,246 @@
+//! The lock recipe of etcd's Go client, `client/v3/concurrency/mutex.go`:
+//!
+//! 1. **Enter.** One transaction puts a key under `NAME/`, attached to a lease, unless that key exists. The key with
+//!    the smallest create revision holds the lock.
+//! 2. **Watch.** Each other client waits for the deletion of the newest key that is older than its own.
+//! 3. **Check.** When no older key is left, it holds the lock only if its own key is still there, because its lease
+//!    may have ended during the wait.
+//! 4. **Renew.** Keep-alives restart the ttl of the lease. When the lease ends, the server deletes the key.
+//! 5. **Leave.** The client deletes its key.
+//!
+//! We add three things. Steps 3 to 5 compare the key's create revision, because a client uses the same key again. A
+//! keep-alive counts only together with a later transaction in the same raft term ([`Lease::prove`]). And step 1 checks
+//! a tombstone, so that a late request of an abandoned claim has no effect.
+
+mod answer;
+mod claim_keys;
+mod grant;
+mod predecessor;
+pub(crate) mod renewal;
+
+use std::sync::Arc;
+
+use etcd_client::{
+    Compare, CompareOp, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnResponse,
+};
+use futures_util::future::join_all;
+use lock_core::backend::{Claim, Renewal, Stop};
+use lock_core::{Effect, Error};
+
+pub(crate) use self::answer::{Position, WaitOutcome};
+use self::answer::{Refusal, read_answer, revision};
+use self::claim_keys::ClaimKey;
+pub(crate) use self::claim_keys::ClaimKeys;
+pub(crate) use self::grant::{GrantState, grant};
+use self::predecessor::{NextStep, PredecessorWatch};
+use self::renewal::{BatchItem, IndexedRenewal};
+use crate::endpoints::Endpoints;
+use crate::error::{Failure, explain};
+use crate::keys;
+use crate::lease::{Lease, LeaseUse};
+use crate::leases::{Leases, await_proof};
+
+/// The server refuses a transaction with more operations (`--max-txn-ops`).
+const COMPARES: usize = 128;
+
+/// A claim's entry in the queue: its key and its lease. The key may not be in the store yet.
+#[derive(Debug)]
+pub(crate) struct QueueEntry<'a> {
+    leases: &'a Leases,
+    claim: &'a Claim,
+    pub(crate) lease: LeaseUse,
+    queue: &'a str,
+    key: String,
+    pub(crate) claim_key: ClaimKey,
+    tombstone: String,
+}
+
+impl<'a> QueueEntry<'a> {
+    pub(crate) fn new(
+        leases: &'a Leases,
+        claim: &'a Claim,
+        queue: &'a str,
+        lease: LeaseUse,
+        claim_key: ClaimKey,
+    ) -> Self {
+        let (key, tombstone) = (claim_key.name(&leases.instance), leases.layout.tombstone(lease.id, claim.id));
+        Self { leases, claim, lease, queue, key, claim_key, tombstone }
+    }
+
+    /// Step 1: enters the queue at its end, and reads which key is before ours.
+    pub(crate) async fn enter(&self) -> Result<Position, Failure> {
+        let absent = Compare::create_revision(&*self.key, CompareOp::Equal, 0);
+        let answer = self.enter_if(absent, newest(2)).await?;
+        let revision = revision(&answer)?;
+        if !answer.succeeded() {
+            return match Refusal::read(&answer, self.claim.id)? {
+                Refusal::Abandoned => Ok(Position::Abandoned),
+                Refusal::AlreadyQueued(found) => self.resume(&found).await,
+                Refusal::KeyInUse => Ok(Position::KeyInUse),
+                Refusal::NoKey => Err(Failure::UnexpectedAnswer("a key that both exists and does not exist")),
+            };
+        }
+        // The newest key is ours.
+        Ok(Position::after(answer::queue(&answer)?.kvs().get(1), revision, revision))
+    }
+
+    /// Step 1 of a try: takes the lock if the queue is empty; otherwise changes nothing.
+    pub(crate) async fn try_enter(&self) -> Result<Position, Failure> {
+        // This compares every key of the queue, so it is true if the queue is empty.
+        let empty = Compare::create_revision(self.queue, CompareOp::Equal, 0).with_prefix();
+        let answer = self.enter_if(empty, GetOptions::new().with_limit(1)).await?;
+        let revision = revision(&answer)?;
+        if answer.succeeded() {
+            return Ok(Position::First { revision });
+        }
+        match Refusal::read(&answer, self.claim.id)? {
+            Refusal::Abandoned => Ok(Position::Abandoned),
+            Refusal::AlreadyQueued(found) => self.resume(&found).await,
+            Refusal::KeyInUse | Refusal::NoKey => Ok(Position::NotQueued),
+        }
+    }
+
+    /// Puts our key if `condition` is true and the claim was not abandoned, and then lists the queue. Otherwise reads
+    /// the keys that show the reason.
+    async fn enter_if(&self, condition: Compare, list: GetOptions) -> Result<TxnResponse, Failure> {
+        let puts_marker = !self.lease.is_marked();
+        let enter = self.leases.endpoints.txn(|| {
+            let alive = Compare::create_revision(&*self.tombstone, CompareOp::Equal, 0);
+            let value = keys::value(self.claim.id, self.claim.label.as_deref());
+            let under = || Some(PutOptions::new().with_lease(self.lease.id));
+            let mut puts = vec![TxnOp::put(&*self.key, value, under())];
+            if puts_marker {
+                puts.push(TxnOp::put(self.leases.marker(&self.lease), "", under()));
+            }
+            puts.push(TxnOp::get(self.queue, Some(list.clone())));
+            let reads =
+                [TxnOp::get(&*self.tombstone, Some(GetOptions::new().with_keys_only())), TxnOp::get(&*self.key, None)];
+            Txn::new().when([condition.clone(), alive]).and_then(puts).or_else(reads)
+        });
+        let (answer, _) = await_proof(&self.lease, enter).await?;
+        if puts_marker && answer.succeeded() {
+            self.lease.set_marked();
+        }
+        Ok(answer)
+    }
+
+    /// Continues with the key that an earlier request of this claim has put.
+    async fn resume(&self, found: &KeyValue) -> Result<Position, Failure> {
+        if found.lease() != self.lease.id {
+            // New claims do not use this lease any more, so nothing keeps it alive for this claim.
+            delete(&self.leases.endpoints, self.key.as_bytes(), found.create_revision()).await?;
+            return Ok(Position::Gone);
+        }
+        self.check_position(found.create_revision()).await
+    }
+
+    /// Steps 2 and 3, until our key is the first. Also keeps the lease alive, because the keeper renews only grants.
+    pub(crate) async fn wait(&self, mut position: Position, stop: &Stop) -> Result<WaitOutcome, Failure> {
+        let mut watch = PredecessorWatch::new(self.leases, &self.lease);
+        while let Position::Behind { revision, predecessor } = position {
+            if watch.wait(&predecessor, stop).await? == NextStep::Leave {
+                self.leave(revision).await?;
+                return Ok(WaitOutcome::Stopped);
+            }
+            position = self.check_position(revision).await?;
+        }
+        Ok(if let Position::First { revision } = position { WaitOutcome::First(revision) } else { WaitOutcome::Gone })
+    }
+
+    /// Step 3: checks whether our key still has this create revision, and reads which key is before it. First restarts
+    /// the ttl of a fixed grant's lease, because the claim may now hold the lock.
+    async fn check_position(&self, revision: i64) -> Result<Position, Failure> {
+        if !self.lease.is_session {
+            self.leases.keep_alive(&self.lease).await?;
+        }
+        let check = self.leases.endpoints.read_txn(|| {
+            let ours = Compare::create_revision(&*self.key, CompareOp::Equal, revision);
+            let before = TxnOp::get(self.queue, Some(newest(1).with_max_create_revision(revision - 1)));
+            // The member would answer an empty branch from its own state, which may be old.
+            let absent = TxnOp::get(&*self.key, Some(GetOptions::new().with_count_only()));
+            Txn::new().when([ours]).and_then([before]).or_else([absent])
+        });
+        let (answer, _) = await_proof(&self.lease, check).await?;
+        if !answer.succeeded() {
+            return Ok(Position::Gone);
+        }
+        let seen_at = self::revision(&answer)?;
+        Ok(Position::after(answer::queue(&answer)?.kvs().first(), revision, seen_at))
+    }
+
+    /// Step 5 of a claim that does not hold the lock: leaves the queue, if our key still has this create revision.
+    pub(crate) async fn leave(&self, revision: i64) -> Result<(), Failure> {
+        delete(&self.leases.endpoints, self.key.as_bytes(), revision).await?;
+        self.leases.revoke_fixed(&self.lease).await;
+        Ok(())
+    }
+
+    /// The error of a request after which our key may be in the queue. The claim keeps the key.
+    pub(crate) fn uncertain_error(&self, failure: Failure) -> Error {
+        self.claim_key.keep();
+        explain(failure, "acquire").with_effect(Effect::Unknown).with_key(&self.claim.key)
+    }
+}
+
+/// The grants of a batch whose keys are attached to one lease.
+struct Holders<'a> {
+    leases: &'a Leases,
+    lease: Arc<Lease>,
+    items: Vec<BatchItem<'a>>,
+}
+
+impl Holders<'_> {
+    /// Step 4: restarts the ttl of the lease, and then checks that the keys are still there. A keep-alive alone does
+    /// not notice that a key was deleted, and some servers answer it for a lease that was revoked (etcd before 3.4.38).
+    async fn renew(self) -> Vec<IndexedRenewal> {
+        match self.leases.keep_alive(&self.lease).await {
+            Ok(()) => {
+                let checks = self.items.chunks(COMPARES).map(|items| self.verify(items));
+                join_all(checks).await.into_iter().flatten().collect()
+            }
+            Err(Failure::LeaseGone | Failure::LeaseUnproven) => self.items.iter().map(BatchItem::lost).collect(),
+            Err(failure) => renewal::fail_all(&self.items, failure),
+        }
+    }
+
+    /// Checks in one transaction that each key still has its create revision. The answer also proves the keep-alive.
+    async fn verify(&self, items: &[BatchItem<'_>]) -> Vec<IndexedRenewal> {
+        let check = self.leases.endpoints.read_txn(|| {
+            let ours = |item: &BatchItem<'_>| {
+                Compare::create_revision(&*item.state.key, CompareOp::Equal, item.state.revision)
+            };
+            let read = |item: &BatchItem<'_>| TxnOp::get(&*item.state.key, Some(GetOptions::new().with_keys_only()));
+            Txn::new()
+                .when(items.iter().map(ours).collect::<Vec<_>>())
+                .or_else(items.iter().map(read).collect::<Vec<_>>())
+        });
+        let (answer, is_proven) = match await_proof(&self.lease, check).await {
+            Ok(answered) => answered,
+            Err(failure) => return renewal::fail_all(items, failure),
+        };
+        let renewal = is_proven.then(|| Renewal::new(self.lease.alive_since(), self.lease.granted));
+        let renewal = renewal.ok_or_else(|| explain(Failure::LeaderChanged, "renew"));
+        let mut reads = answer.op_responses().into_iter().map(read_answer);
+        let answer = |item: &BatchItem<'_>| {
+            let found = reads.next().flatten().and_then(|read| read.kvs().first().map(KeyValue::create_revision));
+            let is_there = answer.succeeded() || found == Some(item.state.revision);
+            if is_there { item.answer(renewal.clone()) } else { item.lost() }
+        };
+        items.iter().map(answer).collect()
+    }
+}
+
+/// Step 5: deletes a key if it still has this create revision. Returns whether it did.
+pub(crate) async fn delete(endpoints: &Endpoints, key: &[u8], revision: i64) -> Result<bool, Failure> {
+    let delete = endpoints.txn(|| {
+        let ours = Compare::create_revision(key, CompareOp::Equal, revision);
+        Txn::new().when([ours]).and_then([TxnOp::delete(key, None)])
+    });
+    Ok(delete.await?.succeeded())
+}
+
+/// Options to read the newest `count` keys of a queue, without their values.
+fn newest(count: i64) -> GetOptions {
+    let options = GetOptions::new().with_prefix().with_keys_only().with_limit(count);
+    options.with_sort(SortTarget::Create, SortOrder::Descend)
+}

@@ -1,0 +1,107 @@
+//! What the answers to the recipe's transactions say about a claim.
+
+use etcd_client::{GetResponse, KeyValue, ResponseHeader, TxnOpResponse, TxnResponse};
+use lock_core::backend::ClaimId;
+
+use crate::error::Failure;
+use crate::keys;
+
+/// A claim's position in the queue.
+#[derive(Debug)]
+pub(crate) enum Position {
+    /// It holds the lock, by a key with this create revision.
+    First { revision: i64 },
+    /// Another claim is before it.
+    Behind { revision: i64, predecessor: Predecessor },
+    /// It has no key, because the queue is not empty.
+    NotQueued,
+    /// Its key is gone: the lease has ended, or another client has deleted the key.
+    Gone,
+    /// It was abandoned, so it cannot enter the queue any more.
+    Abandoned,
+    /// An old claim of this client still has the key.
+    KeyInUse,
+}
+
+impl Position {
+    /// The position of our key, which has this create `revision`, if `before` was just before it at `seen_at`.
+    pub(super) fn after(before: Option<&KeyValue>, revision: i64, seen_at: i64) -> Self {
+        match before {
+            Some(before) => {
+                Self::Behind { revision, predecessor: Predecessor { key: before.key().to_owned(), seen_at } }
+            }
+            None => Self::First { revision },
+        }
+    }
+}
+
+/// The key just before ours, as read at this revision.
+#[derive(Debug)]
+pub(crate) struct Predecessor {
+    pub(super) key: Vec<u8>,
+    pub(super) seen_at: i64,
+}
+
+/// How a wait ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum WaitOutcome {
+    /// Our key, which has this create revision, is the first.
+    First(i64),
+    /// The driver has stopped the wait, and our key is deleted.
+    Stopped,
+    /// Our key is gone, so the claim has left the queue.
+    Gone,
+}
+
+/// Why a claim could not enter the queue.
+pub(super) enum Refusal {
+    /// The claim was abandoned.
+    Abandoned,
+    /// The claim already has its key in the queue.
+    AlreadyQueued(KeyValue),
+    /// Another claim has our key.
+    KeyInUse,
+    /// Our key does not exist, so the condition was false for another reason.
+    NoKey,
+}
+
+impl Refusal {
+    /// Reads from the answer why the claim could not enter the queue.
+    pub(super) fn read(answer: &TxnResponse, claim: ClaimId) -> Result<Self, Failure> {
+        let reads: Vec<_> = answer.op_responses().into_iter().filter_map(read_answer).collect();
+        let [tombstone, own] = &reads[..] else {
+            return Err(Failure::UnexpectedAnswer("a transaction without its two reads"));
+        };
+        if !tombstone.kvs().is_empty() {
+            return Ok(Self::Abandoned);
+        }
+        Ok(match own.kvs().first() {
+            Some(found) if keys::is_of(claim, found.value()) => Self::AlreadyQueued(found.clone()),
+            Some(_) => Self::KeyInUse,
+            None => Self::NoKey,
+        })
+    }
+}
+
+/// The keys of the queue, which a transaction that has succeeded reads last.
+pub(super) fn queue(answer: &TxnResponse) -> Result<GetResponse, Failure> {
+    answer
+        .op_responses()
+        .into_iter()
+        .rev()
+        .find_map(read_answer)
+        .ok_or(Failure::UnexpectedAnswer("no list of the queue"))
+}
+
+/// The answer to a read within a transaction.
+pub(super) fn read_answer(response: TxnOpResponse) -> Option<GetResponse> {
+    match response {
+        TxnOpResponse::Get(answer) => Some(answer),
+        TxnOpResponse::Put(_) | TxnOpResponse::Delete(_) | TxnOpResponse::Txn(_) => None,
+    }
+}
+
+/// The store's revision at the time of the answer. For a transaction that wrote, this is the revision of its writes.
+pub(super) fn revision(answer: &TxnResponse) -> Result<i64, Failure> {
+    answer.header().map(ResponseHeader::revision).ok_or(Failure::UnexpectedAnswer("no header"))
+}

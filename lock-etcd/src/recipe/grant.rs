@@ -1,0 +1,167 @@
+//! A grant, and what the backend keeps in it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use lock_core::backend::{ClaimId, Grant, LossSignal};
+use lock_core::{FencingToken, Result};
+
+use super::QueueEntry;
+use super::claim_keys::ClaimKey;
+use crate::error::{Failure, invalid};
+use crate::lease::{Lease, LeaseUse, LossSubscription};
+
+/// Makes the grant of an entry that is the first in its queue. It counts from the last proven restart of the lease.
+pub(crate) fn grant(entry: QueueEntry<'_>, revision: i64) -> Result<Grant> {
+    let Ok(token) = u64::try_from(revision) else {
+        return Err(entry.uncertain_error(Failure::UnexpectedAnswer("a negative revision")));
+    };
+    let QueueEntry { claim, key, lease, claim_key, .. } = entry;
+    let (sent_at, ttl) = (lease.alive_since(), lease.granted);
+    let state = GrantState::new(claim.id, key, revision, lease, claim_key);
+    let signal = state.signal.clone();
+    Ok(Grant::new(claim.clone(), sent_at, ttl)
+        .with_fencing_token(FencingToken::new(token))
+        .with_loss_signal(signal)
+        .with_state(Arc::new(state)))
+}
+
+/// The private state of a grant: its key, and the lease to which the key is attached.
+#[derive(Debug)]
+pub(crate) struct GrantState {
+    pub(crate) claim: ClaimId,
+    pub(crate) key: String,
+    /// The create revision of the key, which is also the fencing token.
+    pub(crate) revision: i64,
+    pub(crate) signal: LossSignal,
+    pub(crate) claim_key: ClaimKey,
+    attachment: Mutex<Attachment>,
+}
+
+#[derive(Debug)]
+struct Attachment {
+    lease: Arc<Lease>,
+    /// This lease, and those to which the key may have moved. Empty once the grant needs no lease any more.
+    subscriptions: Vec<LossSubscription>,
+    /// The revision at which the key was attached to this lease.
+    modified: i64,
+}
+
+impl GrantState {
+    fn new(claim: ClaimId, key: String, revision: i64, used: LeaseUse, claim_key: ClaimKey) -> Self {
+        let signal = LossSignal::new();
+        let lease = Arc::clone(&used);
+        let attachment =
+            Attachment { lease, subscriptions: vec![LossSubscription::new(used, &signal)], modified: revision };
+        Self { claim, key, revision, signal, claim_key, attachment: Mutex::new(attachment) }
+    }
+
+    /// Returns the private state of a grant that this backend made.
+    pub(crate) fn of<'a>(grant: &'a Grant, operation: &'static str) -> Result<&'a Self> {
+        grant.state.as_deref().and_then(|state| state.downcast_ref()).ok_or_else(|| {
+            let message = "the grant was made by another backend; pass it to that backend";
+            invalid(operation, message).with_key(&grant.claim.key)
+        })
+    }
+
+    pub(crate) fn lease(&self) -> Arc<Lease> {
+        Arc::clone(&self.attachment().lease)
+    }
+
+    /// The last known revision at which the key was written.
+    pub(crate) fn modified(&self) -> i64 {
+        self.attachment().modified
+    }
+
+    /// Notes that a request is about to move the key to another lease, and that its reply may be lost.
+    pub(crate) fn note_possible_move(&self, used: &LeaseUse) -> bool {
+        let subscriptions = LossSubscription::new(LeaseUse::of(used), &self.signal);
+        let mut attachment = self.attachment();
+        let is_new = attachment.subscriptions.iter().all(|known| known.used.id != used.id);
+        if is_new {
+            attachment.subscriptions.push(subscriptions);
+        }
+        is_new
+    }
+
+    /// Reverts the last [`note_possible_move`](Self::note_possible_move), because the request had no effect.
+    pub(crate) fn revert_possible_move(&self, used: &LeaseUse) {
+        let subscriptions: Vec<_> =
+            self.attachment().subscriptions.extract_if(.., |known| known.used.id == used.id).collect();
+        drop(subscriptions);
+    }
+
+    /// Notes that the key has moved to another lease.
+    pub(crate) fn note_move(&self, used: LeaseUse, modified: i64) {
+        let lease = Arc::clone(&used);
+        let subscriptions = vec![LossSubscription::new(used, &self.signal)];
+        let old = std::mem::replace(&mut *self.attachment(), Attachment { lease, subscriptions, modified });
+        drop(old);
+    }
+
+    /// Ends this grant's use of its leases, because the holder has stopped or has lost the lock.
+    pub(crate) fn stop_using_leases(&self) {
+        let subscriptions = std::mem::take(&mut self.attachment().subscriptions);
+        drop(subscriptions);
+    }
+
+    fn attachment(&self) -> MutexGuard<'_, Attachment> {
+        self.attachment.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use lock_core::Moment;
+
+    use super::*;
+    use crate::recipe::ClaimKeys;
+
+    fn lease(id: i64) -> Arc<Lease> {
+        Arc::new(Lease::new(id, 30, Duration::from_secs(30), true, Moment::now()))
+    }
+
+    fn grant(lease: &Arc<Lease>) -> GrantState {
+        let claim = ClaimId::random();
+        let claim_key = Arc::new(ClaimKeys::default()).choose("a/", claim);
+        GrantState::new(claim, "a/1f-2".to_owned(), 7, LeaseUse::of(lease), claim_key)
+    }
+
+    #[test]
+    fn a_lost_lease_notifies_its_grants_and_later_ones() {
+        let lease = lease(1);
+        let early = grant(&lease);
+        lease.mark_lost();
+        assert!(early.signal.is_fired() && grant(&lease).signal.is_fired());
+    }
+
+    #[test]
+    fn a_grant_that_moved_is_notified_only_by_its_new_lease() {
+        let (old, new) = (lease(1), lease(2));
+        let grant = grant(&old);
+        grant.note_move(LeaseUse::of(&new), 9);
+        old.mark_lost();
+        assert!(!grant.signal.is_fired());
+        new.mark_lost();
+        assert!(grant.signal.is_fired());
+    }
+
+    #[test]
+    fn a_grant_uses_its_lease_until_it_stops() {
+        let (old, new) = (lease(1), lease(2));
+        let grant = grant(&old);
+        assert!(old.is_used());
+        grant.note_move(LeaseUse::of(&new), 9);
+        assert!(!old.is_used() && new.is_used());
+        grant.stop_using_leases();
+        assert!(!new.is_used());
+    }
+
+    #[test]
+    fn a_dropped_grant_does_not_use_its_lease() {
+        let lease = lease(1);
+        drop(grant(&lease));
+        assert!(!lease.is_used());
+    }
+}

@@ -1,0 +1,158 @@
+//! Divides a batch of renewals by lease, and moves a key to another lease if it needs another ttl.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
+use futures_util::future::{join, join_all};
+use lock_core::backend::{Renew, Renewal};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result};
+
+use super::answer::{read_answer, revision};
+use super::{GrantState, Holders};
+use crate::error::{Failure, NAME, explain};
+use crate::leases::{Leases, fixed_lease_id, whole_seconds};
+
+pub(super) type IndexedRenewal = (usize, Result<Renewal>);
+
+/// Renews a batch. The answers have its order.
+pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+    let mut kept: HashMap<i64, Holders<'_>> = HashMap::new();
+    let mut moved = Vec::new();
+    let mut answers: Vec<IndexedRenewal> = Vec::with_capacity(batch.len());
+    for (index, renew) in batch.iter().enumerate() {
+        let key = &renew.grant.claim.key;
+        let prepared =
+            whole_seconds(renew.ttl, "renew").and_then(|seconds| Ok((seconds, GrantState::of(renew.grant, "renew")?)));
+        let (seconds, state) = match prepared {
+            Ok(prepared) => prepared,
+            Err(error) => {
+                answers.push((index, Err(error.with_key(key))));
+                continue;
+            }
+        };
+        let (item, lease) = (BatchItem { index, key, state }, state.lease());
+        // The last renewal needs a lease that no other lock uses and that has exactly this ttl.
+        let keeps_lease =
+            if renew.last { lease.id == fixed_lease_id(state.claim, seconds) } else { renew.ttl <= lease.granted };
+        if keeps_lease {
+            kept.entry(lease.id).or_insert_with(|| Holders { leases, lease, items: Vec::new() }).items.push(item);
+        } else {
+            moved.push(Move { leases, item, seconds, last: renew.last }.run());
+        }
+    }
+    let kept = join_all(kept.into_values().map(Holders::renew));
+    let (kept, moved) = join(kept, join_all(moved)).await;
+    answers.extend(kept.into_iter().flatten().chain(moved));
+    answers.sort_by_key(|(index, _)| *index);
+    answers.into_iter().map(|(_, answer)| answer).collect()
+}
+
+/// One grant of a batch, and its index there.
+pub(super) struct BatchItem<'a> {
+    index: usize,
+    key: &'a LockKey,
+    pub(super) state: &'a GrantState,
+}
+
+impl BatchItem<'_> {
+    pub(super) fn answer(&self, renewal: Result<Renewal>) -> IndexedRenewal {
+        (self.index, renewal.map_err(|error| error.with_key(self.key)))
+    }
+
+    /// Ends the grant's use of its leases, and answers that the lock is lost.
+    pub(super) fn lost(&self) -> IndexedRenewal {
+        self.state.stop_using_leases();
+        let message = "the lock is not held by this claim any more: its lease ended, or its key was deleted; stop the \
+                       work that it guards";
+        self.answer(Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message)))
+    }
+}
+
+/// Answers each of `items` with the failure of their common request.
+pub(super) fn fail_all(items: &[BatchItem<'_>], failure: Failure) -> Vec<IndexedRenewal> {
+    let error = explain(failure, "renew");
+    items.iter().map(|item| item.answer(Err(error.clone()))).collect()
+}
+
+/// Moves a key to a lease with another ttl, because a keep-alive cannot change the ttl of a lease. The key keeps its
+/// create revision.
+struct Move<'a> {
+    leases: &'a Arc<Leases>,
+    item: BatchItem<'a>,
+    seconds: i64,
+    /// After the last renewal, the key does not need this client any more: the server ends its lease.
+    last: bool,
+}
+
+impl Move<'_> {
+    async fn run(self) -> IndexedRenewal {
+        match self.attach().await {
+            Ok(Some(renewal)) => {
+                if self.last {
+                    self.item.state.stop_using_leases();
+                    self.leases.end_retired().await;
+                }
+                self.item.answer(Ok(renewal))
+            }
+            Ok(None) => self.item.lost(),
+            Err(failure) => self.item.answer(Err(explain(failure, "renew"))),
+        }
+    }
+
+    /// Attaches the key to its new lease; none if the key is gone.
+    async fn attach(&self) -> Result<Option<Renewal>, Failure> {
+        let Self { leases, item: BatchItem { state, .. }, seconds, last } = *self;
+        let (started, old) = (Moment::now(), state.lease());
+        let new = if old.is_session && !last {
+            leases.session(seconds).await?
+        } else {
+            leases.fixed_lease(fixed_lease_id(state.claim, seconds), seconds).await?
+        };
+        if new.alive_since() < started {
+            // This must be proven: if the reply to the move is lost, the holder still counts by the old lease.
+            leases.restart(&new).await?;
+        }
+        let is_first = state.note_possible_move(&new);
+        let mut modified = state.modified();
+        // If an earlier move of unknown outcome was applied, the first try reads its revision, and the second try uses
+        // it.
+        for _ in 0..2 {
+            // Nobody watches the lease after the last renewal.
+            let puts_marker = !last && !new.is_marked();
+            let putting = leases.endpoints.txn(|| {
+                // The last change is compared too, so that a late copy of an older move has no effect.
+                let ours = Compare::create_revision(&*state.key, CompareOp::Equal, state.revision);
+                let unchanged = Compare::mod_revision(&*state.key, CompareOp::Equal, modified);
+                let under = PutOptions::new().with_lease(new.id);
+                let mut puts = vec![TxnOp::put(&*state.key, "", Some(under.clone().with_ignore_value()))];
+                if puts_marker {
+                    puts.push(TxnOp::put(leases.marker(&new), "", Some(under)));
+                }
+                let read = TxnOp::get(&*state.key, Some(GetOptions::new().with_keys_only()));
+                Txn::new().when([ours, unchanged]).and_then(puts).or_else([read])
+            });
+            let answer = putting.await.inspect_err(|failure| {
+                if is_first && failure.had_no_effect() {
+                    state.revert_possible_move(&new);
+                }
+            })?;
+            if answer.succeeded() {
+                if puts_marker {
+                    new.set_marked();
+                }
+                let renewal = Renewal::new(new.alive_since(), new.granted);
+                state.note_move(new, revision(&answer)?);
+                leases.revoke_fixed(&old).await;
+                return Ok(Some(renewal));
+            }
+            let found = answer.op_responses().into_iter().find_map(read_answer);
+            let found = found.as_ref().and_then(|read| read.kvs().first());
+            match found.filter(|kv| kv.create_revision() == state.revision) {
+                Some(kv) => modified = kv.mod_revision(),
+                None => return Ok(None),
+            }
+        }
+        Err(Failure::UnexpectedAnswer("another client keeps writing the lock's key"))
+    }
+}
