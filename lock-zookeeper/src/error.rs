@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind};
+use lock_core::{Effect, Error, ErrorKind, Release};
 use zookeeper_client::Error as ClientError;
 
 use crate::naming::Naming;
@@ -116,6 +116,17 @@ fn is_dead(error: &ClientError) -> bool {
 /// Whether the client did not accept the request, because its task has ended.
 fn never_sent(error: &ClientError) -> bool {
     matches!(error, ClientError::UnexpectedError(message) if message.starts_with("expect error state"))
+}
+
+/// Converts the result of deleting a lock's node. If the session ends during the request, it is unknown whether a node
+/// of another session was deleted.
+pub(crate) fn released(deleted: Result<bool, Failure>) -> Result<Release, Failure> {
+    match deleted {
+        Ok(true) => Ok(Release::Released),
+        Ok(false) => Ok(Release::NotHeld),
+        Err(failure) if failure.is_expiry() => Err(failure.uncertain()),
+        Err(failure) => Err(failure),
+    }
 }
 
 /// Turns a failure into an error: its kind, its effect, and what to do. All errors of requests are made here.

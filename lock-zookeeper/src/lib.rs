@@ -33,7 +33,6 @@
 //! fixed lease that asks for more is `InvalidInput`. All locks of a [`ZooKeeper`] share its session. Only a client with
 //! thousands of locks or waiters needs more than one.
 
-mod created_paths;
 mod deprecated;
 mod error;
 #[cfg(test)]
@@ -42,15 +41,9 @@ mod hostile;
 mod listing;
 mod naming;
 mod options;
-mod parent;
 mod path;
-mod queue;
-mod queue_entry;
-mod recently_held;
-mod renewal;
+mod recipe;
 mod sessions;
-mod uncertain;
-mod wait;
 mod zookeeper;
 
 #[doc(hidden)]

@@ -5,11 +5,10 @@ use lock_core::backend::Inspection;
 use lock_core::{FencingToken, LockKey, Release};
 use zookeeper_client::Error as ClientError;
 
-use crate::error::Failure;
-use crate::queue::Queue;
-use crate::queue_entry::{delete, released};
+use crate::error::{Failure, released};
+use crate::recipe::{Queue, delete};
 use crate::sessions::Session;
-use crate::{ZooKeeperOptions, parent, path};
+use crate::{ZooKeeperOptions, path};
 
 /// How many queues are read at once when locks are listed.
 const LISTED_AT_ONCE: usize = 256;
@@ -25,7 +24,7 @@ pub(crate) async fn inspect(
         let queue = queue(session, options, key).await?;
         let Some((queue, first)) = queue.as_ref().and_then(|queue| Some((queue, queue.first()?))) else { break };
         let call = session.call().await?;
-        let node = format!("{}/{first}", parent::path(options, key));
+        let node = format!("{}/{first}", path::of_lock(options, key));
         let (label, stat) = match call.reply(call.client().get_data(&node)).await {
             // The lock was released between the two reads, and another client may hold it now.
             Err(Failure::Client(ClientError::NoNode)) => continue,
@@ -53,7 +52,7 @@ pub(crate) async fn list(session: &Session, options: &ZooKeeperOptions, prefix: 
     let mut held = Vec::new();
     for keys in keys.chunks(LISTED_AT_ONCE) {
         let call = session.call().await?;
-        let paths: Vec<_> = keys.iter().map(|key| parent::path(options, key)).collect();
+        let paths: Vec<_> = keys.iter().map(|key| path::of_lock(options, key)).collect();
         let children: Vec<_> = paths.iter().map(|path| call.client().list_children(path)).collect();
         for (key, children) in keys.iter().zip(call.replies(join_all(children)).await?) {
             let children = match call.check(children) {
@@ -75,7 +74,7 @@ pub(crate) async fn force_release(
 ) -> Result<Release, Failure> {
     let queue = queue(session, options, key).await?;
     let Some(first) = queue.as_ref().and_then(Queue::first) else { return Ok(Release::NotHeld) };
-    let path = format!("{}/{first}", parent::path(options, key));
+    let path = format!("{}/{first}", path::of_lock(options, key));
     released(delete(session, &path).await)
 }
 
@@ -86,5 +85,5 @@ pub(crate) async fn queue(
     key: &LockKey,
 ) -> Result<Option<Queue>, Failure> {
     let call = session.call().await?;
-    Queue::read(&call, &parent::path(options, key), options.naming).await
+    Queue::read(&call, &path::of_lock(options, key), options.naming).await
 }

@@ -3,6 +3,9 @@
 use std::fmt::Write as _;
 
 use lock_core::LockKey;
+use lock_core::backend::Claim;
+
+use crate::ZooKeeperOptions;
 
 /// The bytes that a segment contains unescaped, besides letters, digits and a dot that is not the first byte.
 ///
@@ -10,6 +13,16 @@ use lock_core::LockKey;
 /// in a path. The client library accepts characters beyond the basic plane that the server refuses. So everything
 /// beyond ASCII is escaped.
 const PLAIN: &[u8] = b"-_~:@+=,;!";
+
+/// The path of a lock, which contains the nodes of its queue.
+pub(crate) fn of_lock(options: &ZooKeeperOptions, key: &LockKey) -> String {
+    format!("{}/{}", options.prefix, segment(key))
+}
+
+/// The length of the path of a claim's node, with a sequence number of ten digits.
+pub(crate) fn node_length(options: &ZooKeeperOptions, claim: &Claim) -> usize {
+    of_lock(options, &claim.key).len() + options.naming.stem(claim.id).len() + "/0000000000".len()
+}
 
 /// The segment of a key: every byte that is not plain is written `%XX`. 512 bytes become 1,536 at most.
 pub(crate) fn segment(key: &LockKey) -> String {
@@ -61,9 +74,9 @@ pub(crate) fn prefix_fault(prefix: &str) -> Option<&'static str> {
     (!segments.bytes().all(plain)).then_some("it has characters other than letters, digits and `-_~:@+=,;!%.`")
 }
 
-/// The last segment of a path.
-pub(crate) fn name(path: &str) -> &str {
-    path.rsplit_once('/').map_or(path, |(_, name)| name)
+/// The parent of a path, and its last segment.
+pub(crate) fn split(path: &str) -> (&str, &str) {
+    path.rsplit_once('/').unwrap_or(("", path))
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use zookeeper_client::{Client, Connector, Error as ClientError};
 
 pub(crate) use self::servers::Servers;
 pub(crate) use self::session::{Call, Purpose, Session, SessionUse};
-pub(crate) use self::uncontended::{LastNode, PathWatch, Proof};
+pub(crate) use self::uncontended::{LastNode, Proof, Seen};
 use crate::ZooKeeperOptions;
 use crate::error::Failure;
 

@@ -10,14 +10,10 @@ use lock_core::backend::{
 };
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Moment, Release, Result};
 
-use crate::created_paths::CreatedPaths;
-use crate::error::{Failure, explain};
-use crate::queue_entry::{self, PositionCheck, QueueEntry, delete, released};
-use crate::recently_held::RecentlyHeld;
+use crate::error::{Failure, explain, released};
+use crate::recipe::{self, CreatedPaths, PositionCheck, QueueEntry, RecentlyHeld, UncertainClaims, delete};
 use crate::sessions::{Purpose, Servers, Session, SessionUse, Sessions};
-use crate::uncertain::UncertainClaims;
-use crate::wait::WaitOutcome;
-use crate::{ZooKeeperOptions, listing, parent, renewal};
+use crate::{ZooKeeperOptions, listing, path};
 
 const NAME: &str = "zookeeper";
 
@@ -148,7 +144,7 @@ impl ZooKeeper {
         claim: &Claim,
         purpose: fn(usize) -> Purpose,
     ) -> Result<(QueueEntry, PositionCheck), Failure> {
-        let purpose = purpose(queue_entry::path_length(&self.options, claim));
+        let purpose = purpose(path::node_length(&self.options, claim));
         match self.enter_in(self.session_of(claim, purpose).await?, claim).await {
             Err(failure) if failure.needs_new_session() => self.enter_in(self.session(purpose).await?, claim).await,
             entered => entered,
@@ -202,8 +198,8 @@ impl ZooKeeper {
         let (entry, check) = self.enter(claim, Purpose::Wait).await?;
         // In a box, because an acquisition that does not wait would carry the space for it.
         match entry.wait(&self.options, claim.lease, check, stop).boxed().await {
-            Ok(WaitOutcome::First(sent_at)) => self.grant(claim, entry, sent_at).await.map(Some),
-            Ok(WaitOutcome::Stopped) => Ok(None),
+            Ok(Some(sent_at)) => self.grant(claim, entry, sent_at).await.map(Some),
+            Ok(None) => Ok(None),
             Err(failure) => Err(entry.leave_after(failure).await),
         }
     }
@@ -257,7 +253,7 @@ impl ZooKeeper {
 
     async fn abandon_once(&self, claim: &Claim) -> Result<Undone, Failure> {
         let session = self.session_of(claim, Purpose::Call).await?;
-        let parent = parent::path(&self.options, &claim.key);
+        let parent = path::of_lock(&self.options, &claim.key);
         let stem = self.options.naming.stem(claim.id);
         let call = session.call().await?;
         // Not `Queue::read`, which would fail at a child of the other naming. Our nodes must be deleted nevertheless.
@@ -312,7 +308,8 @@ impl Backend for ZooKeeper {
         }
         let rounds = sessions.into_values().map(async |(indexes, renewals)| {
             let session = &renewals[0].1.session;
-            (indexes, renewal::renew(session, &renewals).await)
+            let answers = recipe::renew(session, &renewals).await;
+            (indexes, answers.unwrap_or_else(|failure| vec![Err(failure); renewals.len()]))
         });
         let mut rounds: FuturesUnordered<_> = rounds.collect();
         // A session that does not answer must not delay the renewals of a session that does.
@@ -336,7 +333,7 @@ impl Backend for ZooKeeper {
             entry.note_deleted();
         }
         // The holder has stopped, so it does not need the session any more, even if the deletion failed.
-        entry.stop_using_session();
+        entry.used.end();
         released(deleted).map_err(|failure| error(&failure))
     }
 

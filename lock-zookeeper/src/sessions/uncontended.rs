@@ -23,10 +23,12 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use tokio::sync::OwnedSemaphorePermit;
 use zookeeper_client::{Client, Error as ClientError, OneshotWatcher, StateWatcher, WatchedEvent};
 
 use super::load::{PathBudget, UNCONTENDED_BYTES};
+use super::session::Call;
 
 /// How many paths are remembered.
 const REMEMBERED: usize = 1_024;
@@ -45,7 +47,7 @@ impl KnownPaths {
 
     /// Reserves bytes for a watch on a path of this length. If there are not enough left, this first forgets paths that
     /// no claim uses now.
-    pub(crate) fn reserve_watch(&self, path: usize) -> Option<OwnedSemaphorePermit> {
+    fn reserve_watch(&self, path: usize) -> Option<OwnedSemaphorePermit> {
         loop {
             let reserved = self.watches.reserve(path);
             if reserved.is_some() || !forget_one(&mut self.known()) {
@@ -54,15 +56,21 @@ impl KnownPaths {
         }
     }
 
-    /// Removes and returns what is known about a path. Call this before creating a node there, because the new node
-    /// makes the knowledge outdated.
-    pub(crate) fn take(&self, path: &str) -> Option<LastNode> {
+    /// Removes and returns what is known about a path, with the proof that is likely to succeed there. Call this before
+    /// creating a node, because the new node makes the knowledge outdated.
+    pub(crate) fn choose_proof(&self, path: &str) -> (Option<LastNode>, Proof) {
+        let before = self.take(path);
+        let proof = if before.is_some() || self.has_room() { Proof::after(before.as_ref()) } else { Proof::List };
+        (before, proof)
+    }
+
+    fn take(&self, path: &str) -> Option<LastNode> {
         self.known().remove(path)
     }
 
     /// Whether a path that is new to the session gets a watch at once. With many paths, only those that are used again
     /// do: each watch that is given up costs a request.
-    pub(crate) fn has_room(&self) -> bool {
+    fn has_room(&self) -> bool {
         self.watches.is_half_free() && self.known().len() < REMEMBERED / 2
     }
 
@@ -110,11 +118,38 @@ pub(crate) enum Proof {
 
 impl Proof {
     /// The proof that is likely to succeed after what is known about the path.
-    pub(crate) fn after(last: Option<&LastNode>) -> Self {
+    fn after(last: Option<&LastNode>) -> Self {
         match last {
             Some(LastNode { watch: Some(_), .. }) => Self::Number,
             Some(LastNode { is_contended: true, .. }) => Self::List,
             _ => Self::OnlyChild,
+        }
+    }
+}
+
+/// What was read together with the create of a node.
+pub(crate) enum Seen {
+    Nothing,
+    /// The path had one child, which this transaction has created.
+    OnlyChild(PathWatch, i64),
+    /// The path had several children, or could not be read.
+    Several,
+    Children(Result<Vec<String>, ClientError>),
+}
+
+impl Seen {
+    /// Reads the state of a lock's path, and watches it; or lists its children if that is the proof, or if the session
+    /// has too many watches. The request is sent when this function is called.
+    ///
+    /// The future is in a box, because an acquisition that needs only a create would carry the space for it.
+    pub(crate) fn request<'a>(call: &'a Call<'_>, parent: &'a str, proof: Proof) -> BoxFuture<'a, Self> {
+        let session = call.session();
+        let reserve = || session.known_paths().reserve_watch(session.size_of(parent));
+        match (proof == Proof::OnlyChild).then(reserve).flatten() {
+            Some(reserved) => PathWatch::set(call.client(), parent, reserved)
+                .map(|set| set.map_or(Self::Several, |(watch, czxid)| Self::OnlyChild(watch, czxid)))
+                .boxed(),
+            None => call.client().list_children(parent).map(Self::Children).boxed(),
         }
     }
 }
@@ -164,7 +199,7 @@ pub(crate) struct PathWatch {
 impl PathWatch {
     /// Requests a watch. The request is sent at once, not when the future is polled. Returns the watch if the path has
     /// one child, and the id of the transaction that created the child.
-    pub(crate) fn set<'a>(
+    fn set<'a>(
         client: &'a Client,
         path: &str,
         reserved: OwnedSemaphorePermit,

@@ -1,3 +1,5 @@
+//! Claims with a create whose reply was lost.
+
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -5,6 +7,9 @@ use std::time::Duration;
 
 use lock_core::Moment;
 use lock_core::backend::ClaimId;
+
+use super::{Queue, QueueEntry, delete};
+use crate::error::Failure;
 
 /// How long a claim is remembered after its session has ended. The driver has stopped repeating the abandon long
 /// before.
@@ -62,6 +67,34 @@ impl UncertainClaims {
     fn requests(&self) -> MutexGuard<'_, HashMap<ClaimId, NodeRequest>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Finds the nodes that unanswered requests of the entry's claim have created, by their `stem`. Makes the first node of
+/// this session the entry's node, and deletes the others.
+pub(super) async fn keep_first(entry: &mut QueueEntry, queue: &mut Queue, stem: &str) -> Result<(), Failure> {
+    let parent = entry.parent().to_owned();
+    let mine: Vec<_> = queue.of(stem).map(ToOwned::to_owned).collect();
+    let mut kept = None;
+    for name in mine {
+        let path = format!("{parent}/{name}");
+        let of_this_session = if path == entry.path {
+            Some(entry.czxid)
+        } else {
+            let call = entry.session.call().await?;
+            let stat = call.reply(call.client().check_stat(&path)).await?;
+            stat.filter(|stat| stat.ephemeral_owner == entry.session.id()).map(|stat| stat.czxid)
+        };
+        match of_this_session {
+            Some(czxid) if kept.is_none() => kept = Some((path, czxid)),
+            _ => {
+                delete(&entry.session, &path).await?;
+                queue.remove(&name);
+            }
+        }
+    }
+    let (path, czxid) = kept.ok_or(Failure::NodeGone)?;
+    (entry.path, entry.czxid) = (path, czxid);
+    Ok(())
 }
 
 #[cfg(test)]

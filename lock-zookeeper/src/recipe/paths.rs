@@ -1,4 +1,4 @@
-//! Deletes the paths of locks that this client has created, when they are no longer used.
+//! Creates the paths of locks, and deletes them when they are no longer used.
 //!
 //! The server removes at most 10,000 empty containers a minute (`znode.container.maxPerMinute`), so a program with a
 //! name for each order would leave ever more of them.
@@ -16,10 +16,11 @@ use futures_util::future::join_all;
 use lock_core::Moment;
 use lock_core::backend::timeout;
 use tokio::task::JoinHandle;
-use zookeeper_client::Error as ClientError;
+use zookeeper_client::{Acls, CreateMode, CreateOptions, Error as ClientError};
 
 use crate::error::{Failure, is_answer};
 use crate::sessions::{Session, Sessions};
+use crate::{Naming, ZooKeeperOptions};
 
 /// How many new paths in each minute are left to the server. So a program with few names sends no additional request.
 const LEFT_TO_SERVER: usize = 32;
@@ -78,8 +79,39 @@ impl CreatedPaths {
         Arc::new(Self { sessions: Arc::downgrade(sessions), state: Mutex::default() })
     }
 
+    /// Creates the path of a lock in the way of its naming's own client.
+    ///
+    /// Curator: as container nodes, if the server supports them. The server or this client removes an empty container.
+    /// kazoo: as persistent nodes, because a kazoo lock object creates the path only once and fails when it is gone.
+    pub(crate) async fn create(
+        self: &Arc<Self>,
+        options: &ZooKeeperOptions,
+        session: &Session,
+        path: &str,
+    ) -> Result<(), Failure> {
+        let acls = Acls::new(&options.acls);
+        let mode = match options.naming {
+            Naming::Curator => CreateMode::Container,
+            Naming::Kazoo => CreateMode::Persistent,
+        };
+        let made = match make_path(session, path, &mode.with_acls(acls)).await {
+            Err(Failure::Client(ClientError::Unimplemented)) => {
+                make_path(session, path, &CreateMode::Persistent.with_acls(acls)).await
+            }
+            Ok(Some(czxid)) if options.naming == Naming::Curator => {
+                self.note(path, czxid);
+                return Ok(());
+            }
+            made => made,
+        };
+        match made {
+            Err(Failure::Client(ClientError::NoNode)) => Err(Failure::NoChroot),
+            made => made.map(drop),
+        }
+    }
+
     /// Notes that the transaction `czxid` of this client has created a container.
-    pub(crate) fn note(self: &Arc<Self>, path: &str, czxid: i64) {
+    fn note(self: &Arc<Self>, path: &str, czxid: i64) {
         let (now, mut state) = (Moment::now(), self.state());
         state.is_closed = false;
         let minute = state.minute.filter(|(start, _)| now.saturating_duration_since(*start) < MINUTE);
@@ -201,5 +233,18 @@ impl State {
             self.deleted.clear();
         }
         self.deleted.insert(deleted);
+    }
+}
+
+/// Returns the czxid of the path if it is certain that this call has created it.
+async fn make_path(session: &Session, path: &str, options: &CreateOptions<'_>) -> Result<Option<i64>, Failure> {
+    let call = session.call().await?;
+    match call.reply(call.client().create(path, &[], options)).await {
+        Ok((stat, _)) => Ok(Some(stat.czxid)),
+        Err(Failure::Client(ClientError::NodeExists)) => Ok(None),
+        Err(Failure::Client(ClientError::NoNode)) => {
+            call.reply(call.client().mkdir(path, options)).await.map(|()| None)
+        }
+        Err(failure) => Err(failure),
     }
 }

@@ -2,23 +2,13 @@
 
 use crate::error::Failure;
 use crate::naming::Naming;
+use crate::path;
 use crate::sessions::Call;
 
 /// The contenders for a lock in their order. The first one holds it.
 #[derive(Debug)]
 pub(crate) struct Queue {
     contenders: Vec<(i64, String)>,
-}
-
-/// The position of a node in the queue.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Position<'a> {
-    /// It holds the lock.
-    First,
-    /// It waits for this node, the only one that it needs to watch.
-    Behind(&'a str),
-    /// It is not in the queue any more.
-    Gone,
 }
 
 impl Queue {
@@ -61,12 +51,12 @@ impl Queue {
         self.contenders.retain(|(_, contender)| contender != name);
     }
 
-    pub(crate) fn position(&self, name: &str) -> Position<'_> {
-        match self.contenders.iter().position(|(_, contender)| contender == name) {
-            Some(0) => Position::First,
-            Some(index) => Position::Behind(&self.contenders[index - 1].1),
-            None => Position::Gone,
-        }
+    /// The path of the node just before the one at `path`, the only node that it needs to watch; none if it holds the
+    /// lock.
+    pub(crate) fn predecessor(&self, path: &str) -> Result<Option<String>, Failure> {
+        let (parent, name) = path::split(path);
+        let index = self.contenders.iter().position(|(_, contender)| contender == name).ok_or(Failure::NodeGone)?;
+        Ok(index.checked_sub(1).map(|before| format!("{parent}/{}", self.contenders[before].1)))
     }
 }
 
@@ -82,11 +72,11 @@ mod tests {
     fn nodes_are_ordered_by_sequence_and_each_waits_for_the_one_before() {
         let mut queue = queue(&["z-lock-0000000009", "a-lock-0000000011", "m-lock-0000000010", "stranger"]).unwrap();
         assert_eq!((queue.first(), queue.waiters()), (Some("z-lock-0000000009"), 2));
-        assert_eq!(queue.position("z-lock-0000000009"), Position::First);
-        assert_eq!(queue.position("a-lock-0000000011"), Position::Behind("m-lock-0000000010"));
+        assert_eq!(queue.predecessor("/p/z-lock-0000000009").unwrap(), None);
+        assert_eq!(queue.predecessor("/p/a-lock-0000000011").unwrap().unwrap(), "/p/m-lock-0000000010");
         queue.remove("m-lock-0000000010");
-        assert_eq!(queue.position("a-lock-0000000011"), Position::Behind("z-lock-0000000009"));
-        assert_eq!(queue.position("m-lock-0000000010"), Position::Gone);
+        assert_eq!(queue.predecessor("/p/a-lock-0000000011").unwrap().unwrap(), "/p/z-lock-0000000009");
+        assert!(matches!(queue.predecessor("/p/m-lock-0000000010"), Err(Failure::NodeGone)));
         assert_eq!(queue.of("a-lock-").collect::<Vec<_>>(), ["a-lock-0000000011"]);
     }
 

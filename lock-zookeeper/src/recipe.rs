@@ -1,0 +1,277 @@
+//! The recipe "Locks" of "`ZooKeeper` Recipes and Solutions" (<https://zookeeper.apache.org/doc/current/recipes.html>):
+//!
+//! 1. Create an ephemeral sequential node below the lock's path. A GUID in its name finds it if the reply is lost.
+//! 2. List the children of the path, without a watch, so that a release does not wake every waiter.
+//! 3. If our node has the lowest number, we hold the lock.
+//! 4. Otherwise ask whether the node with the next lower number exists, and watch it.
+//! 5. When that node is gone, go to step 2.
+//!
+//! To release the lock, delete the node. The server does so itself when the session ends.
+//!
+//! We add two things. The holder [renews](renew), because a deadline needs a proof that the session lives. And on a
+//! path without contention, a cheaper [`Proof`] replaces the first list.
+
+mod node_use;
+mod paths;
+mod queue;
+mod recently_held;
+mod renewal;
+mod uncertain;
+
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use lock_core::backend::wait::Pace;
+use lock_core::backend::{Claim, Renew, Renewal, Stop};
+use lock_core::{Lease, Moment};
+use zookeeper_client::{Acls, CreateMode, Error as ClientError};
+
+use self::node_use::NodeUse;
+pub(crate) use self::paths::CreatedPaths;
+pub(crate) use self::queue::Queue;
+pub(crate) use self::recently_held::RecentlyHeld;
+pub(crate) use self::uncertain::UncertainClaims;
+use crate::error::Failure;
+use crate::sessions::{Call, LastNode, Proof, Seen, Session, SessionUse};
+use crate::{ZooKeeperOptions, path};
+
+/// How often one attempt creates the paths above a lock. A new path lives for at least a second, so once should be
+/// enough.
+const PARENTS_TRIES: usize = 5;
+
+/// A claim's entry in the queue: its node.
+#[derive(Debug)]
+pub(crate) struct QueueEntry {
+    pub(crate) session: Arc<Session>,
+    pub(crate) path: String,
+    pub(crate) czxid: i64,
+    pub(crate) used: NodeUse,
+}
+
+/// The position of an entry when it was checked.
+#[derive(Debug)]
+pub(crate) struct PositionCheck {
+    /// Just before the send of a request that the leader took part in.
+    pub(crate) sent_at: Moment,
+    /// The path of the node just before this one; none if this entry holds the lock.
+    pub(crate) predecessor: Option<String>,
+}
+
+impl QueueEntry {
+    /// Step 1: creates a node. The request for step 2 is sent together with it.
+    pub(crate) async fn enter(
+        options: &ZooKeeperOptions,
+        created_paths: &Arc<CreatedPaths>,
+        mut used: SessionUse,
+        claim: &Claim,
+    ) -> Result<(Self, PositionCheck), Failure> {
+        let session = Arc::clone(used.session());
+        let parent = path::of_lock(options, &claim.key);
+        let stem = options.naming.stem(claim.id);
+        let node = format!("{parent}/{stem}");
+        let label = claim.label.as_deref().unwrap_or_default().as_bytes();
+        let mode = CreateMode::EphemeralSequential.with_acls(Acls::new(&options.acls));
+        let (mut before, mut proof) = session.known_paths().choose_proof(&parent);
+        for _ in 0..PARENTS_TRIES {
+            let call = session.call().await?;
+            used.note_node(true);
+            let created = call.client().create(&node, label, &mode);
+            let (created, seen) = if proof == Proof::Number {
+                (call.replies(created).await?, Seen::Nothing)
+            } else {
+                // The server handles the create first, so it answers with the new node and every node before it.
+                let seen = Seen::request(&call, &parent, proof);
+                call.replies(async { tokio::join!(created, seen) }).await?
+            };
+            let created = call.check(created);
+            if created.as_ref().is_err_and(Failure::is_answer) {
+                used.note_node(false);
+            }
+            let (stat, sequence) = match created {
+                Err(Failure::Client(ClientError::NoNode)) => {
+                    created_paths.create(options, &session, &parent).boxed().await?;
+                    // The first node on a new path has the number 0.
+                    (before, proof) = (None, Proof::Number);
+                    continue;
+                }
+                created => created?,
+            };
+            let path = format!("{node}{sequence}");
+            let entry = Self { session: Arc::clone(&session), path, czxid: stat.czxid, used: NodeUse::new(used) };
+            if stat.czxid < 0 {
+                return Err(entry.leave_after(Failure::NoZxid).await);
+            }
+            return entry.find_position(options, &call, &stem, sequence.into_i64(), before, seen).await;
+        }
+        Err(Failure::NoParents)
+    }
+
+    /// Steps 2 and 3 for a new node with this sequence number. `before` is our last node on this path.
+    async fn find_position(
+        mut self,
+        options: &ZooKeeperOptions,
+        call: &Call<'_>,
+        stem: &str,
+        sequence: i64,
+        before: Option<LastNode>,
+        seen: Seen,
+    ) -> Result<(Self, PositionCheck), Failure> {
+        let last = before.as_ref().map(LastNode::sequence);
+        let (first, children) = match seen {
+            Seen::Nothing => (LastNode::by_number(sequence, before), None),
+            Seen::OnlyChild(watch, czxid) if czxid == self.czxid => {
+                (Some(LastNode::only_child(sequence, last, watch)), None)
+            }
+            Seen::OnlyChild(..) | Seen::Several => (None, None),
+            Seen::Children(children) => (None, Some(children)),
+        };
+        if let Some(first) = first {
+            self.used.note_found(first);
+            return Ok((self, PositionCheck { sent_at: call.sent_at, predecessor: None }));
+        }
+        let children = match children {
+            Some(children) => children,
+            None => call.replies(call.client().list_children(self.parent())).await.map_err(Failure::uncertain)?,
+        };
+        let mut queue = match call.check(children).and_then(|children| Queue::new(children, options.naming)) {
+            Ok(queue) => queue,
+            Err(failure) => return Err(self.leave_after(failure).await),
+        };
+        uncertain::keep_first(&mut self, &mut queue, stem).await.map_err(Failure::uncertain)?;
+        let predecessor = queue.predecessor(&self.path).map_err(Failure::uncertain)?;
+        self.used.note_found(LastNode::listed(sequence, last, predecessor.is_none() && queue.waiters() == 0));
+        Ok((self, PositionCheck { sent_at: call.sent_at, predecessor }))
+    }
+
+    /// Repeats steps 4, 5, 2 and 3 until the entry is the first. Returns the moment from which its lease counts, when a
+    /// request that proves the session was sent; none after `stop`.
+    pub(crate) async fn wait(
+        &self,
+        options: &ZooKeeperOptions,
+        lease: Lease,
+        mut check: PositionCheck,
+        stop: &Stop,
+    ) -> Result<Option<Moment>, Failure> {
+        while let Some(predecessor) = check.predecessor {
+            stop.report_waiting();
+            self.watch(&predecessor, stop).await?;
+            if stop.is_fired() {
+                self.leave().await?;
+                return Ok(None);
+            }
+            check = self.check_position(options, lease).await?;
+        }
+        self.used.note_wait_over();
+        Ok(Some(check.sent_at))
+    }
+
+    /// Steps 4 and 5: waits until the node has changed or is gone, the session has ended, or `stop` has fired.
+    async fn watch(&self, predecessor: &str, stop: &Stop) -> Result<(), Failure> {
+        let (found, watcher) = {
+            let call = self.session.call().await?;
+            call.reply(call.client().check_and_watch_stat(predecessor)).await?
+        };
+        if found.is_none() {
+            return Ok(());
+        }
+        // The library panics here if the session's runtime has ended.
+        let mut changed = pin!(AssertUnwindSafe(watcher.changed()).catch_unwind());
+        let mut pace = Pace::new();
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.fired() => return Ok(()),
+                _any_event_or_none = &mut changed => return Ok(()),
+                () = pace.sleep(self.session.signal(), None) => {}
+            }
+            // The library sets its watches again after a reconnect. This finds out if that failed.
+            let call = self.session.call().await?;
+            if call.reply(call.client().check_stat(predecessor)).await?.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Steps 2 and 3 after a wait. An old list has more nodes before ours than there are, and never fewer, so a
+    /// follower that is behind does no harm.
+    ///
+    /// Only the leader knows whether the session lives. A renewed lease counts from the session's last `sync`, which
+    /// was part of a heartbeat. For a fixed lease, and for one so short that most of it would be over, the list follows
+    /// a `sync` of its own.
+    async fn check_position(&self, options: &ZooKeeperOptions, lease: Lease) -> Result<PositionCheck, Failure> {
+        let call = self.session.call().await?;
+        let is_fresh = |synced_at: &Moment| synced_at.saturating_add(lease.ttl() / 4) > call.sent_at;
+        let recent = self.session.recent_sync().filter(|synced_at| lease.is_renewed() && is_fresh(synced_at));
+        let (sent_at, children) = match recent {
+            Some(synced_at) => (synced_at, call.known_children(self.parent()).await?),
+            None => (call.sent_at, call.children(self.parent()).await?),
+        };
+        let queue = Queue::new(children.ok_or(Failure::NodeGone)?, options.naming)?;
+        Ok(PositionCheck { sent_at, predecessor: queue.predecessor(&self.path)? })
+    }
+
+    /// Leaves the queue.
+    pub(crate) async fn leave(&self) -> Result<(), Failure> {
+        delete(&self.session, &self.path).await?;
+        self.note_deleted();
+        Ok(())
+    }
+
+    /// Leaves the queue after a failure. Returns the failure, marked as uncertain if the node may still exist.
+    pub(crate) async fn leave_after(&self, failure: Failure) -> Failure {
+        if !failure.is_answer() {
+            return failure.uncertain();
+        }
+        match self.leave().await {
+            Ok(()) => failure,
+            Err(error) => {
+                tracing::debug!(?error, "a node could not be deleted; its claim will be abandoned");
+                failure.uncertain()
+            }
+        }
+    }
+
+    /// Notes that the server has confirmed that the node is gone.
+    pub(crate) fn note_deleted(&self) {
+        self.used.note_deleted(&self.session, self.parent());
+    }
+
+    /// The path of the lock.
+    fn parent(&self) -> &str {
+        path::split(&self.path).0
+    }
+}
+
+/// Renews the grants of one session. All count from one `sync`, because only the leader knows whether the session
+/// lives. The reads after it check that their nodes still exist.
+pub(crate) async fn renew(
+    session: &Session,
+    batch: &[(Renew<'_>, &QueueEntry)],
+) -> Result<Vec<Result<Renewal, Failure>>, Failure> {
+    let call = session.call().await?;
+    let (synced, found) = renewal::sync_and_find(&call, batch).await?;
+    call.check(synced)?;
+    let ttl = session.ttl(call.sent_at);
+    let answers = batch.iter().zip(found).map(|((_, entry), found)| match call.check(found) {
+        Ok(true) => Ok(Renewal::new(call.sent_at, ttl)),
+        Ok(false) => {
+            entry.note_deleted();
+            entry.used.end();
+            Err(Failure::NodeGone)
+        }
+        Err(failure) => Err(failure),
+    });
+    Ok(answers.collect())
+}
+
+/// Deletes a node, which releases its lock. Returns whether it existed.
+pub(crate) async fn delete(session: &Session, path: &str) -> Result<bool, Failure> {
+    let call = session.call().await?;
+    match call.reply(call.client().delete(path, None)).await {
+        Ok(()) => Ok(true),
+        Err(Failure::Client(ClientError::NoNode)) => Ok(false),
+        Err(failure) => Err(failure),
+    }
+}
