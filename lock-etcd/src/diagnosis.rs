@@ -1,4 +1,4 @@
-//! What each error of the client library means: its kind, its effect, and what to do. `error.rs` tests them by table.
+//! What each error of the client library means: its kind, its effect, and what to do.
 
 use std::io;
 

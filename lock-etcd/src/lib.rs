@@ -54,6 +54,8 @@ mod leases;
 mod listing;
 mod options;
 mod recipe;
+#[cfg(test)]
+mod tests;
 
 #[doc(hidden)]
 pub use deprecated::*;
