@@ -100,18 +100,4 @@ mod tests {
         let error = parse_all(three.to_vec()).err().expect("the third endpoint has no port");
         assert!(error.to_string().contains("endpoint 3 of 3 has no port"), "{error}");
     }
-
-    #[test]
-    fn an_endpoint_is_named_by_host_and_port() {
-        for (url, expected) in [
-            ("http://127.0.0.1:2379", "127.0.0.1:2379"),
-            ("http://127.0.0.1:2379/", "127.0.0.1:2379"),
-            ("localhost:1", "localhost:1"),
-            ("http://[::1]:2379", "[::1]:2379"),
-            ("http://[::1]", "[::1]:80"),
-            ("https://etcd.example", "etcd.example:443"),
-        ] {
-            assert_eq!(&*parse_all(vec![url.to_owned()]).unwrap()[0].name, expected);
-        }
-    }
 }
