@@ -35,15 +35,14 @@
 
 mod deprecated;
 mod error;
-#[cfg(test)]
-#[path = "../tests/zookeeper/hostile.rs"]
-mod hostile;
 mod listing;
 mod naming;
 mod options;
 mod path;
 mod recipe;
 mod sessions;
+#[cfg(test)]
+mod tests;
 mod zookeeper;
 
 #[doc(hidden)]

@@ -67,10 +67,6 @@ mod tests {
         assert_eq!(curator.len(), "_c_8ef85463-0bb3-4529-9249-767028c89b94-lock-".len());
         assert_eq!(curator.replace('-', ""), format!("_c_{hex}lock"));
         assert_eq!(Naming::Kazoo.stem(id), format!("{hex}__lock__"));
-        for naming in [Naming::Curator, Naming::Kazoo] {
-            let node = format!("{}0000000042", naming.stem(id));
-            assert_eq!((naming.sequence(&node), naming.other().sequence(&node)), (Some(42), None));
-        }
     }
 
     #[test]

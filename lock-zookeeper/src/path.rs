@@ -81,39 +81,12 @@ pub(crate) fn split(path: &str) -> (&str, &str) {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
-
     use super::*;
-    use crate::hostile::hostile_keys;
-
-    #[test]
-    fn hostile_keys_map_one_to_one_to_legal_segments() {
-        let hostile = hostile_keys();
-        assert_eq!(hostile.len(), 24);
-        let mut seen = HashMap::new();
-        for original in hostile {
-            let segment = segment(&original);
-            assert!(!segment.starts_with('.') && !segment.contains('/') && segment.is_ascii(), "{segment}");
-            assert!(segment.len() <= 1_536);
-            assert_eq!(key(&segment).as_ref(), Some(&original));
-            assert_eq!(seen.insert(segment, original), None);
-        }
-    }
 
     #[test]
     fn a_segment_without_a_key_is_not_parsed() {
         for foreign in ["%2f", "%41", "%", "%2", "%GG", "a b", "%FF", "", ".a", "%0A", "%é"] {
             assert_eq!(key(foreign), None, "{foreign}");
-        }
-    }
-
-    #[test]
-    fn prefixes_are_absolute_paths_or_empty() {
-        for good in ["", "/hasp", "/a/b", "/a.b"] {
-            assert_eq!(prefix_fault(good), None, "{good}");
-        }
-        for bad in ["hasp", "/", "/a/", "//a", "/a/../b", "/./a", "/a b", "/é"] {
-            assert!(prefix_fault(bad).is_some(), "{bad}");
         }
     }
 }

@@ -59,31 +59,3 @@ impl Queue {
         Ok(index.checked_sub(1).map(|before| format!("{parent}/{}", self.contenders[before].1)))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn queue(children: &[&str]) -> Result<Queue, Failure> {
-        Queue::new(children.iter().map(|child| (*child).to_owned()).collect(), Naming::Curator)
-    }
-
-    #[test]
-    fn nodes_are_ordered_by_sequence_and_each_waits_for_the_one_before() {
-        let mut queue = queue(&["z-lock-0000000009", "a-lock-0000000011", "m-lock-0000000010", "stranger"]).unwrap();
-        assert_eq!((queue.first(), queue.waiters()), (Some("z-lock-0000000009"), 2));
-        assert_eq!(queue.predecessor("/p/z-lock-0000000009").unwrap(), None);
-        assert_eq!(queue.predecessor("/p/a-lock-0000000011").unwrap().unwrap(), "/p/m-lock-0000000010");
-        queue.remove("m-lock-0000000010");
-        assert_eq!(queue.predecessor("/p/a-lock-0000000011").unwrap().unwrap(), "/p/z-lock-0000000009");
-        assert!(matches!(queue.predecessor("/p/m-lock-0000000010"), Err(Failure::NodeGone)));
-        assert_eq!(queue.of("a-lock-").collect::<Vec<_>>(), ["a-lock-0000000011"]);
-    }
-
-    #[test]
-    fn the_failure_for_the_other_naming_names_the_child() {
-        let failure = queue(&["a-lock-0000000001", "b__lock__0000000000"]).unwrap_err();
-        assert!(matches!(failure, Failure::OtherNaming { child, .. } if child == "b__lock__0000000000"));
-        assert_eq!(queue(&[]).unwrap().first(), None);
-    }
-}

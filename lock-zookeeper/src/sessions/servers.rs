@@ -103,16 +103,4 @@ mod tests {
             assert!(fault.matches("; ").count() == 1 && !fault.contains("hunter2"), "{fault}");
         }
     }
-
-    #[test]
-    fn servers_are_named_by_host_and_port() {
-        for (connect, expected) in [
-            ("127.0.0.1", "127.0.0.1:2181"),
-            ("zk1:2182,zk2/chroot", "zk1:2182, zk2:2181"),
-            ("tcp+tls://zk1:2281,tcp://zk2:2181/a@b", "zk1:2281, zk2:2181"),
-            ("[::1]:2181,[::2]", "[::1]:2181, [::2]:2181"),
-        ] {
-            assert_eq!(Servers::parse(connect).unwrap().to_string(), expected);
-        }
-    }
 }

@@ -1,4 +1,4 @@
-//! Keys that have a special meaning in some store, or that are hard to escape. The unit tests use this file too.
+//! Keys that have a special meaning in some store, or that are hard to escape.
 
 use lock_core::LockKey;
 
