@@ -23,9 +23,6 @@ use crate::{LossReason, Moment};
 /// A keeper that is late by this time is replaced. A task that depends on the keeper checks it at this interval.
 pub(crate) const LATE: Duration = Duration::from_secs(1);
 
-/// All events about the keeper have one target, so that one filter selects them.
-const LOG_TARGET: &str = "lock_core::driver::keeper";
-
 /// Starts and replaces the keeper of a driver, from the task that needs it.
 #[derive(Clone, Copy)]
 pub(crate) struct Supervisor<'a> {
@@ -55,10 +52,7 @@ impl Supervisor<'_> {
                     if let Some(planned) = state.keeper.planned {
                         self.driver.report.keeper_runs(now.saturating_duration_since(planned));
                     }
-                    tracing::warn!(
-                        target: LOG_TARGET,
-                        "the keeper's runtime is not driven; another runtime renews the leases from now on"
-                    );
+                    tracing::warn!("the keeper's runtime is not driven; another runtime renews the leases from now on");
                     // So that the next keeper does not start there again.
                     state.keeper.configured_runtime_failed = true;
                     state.keeper.end();
@@ -77,7 +71,6 @@ impl Supervisor<'_> {
             }
             self.driver.state().keeper.configured_runtime_failed = true;
             tracing::warn!(
-                target: LOG_TARGET,
                 "the runtime of `Options::keeper_on` has ended; a caller's runtime renews the leases from now on"
             );
         }

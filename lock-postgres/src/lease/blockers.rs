@@ -19,9 +19,6 @@ use crate::wire::row::token;
 use crate::wire::statement::Statement;
 use crate::wire::value::{Value, literal};
 
-/// The target of the events, which filters of users may name.
-const LOG: &str = "lock_postgres::blockers";
-
 /// How often a client looks whether a transaction that it has ended is gone.
 const LOOK: Duration = Duration::from_millis(20);
 
@@ -101,7 +98,6 @@ impl Blockers<'_> {
                 Ok(_) if blocker.pid.is_none() => {}
                 Ok(_) => {
                     tracing::warn!(
-                        target: LOG,
                         transaction = %blocker,
                         "a transaction that has outlived its lease is ended"
                     );

@@ -12,9 +12,6 @@ use crate::error::Failure;
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::value::Value;
 
-/// The target of the events, which filters of users may name.
-const LOG: &str = "lock_postgres::upkeep";
-
 /// How often one client looks after the table.
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -42,7 +39,7 @@ impl Upkeep {
     /// Deletes one batch of old rows when a client connects, because a short program ends before any later run.
     pub(crate) async fn run_at_start(&self) {
         if let Err(failure) = self.sweep().await {
-            tracing::debug!(target: LOG, error = ?failure, "old rows stay until the next minute");
+            tracing::debug!(error = ?failure, "old rows stay until the next minute");
         }
     }
 
@@ -60,7 +57,7 @@ impl Upkeep {
         tokio::spawn(async move {
             let ran = if is_time { upkeep.run().await } else { upkeep.sweep().await.map(drop) };
             if let Err(failure) = ran {
-                tracing::debug!(target: LOG, error = ?failure, "old rows stay until the next minute");
+                tracing::debug!(error = ?failure, "old rows stay until the next minute");
             }
         });
     }
@@ -72,7 +69,7 @@ impl Upkeep {
             let (pid, client): (i32, String) = (row.try_get("pid")?, row.try_get("client")?);
             let (age, megabytes): (String, i64) = (row.try_get("age")?, row.try_get("megabytes")?);
             tracing::warn!(
-                target: LOG, pid,
+                pid,
                 client,
                 age,
                 megabytes,

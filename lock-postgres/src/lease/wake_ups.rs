@@ -15,9 +15,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::wire::login::{Limits, Server};
 
-/// The target of the events, which filters of users may name.
-const LOG: &str = "lock_postgres::wake_ups";
-
 /// How long the connection is kept without a waiter, because a client that competes for a lock soon waits again.
 const LINGER: Duration = Duration::from_secs(10);
 
@@ -161,7 +158,7 @@ impl Drop for Waiter {
 async fn listen(shared: Arc<Shared>) {
     let mut pause = RECONNECT;
     while let Err(error) = shared.receive().await {
-        tracing::debug!(target: LOG, %error, "the connection for wake-ups is lost; waiters poll until it is restored");
+        tracing::debug!(%error, "the connection for wake-ups is lost; waiters poll until it is restored");
         if shared.connection.is_proven() {
             shared.connection.doubt();
             pause = RECONNECT;
