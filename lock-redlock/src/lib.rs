@@ -55,8 +55,5 @@ mod tests;
 mod votes;
 mod waiter;
 mod won_round;
-
-#[cfg(test)]
-use algorithm as lease;
 pub use options::RedlockOptions;
 pub use redlock::Redlock;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use etcd_client::{Client, GetOptions, LockOptions, SortOrder, SortTarget};
 use futures_util::FutureExt;
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, Undone, async_trait};
-use lock_core::{FencingToken, LockKey, Moment, Release, Result};
-use lock_etcd::{EtcdOptions, Layout};
+use lock_core::{FencingToken, Moment, Release, Result};
+use lock_etcd::lab::queue;
 use tokio::sync::OnceCell;
 
 use crate::endpoint::Endpoint;
@@ -114,11 +114,6 @@ impl ServerLock {
 fn state_of(grant: &Grant) -> &GrantState {
     let state = grant.state.as_ref().and_then(|state| state.downcast_ref());
     state.expect("this backend made the grant, with its state")
-}
-
-/// The prefix of every key in the queue of this lock.
-pub(super) fn queue(key: &LockKey) -> Result<String> {
-    Layout::new(EtcdOptions::new())?.queue(key, "acquire")
 }
 
 #[async_trait]

@@ -6,9 +6,9 @@ use etcd_client::{Client, GetOptions, KeyValue};
 use futures_util::FutureExt;
 use lock_core::backend::{ClaimId, Grant, Renew, Renewal, async_trait};
 use lock_core::{FencingToken, Moment, Result};
+use lock_etcd::lab::queue;
 use tokio::sync::Mutex;
 
-use super::server_lock::queue;
 use crate::endpoint::Endpoint;
 use crate::flawed::{Flaw, SharedBackend, failed, flawed, lost};
 use crate::kind::Kind;

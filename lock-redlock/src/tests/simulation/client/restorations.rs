@@ -6,7 +6,7 @@ use lock_core::Moment;
 
 use super::host::Host;
 use super::rounds::{Purpose, Rounds, lease};
-use crate::lease::valid_until;
+use crate::algorithm::valid_until;
 use crate::round::{Reply, Verdict};
 use crate::tests::simulation::Flaw;
 use crate::tests::simulation::net::{Input, Net, Restoration};

@@ -8,7 +8,7 @@ use lock_redis::Ttl;
 
 use super::host::Host;
 use super::restorations::Check;
-use crate::lease::valid_until;
+use crate::algorithm::valid_until;
 use crate::mint::Reading;
 use crate::round::{Reply, Round, RoundKind, Verdict};
 use crate::tests::simulation::Flaw;
