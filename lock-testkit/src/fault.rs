@@ -337,6 +337,13 @@ impl Proxy {
         self.shared.set_flow(direction, |flow| flow.delay = delay);
     }
 
+    /// Keeps each new connection silent for `delay`, like a server that is slow to log clients in. Its later messages
+    /// and existing connections are not delayed. Zero ends the delay. The resolution is one millisecond.
+    pub fn set_connect_delay(&self, delay: Duration) {
+        self.shared.report_fault(if delay.is_zero() { "no longer delays connections" } else { "delays connections" });
+        self.shared.set_connect_delay(delay);
+    }
+
     /// Sends the bytes in this direction as small TCP segments, each with a pause after it. `None` ends this.
     pub fn set_segments(&self, direction: Direction, segments: Option<Segments>) {
         self.shared.set_flow(direction, |flow| flow.segments = segments);

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use lock_core::Moment;
@@ -35,6 +36,8 @@ pub(super) struct Shared {
     silenced: AtomicU64,
     rules: Mutex<Vec<Arc<Rule>>>,
     flows: Mutex<[Flow; 2]>,
+    /// How long a new connection is silent.
+    connect_delay: Mutex<Duration>,
     tap: Mutex<Tap>,
 }
 
@@ -47,6 +50,7 @@ impl Shared {
             silenced: AtomicU64::new(0),
             rules: Mutex::default(),
             flows: Mutex::default(),
+            connect_delay: Mutex::default(),
             tap: Mutex::default(),
         }
     }
@@ -89,6 +93,10 @@ impl Shared {
         set(&mut lock(&self.flows)[direction as usize]);
     }
 
+    pub(super) fn set_connect_delay(&self, delay: Duration) {
+        *lock(&self.connect_delay) = delay;
+    }
+
     pub(super) fn tap(&self) -> MutexGuard<'_, Tap> {
         lock(&self.tap)
     }
@@ -113,6 +121,10 @@ impl Shared {
 /// Serves one connection until either side has closed it or a fault cuts it.
 pub(super) async fn serve(shared: Arc<Shared>, mut client: TcpStream) {
     let silenced = shared.silenced.load(Ordering::Relaxed);
+    let delay = *lock(&shared.connect_delay);
+    if !delay.is_zero() {
+        tokio::time::sleep(delay).await;
+    }
     shared.opened().await;
     // If the server is down, the client sees a connection that closes at once.
     let Ok(mut server) = TcpStream::connect(shared.server()).await else { return };

@@ -66,3 +66,17 @@ fn a_delay_adds_latency_and_keeps_the_throughput() {
     }
     assert!(Moment::now().saturating_duration_since(sent) < 10 * DELAY);
 }
+
+#[test]
+fn a_connect_delay_silences_only_the_start_of_a_new_connection() {
+    const DELAY: Duration = Duration::from_millis(300);
+    let (_server, proxy) = pair();
+    proxy.set_connect_delay(DELAY);
+    let start = Moment::now();
+    let mut client = Client::connect(proxy.addr());
+    assert_eq!(client.ask("INCR a").unwrap(), ":1");
+    assert!(Moment::now().saturating_duration_since(start) >= DELAY);
+
+    proxy.set_connect_delay(Duration::from_secs(3_600));
+    assert_eq!(client.ask("INCR a").unwrap(), ":2");
+}
