@@ -7,8 +7,6 @@ use lock_naive::{BlindDelete, NaiveOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{eventually, fixed_claim};
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
 
 const LIMIT: Duration = Duration::from_millis(500);
 
@@ -37,17 +35,8 @@ async fn a_connection_that_was_silent_is_used_again_if_the_server_accepts_no_oth
 async fn a_login_may_take_longer_than_a_request() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
-    let (relay, behind) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), proxy.addr());
-    let address = relay.local_addr().unwrap();
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = relay.accept().await {
-            tokio::spawn(async move {
-                tokio::time::sleep(LIMIT * 3 / 2).await;
-                copy_bidirectional(&mut client, &mut TcpStream::connect(behind).await?).await
-            });
-        }
-    });
-    let backend = connect(address).await;
+    proxy.set_connect_delay(LIMIT * 3 / 2);
+    let backend = connect(proxy.addr()).await;
     proxy.cut_connections();
     eventually("there is a new connection", async || answers(&backend).await).await;
 }
