@@ -9,7 +9,7 @@ use lock_core::{Effect, Error, ErrorKind};
 use redis::RedisError;
 
 pub(crate) use self::reply::{blames_server, is_about_key, is_in_script, server_code};
-use self::reply::{code_meaning, is_unknown_command};
+use self::reply::{diagnose_code, is_unknown_command};
 
 /// Why a request failed, and at which server. The operation that sent the request is added later, by [`explain`].
 #[derive(Clone, Debug)]
@@ -67,11 +67,11 @@ impl Failure {
     pub(crate) fn in_handshake(mut self) -> Self {
         if let Cause::Redis(error) = &self.cause
             && self.is_refusal()
-            && self.meaning().kind == ErrorKind::Backend
+            && self.diagnose().kind == ErrorKind::Backend
             && !error.to_string().contains("switch database")
         {
-            let says = error.detail().unwrap_or_default().to_owned();
-            self.cause = Cause::Redis((redis::ErrorKind::RESP3NotSupported, "refused", says).into());
+            let message = error.detail().unwrap_or_default().to_owned();
+            self.cause = Cause::Redis((redis::ErrorKind::RESP3NotSupported, "refused", message).into());
         }
         self
     }
@@ -79,16 +79,16 @@ impl Failure {
     /// For an error of a connection attempt with the credentials provider: a refused password counts as an outage,
     /// because the provider may return newer credentials.
     pub(crate) fn in_login(self) -> Self {
-        let says = match &self.cause {
+        let message = match &self.cause {
             Cause::Redis(error) if error.kind() == redis::ErrorKind::AuthenticationFailed && !self.is_refusal() => {
                 error.to_string()
             }
             _ if self.is_server_code("WRONGPASS") => self.refusal().unwrap_or_default().to_owned(),
             _ => return self,
         };
-        let says = says.trim_end_matches('.');
-        let says = format!("the server refused the credentials of the provider: {says}");
-        self.with_cause(Cause::Credentials(says))
+        let message = message.trim_end_matches('.');
+        let message = format!("the server refused the credentials of the provider: {message}");
+        self.with_cause(Cause::Credentials(message))
     }
 
     /// Adds the command or key that the server refuses.
@@ -106,7 +106,7 @@ impl Failure {
     /// Combines the failures of several servers. The first that is not an outage decides the kind, because it does not
     /// go away by itself.
     pub(crate) fn combined(mut failures: Vec<Self>) -> Option<Self> {
-        let first = failures.iter().position(|failure| failure.meaning().kind != ErrorKind::Unavailable).unwrap_or(0);
+        let first = failures.iter().position(|failure| failure.diagnose().kind != ErrorKind::Unavailable).unwrap_or(0);
         let mut failure = (!failures.is_empty()).then(|| failures.remove(first))?;
         failure.others.extend(failures.iter().map(Self::problem));
         Some(failure)
@@ -132,8 +132,8 @@ impl Failure {
     /// Whether the command cannot be used: the user has no right to it, the server or a proxy does not know it, or
     /// refuses it with an unknown text.
     pub(crate) fn is_command_missing(&self) -> bool {
-        let Some(says) = self.refusal().filter(|_| !self.unsent) else { return false };
-        self.is_server_code("NOPERM") || is_unknown_command(says) || self.meaning().kind == ErrorKind::Backend
+        let Some(message) = self.refusal().filter(|_| !self.unsent) else { return false };
+        self.is_server_code("NOPERM") || is_unknown_command(message) || self.diagnose().kind == ErrorKind::Backend
     }
 
     /// Whether the connection was closed, now or before.
@@ -157,28 +157,28 @@ impl Failure {
 
     /// What went wrong and where, without the advice.
     pub(crate) fn problem(&self) -> String {
-        self.meaning().problem
+        self.diagnose().problem
     }
 
-    fn meaning(&self) -> Meaning {
+    fn diagnose(&self) -> Diagnosis {
         let server = self.server.as_deref().unwrap_or("the server");
-        let mut meaning = self.cause.meaning(server);
+        let mut diagnosis = self.cause.diagnose(server);
         if self.unsent {
-            meaning.effect = Effect::None;
+            diagnosis.effect = Effect::None;
             if self.is_closed() {
                 // The server's reason was lost with the connection.
-                meaning.remedy = "check that a Redis server listens on this port (without TLS), and that it accepts \
+                diagnosis.remedy = "check that a Redis server listens on this port (without TLS), and that it accepts \
                                   this client (see maxclients, protected-mode and its log)";
             }
         }
         if let Some(step) = &self.forbidden {
-            let _ = write!(meaning.problem, " ({step})");
+            let _ = write!(diagnosis.problem, " ({step})");
         }
         for other in &self.others {
             // Writing into a string cannot fail.
-            let _ = write!(meaning.problem, ", {other}");
+            let _ = write!(diagnosis.problem, ", {other}");
         }
-        meaning
+        diagnosis
     }
 }
 
@@ -200,21 +200,21 @@ fn without_arguments(error: RedisError) -> RedisError {
     use redis::{ErrorKind as Kind, ServerErrorKind};
 
     match error.detail().and_then(|detail| detail.split_once(", with args beginning with")) {
-        Some((says, _)) if says.to_ascii_uppercase().contains("HELLO") => {
+        Some((message, _)) if message.to_ascii_uppercase().contains("HELLO") => {
             (Kind::RESP3NotSupported, "the server does not know HELLO").into()
         }
-        Some((says, _)) => (Kind::Server(ServerErrorKind::ResponseError), "refused", says.to_owned()).into(),
+        Some((message, _)) => (Kind::Server(ServerErrorKind::ResponseError), "refused", message.to_owned()).into(),
         None => error,
     }
 }
 
 /// Makes the public error: its kind, its effect, and what to do. Every failure passes through here.
 pub(crate) fn explain(failure: &Failure, backend: &str, operation: &'static str) -> Error {
-    let Meaning { kind, effect, problem, remedy } = failure.meaning();
+    let Diagnosis { kind, effect, problem, remedy } = failure.diagnose();
     // Connecting does not request a lock yet.
     let effect = if operation == CONNECT { Effect::None } else { effect };
-    let says = if remedy.is_empty() { problem } else { format!("{problem}; {remedy}") };
-    let error = Error::new(kind, effect, backend, operation, says);
+    let message = if remedy.is_empty() { problem } else { format!("{problem}; {remedy}") };
+    let error = Error::new(kind, effect, backend, operation, message);
     match &failure.cause {
         Cause::Redis(source) => error.with_source(source.clone()),
         _ => error,
@@ -227,7 +227,7 @@ pub(crate) const CONNECT: &str = "connect";
 const NO_ANSWER: &str = "check that the server is up and reachable, and that a Redis server listens on this port \
                          (with TLS for rediss://), or raise the request limit";
 
-struct Meaning {
+struct Diagnosis {
     kind: ErrorKind,
     effect: Effect,
     problem: String,
@@ -235,7 +235,7 @@ struct Meaning {
     remedy: &'static str,
 }
 
-impl Meaning {
+impl Diagnosis {
     const fn new(kind: ErrorKind, effect: Effect, problem: String, remedy: &'static str) -> Self {
         Self { kind, effect, problem, remedy }
     }
@@ -246,90 +246,90 @@ impl Meaning {
 }
 
 impl Cause {
-    fn meaning(&self, server: &str) -> Meaning {
+    fn diagnose(&self, server: &str) -> Diagnosis {
         match self {
             Self::Limit(limit) => {
-                Meaning::outage(Effect::Unknown, format!("{server} did not answer within {limit:?}"), NO_ANSWER)
+                Diagnosis::outage(Effect::Unknown, format!("{server} did not answer within {limit:?}"), NO_ANSWER)
             }
-            Self::Login(limit) => Meaning::outage(
+            Self::Login(limit) => Diagnosis::outage(
                 Effect::None,
                 format!("{server} did not answer within {limit:?}"),
                 "check that the server is up and reachable, and that a Redis server listens on this port (with TLS for \
                  rediss://), or raise the connect limit",
             ),
-            Self::Pool(says) => Meaning::outage(
+            Self::Pool(message) => Diagnosis::outage(
                 Effect::None,
-                format!("the pool gave no connection to {server} ({says})"),
+                format!("the pool gave no connection to {server} ({message})"),
                 "check the size of the pool, and that the server is up",
             ),
-            Self::Replicas(says) | Self::Undone(says) => Meaning::outage(
+            Self::Replicas(message) | Self::Undone(message) => Diagnosis::outage(
                 if let Self::Undone(_) = self { Effect::None } else { Effect::Unknown },
-                format!("too few replicas of {server} confirmed in time ({says})"),
+                format!("too few replicas of {server} confirmed in time ({message})"),
                 "check that the replicas are up and connected to their master, or lower `min_replicas`",
             ),
-            Self::Master(says) => Meaning::outage(
+            Self::Master(message) => Diagnosis::outage(
                 Effect::None,
-                format!("no master was found ({says})"),
+                format!("no master was found ({message})"),
                 "check that the master is up, and under Sentinel that its name in the URL is right",
             ),
-            Self::Credentials(says) => Meaning::outage(
+            Self::Credentials(message) => Diagnosis::outage(
                 Effect::None,
-                format!("there are no valid credentials for {server} ({says})"),
+                format!("there are no valid credentials for {server} ({message})"),
                 "check the credentials provider, and that the server has this user and password",
             ),
-            Self::Changed(times) => Meaning::outage(
+            Self::Changed(times) => Diagnosis::outage(
                 Effect::None,
                 format!("the key changed {times} times on {server} while it was to be deleted"),
                 "try again",
             ),
-            Self::Url(says) => Meaning::new(ErrorKind::InvalidInput, Effect::None, says.clone(), ""),
-            Self::Redis(error) => meaning(error, server),
+            Self::Url(message) => Diagnosis::new(ErrorKind::InvalidInput, Effect::None, message.clone(), ""),
+            Self::Redis(error) => diagnose(error, server),
         }
     }
 }
 
-fn meaning(error: &RedisError, server: &str) -> Meaning {
+fn diagnose(error: &RedisError, server: &str) -> Diagnosis {
     use redis::ErrorKind as Kind;
 
     if let Some(code) = server_code(error) {
         let detail = error.detail().unwrap_or_default();
-        let (kind, remedy) = code_meaning(code, detail);
+        let (kind, remedy) = diagnose_code(code, detail);
         // The rest is a page of advice.
         let detail = if code == "DENIED" { detail.split(" because ").next().unwrap_or(detail) } else { detail };
         // Our scripts check before they write, so a refused request has changed nothing.
         let problem = format!("{server} refused: {code} {}", detail.trim_end_matches('.'));
-        return Meaning::new(kind, Effect::None, problem, remedy);
+        return Diagnosis::new(kind, Effect::None, problem, remedy);
     }
     match error.kind() {
         Kind::Io | Kind::InvalidClientConfig if error.to_string().contains("No address found") => {
             unknown_host(error, server)
         }
-        Kind::Io => io_meaning(error, server),
-        Kind::AuthenticationFailed => Meaning::new(
+        Kind::Io => diagnose_io(error, server),
+        Kind::AuthenticationFailed => Diagnosis::new(
             ErrorKind::Rejected,
             Effect::None,
             format!("{server} refused the credentials ({error})"),
             "check user and password in the URL",
         ),
-        Kind::InvalidClientConfig => Meaning::new(
+        Kind::InvalidClientConfig => Diagnosis::new(
             ErrorKind::InvalidInput,
             Effect::None,
             format!("the settings for {server} cannot be used ({error})"),
             "correct the URL or the client's settings",
         ),
-        Kind::RESP3NotSupported => Meaning::new(
+        Kind::RESP3NotSupported => Diagnosis::new(
             ErrorKind::Unsupported,
             Effect::None,
             format!("{server} does not speak RESP3 (it refused HELLO 3)"),
             "use Redis 6.2 or newer, or `Connection::from_manager` or `from_pool` (with `with_pubsub` for wake-ups)",
         ),
-        Kind::Parse => Meaning::new(
+        Kind::Parse => Diagnosis::new(
             ErrorKind::Backend,
             Effect::Unknown,
             format!("{server} does not answer like a Redis server"),
             "check that a Redis server listens on this port, and use rediss:// if it expects TLS",
         ),
-        _ => Meaning::new(
+        _ => Diagnosis::new(
             ErrorKind::Backend,
             Effect::Unknown,
             format!("the reply of {server} was not understood ({error})"),
@@ -338,45 +338,45 @@ fn meaning(error: &RedisError, server: &str) -> Meaning {
     }
 }
 
-fn io_meaning(error: &RedisError, server: &str) -> Meaning {
+fn diagnose_io(error: &RedisError, server: &str) -> Diagnosis {
     // Errors of the resolver and of TLS can only be recognized by their text.
     let text = error.to_string();
     match io_kind(error) {
         _ if text.contains("failed to lookup address") => unknown_host(error, server),
-        _ if text.contains("certificate") => Meaning::new(
+        _ if text.contains("certificate") => Diagnosis::new(
             ErrorKind::Rejected,
             Effect::None,
             format!("the TLS certificate of {server} is not accepted ({error})"),
             "make the system trust the server's authority, or pass a client that does \
              (`redis::Client::build_with_tls`) to `Connection::from_client`",
         ),
-        _ if text.contains("corrupt message") => Meaning::new(
+        _ if text.contains("corrupt message") => Diagnosis::new(
             ErrorKind::Backend,
             Effect::None,
             format!("{server} does not speak TLS ({error})"),
             "use redis:// instead of rediss://, or the server's TLS port",
         ),
-        Some(io::ErrorKind::ConnectionRefused) => Meaning::outage(
+        Some(io::ErrorKind::ConnectionRefused) => Diagnosis::outage(
             Effect::None,
             format!("{server} refused the connection"),
             "check that the server is up and the address is right",
         ),
-        Some(io::ErrorKind::NotFound) => Meaning::outage(
+        Some(io::ErrorKind::NotFound) => Diagnosis::outage(
             Effect::None,
             format!("there is no socket {server}"),
             "check that the server is up and the path is right",
         ),
         Some(io::ErrorKind::TimedOut) => {
-            Meaning::outage(Effect::Unknown, format!("{server} did not answer within the limit"), NO_ANSWER)
+            Diagnosis::outage(Effect::Unknown, format!("{server} did not answer within the limit"), NO_ANSWER)
         }
         Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {
-            Meaning::outage(
+            Diagnosis::outage(
                 Effect::Unknown,
                 format!("{server} closed the connection ({error})"),
                 "check the network and the server's log, and that a Redis server listens on this port (without TLS)",
             )
         }
-        _ => Meaning::outage(
+        _ => Diagnosis::outage(
             Effect::Unknown,
             format!("the connection to {server} failed ({error})"),
             "check the network and the server's log",
@@ -384,8 +384,8 @@ fn io_meaning(error: &RedisError, server: &str) -> Meaning {
     }
 }
 
-fn unknown_host(error: &RedisError, server: &str) -> Meaning {
-    Meaning::outage(
+fn unknown_host(error: &RedisError, server: &str) -> Diagnosis {
+    Diagnosis::outage(
         Effect::None,
         format!("the host name of {server} cannot be resolved ({error})"),
         "check the spelling of the host, and the name server",

@@ -144,8 +144,9 @@ impl Connection {
         let seeds: Vec<_> = nodes.iter().map(|node| with_settings(node.get_connection_info())).collect();
         let subscriptions = Arc::new(Subscriptions::default());
         let Some(cluster) = Cluster::new(&seeds, &options, Arc::clone(&subscriptions)) else {
-            let says = "a cluster needs the URL of at least one node, and no URL of a socket; write redis://host:port";
-            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", CONNECT, says));
+            let message =
+                "a cluster needs the URL of at least one node, and no URL of a socket; write redis://host:port";
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", CONNECT, message));
         };
         Self::new(ConnectionKind::Cluster(Box::new(cluster)), Some(subscriptions), options).await
     }
@@ -208,8 +209,8 @@ impl Connection {
     #[allow(clippy::needless_pass_by_value, reason = "the signature is that of the other constructors")]
     pub async fn from_sentinel(sentinels: Vec<Client>, master: Client, options: ConnectionOptions) -> Result<Self> {
         let Some(sentinels) = Sentinels::new(sentinels, with_settings(master.get_connection_info())) else {
-            let says = "the URL of a socket cannot name a master; write the name as the host: redis://mymaster";
-            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", CONNECT, says));
+            let message = "the URL of a socket cannot name a master; write the name as the host: redis://mymaster";
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", CONNECT, message));
         };
         Self::own(Server::Under(sentinels), options).await
     }

@@ -164,7 +164,7 @@ impl Source {
         let mut latest = self.subscribe();
         let value =
             timeout(limit, latest.wait_for(Option::is_some)).await.map(|value| value.map(|value| value.clone()));
-        let says = match value {
+        let message = match value {
             Ok(Ok(Some(Ok(credentials)))) => return Ok((with_credentials(client, &credentials)?, latest)),
             Ok(Ok(Some(Err(error)))) => {
                 self.discard(&latest);
@@ -173,7 +173,7 @@ impl Source {
             Ok(Err(_closed)) => "the credentials provider ended without returning any".to_owned(),
             Ok(Ok(None)) | Err(_) => format!("the credentials provider returned none within {limit:?}"),
         };
-        Err(Cause::Credentials(says).into())
+        Err(Cause::Credentials(message).into())
     }
 }
 

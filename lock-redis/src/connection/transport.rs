@@ -233,8 +233,8 @@ impl Transport {
                 ConnectionKind::Cluster(cluster) => cluster.send_pubsub(node, command, channels).await,
                 ConnectionKind::Manager(managed) => managed.send_pubsub(command, channels, self.limit).await,
                 ConnectionKind::Pool(pool) => {
-                    let says = "its connections cannot subscribe".to_owned();
-                    Err(Failure::from(Cause::Pool(says)).at(&pool.server()))
+                    let message = "its connections cannot subscribe".to_owned();
+                    Err(Failure::from(Cause::Pool(message)).at(&pool.server()))
                 }
             }
         })

@@ -4,7 +4,7 @@ use lock_core::ErrorKind;
 use redis::RedisError;
 
 /// The kind and the advice for an error reply, by its first word.
-pub(super) fn code_meaning(code: &str, detail: &str) -> (ErrorKind, &'static str) {
+pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, &'static str) {
     const REPLICA: (ErrorKind, &str) = (ErrorKind::Unavailable, "it is a replica, so connect to the master");
     const RECONFIGURED: (ErrorKind, &str) =
         (ErrorKind::Unavailable, "the cluster is down or being reconfigured, so try again");
@@ -67,20 +67,20 @@ pub(crate) fn blames_server(error: &RedisError) -> bool {
 
 /// Whether the text says that the user has no right to a key or a channel. It covers the wording of every Redis
 /// version. The text may begin with the user's name.
-pub(crate) fn is_about_key(says: &str) -> bool {
-    ["to access ", "can't access "].iter().any(|words| says.contains(words))
+pub(crate) fn is_about_key(message: &str) -> bool {
+    ["to access ", "can't access "].iter().any(|words| message.contains(words))
 }
 
 /// Whether the server refused a command inside a script, and not the script itself.
-pub(crate) fn is_in_script(says: &str) -> bool {
-    ["executing the script", "in script", "from script", "from Lua script"].iter().any(|words| says.contains(words))
+pub(crate) fn is_in_script(message: &str) -> bool {
+    ["executing the script", "in script", "from script", "from Lua script"].iter().any(|words| message.contains(words))
 }
 
 /// Whether the text says that a command is unknown, in the wording of Redis, of its scripts, or of proxies.
-pub(super) fn is_unknown_command(says: &str) -> bool {
+pub(super) fn is_unknown_command(message: &str) -> bool {
     ["nknown command", "nknown subcommand", "nknown Redis command", "nsupported command"]
         .iter()
-        .any(|words| says.contains(words))
+        .any(|words| message.contains(words))
 }
 
 /// The first word of an error reply. If a command inside a script failed, Redis 6.2 wraps its error in an `ERR`, and
@@ -90,10 +90,11 @@ pub(crate) fn server_code(error: &RedisError) -> Option<&str> {
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
         // A server that is full or protected says so to the first command, whatever the password is.
         let (code, detail) = (error.code()?, error.detail().unwrap_or_default());
-        return (code == "DENIED" || code_meaning(code, detail).0 == ErrorKind::Unavailable).then_some(code);
+        return (code == "DENIED" || diagnose_code(code, detail).0 == ErrorKind::Unavailable).then_some(code);
     }
     // The refusal of EXEC quotes its reason.
-    if let Some(reason) = error.detail().and_then(|says| says.strip_prefix("Transaction discarded because of: ")) {
+    if let Some(reason) = error.detail().and_then(|message| message.strip_prefix("Transaction discarded because of: "))
+    {
         return reason.split(' ').next();
     }
     // In Redis 6.2, an error that a script returns from `redis.pcall` begins with the line number.

@@ -137,12 +137,12 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
         (RedisError::from((Kind::UnexpectedReturnType, "no")).into(), K::Backend, E::Unknown, "report it"),
     ];
     let server: Arc<str> = "10.0.0.7:6379".into();
-    for (failure, kind, effect, says) in table {
+    for (failure, kind, effect, message) in table {
         let failure = failure.at(&server);
         let error = explain(&failure, "redis", "acquire");
         assert_eq!((error.kind(), error.effect()), (kind, effect), "{failure:?}");
         let text = error.to_string();
-        assert!(text.contains(says), "{text}");
+        assert!(text.contains(message), "{text}");
         assert!(text.contains("10.0.0.7:6379") || matches!(failure.cause, Cause::Master(_)), "{text}");
         // Code that quotes several failures cuts the error off at this semicolon.
         let (problem, remedy) = text.rsplit_once("; ").expect("there is a remedy");
@@ -154,7 +154,7 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
 }
 
 #[test]
-fn a_combined_failure_names_each_problem_and_has_the_kind_of_the_one_that_is_no_outage() {
+fn a_combined_failure_names_each_problem_and_prefers_a_lasting_kind() {
     let at = |server: &str, failure: Failure| failure.at(&server.into());
     let refused = at("a:1", io_error(io::ErrorKind::ConnectionRefused).into());
     let silent = at("b:2", Cause::Limit(Duration::from_secs(1)).into());
@@ -172,7 +172,7 @@ fn a_combined_failure_names_each_problem_and_has_the_kind_of_the_one_that_is_no_
 /// From Redis 7.2 on, the text contains the user's name.
 #[test]
 fn a_refusal_is_recognized_in_every_version_whatever_the_users_name_is() {
-    for (says, key, script) in [
+    for (message, key, script) in [
         ("this user has no permissions to run the 'evalsha' command", false, false),
         ("this user has no permissions to access one of the keys used as arguments", true, false),
         ("The user executing the script can't run this command or subcommand script: 1f", false, true),
@@ -183,6 +183,6 @@ fn a_refusal_is_recognized_in_every_version_whatever_the_users_name_is() {
         ("ACL failure in script: User monkey has no permissions to run the 'set' command", false, true),
         ("ACL failure in script: No permissions to access a key", true, true),
     ] {
-        assert_eq!((is_about_key(says), is_in_script(says)), (key, script), "{says}");
+        assert_eq!((is_about_key(message), is_in_script(message)), (key, script), "{message}");
     }
 }

@@ -33,8 +33,8 @@ pub(crate) fn renewal(answer: i64, sent_at: Moment, ttl: Duration, backend: &str
     if answer > 0 {
         return Ok(Renewal::new(sent_at, ttl));
     }
-    let says = "this claim no longer holds the lock: it expired or was removed; stop the work that it guards";
-    Err(Error::new(ErrorKind::Lost, Effect::None, backend, "renew", says).with_key(key))
+    let message = "this claim no longer holds the lock: it expired or was removed; stop the work that it guards";
+    Err(Error::new(ErrorKind::Lost, Effect::None, backend, "renew", message).with_key(key))
 }
 
 /// The remaining ttl from the reply to `PTTL`; `None` if the key does not expire.

@@ -28,14 +28,14 @@ pub(crate) struct Entries {
 
 impl Entries {
     pub(crate) fn new(strategy: &'static str, prefix: &str, fence_outlives: Option<Duration>) -> Result<Self> {
-        let says = if prefix.contains(char::is_control) {
+        let message = if prefix.contains(char::is_control) {
             "`prefix` contains a control character; use printable text such as `hasp:`"
         } else if fence_outlives > Some(Lease::MAX_TTL) {
             "`fence_outlives` is above 365 days; use a shorter one"
         } else {
             return Ok(Self { strategy, prefix: prefix.to_owned(), fence_outlives });
         };
-        Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", says))
+        Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", message))
     }
 
     /// The same entries for a test lock, whose last fencing token expires with it.
@@ -52,9 +52,9 @@ impl Entries {
     pub(crate) fn key(&self, name: &LockKey, operation: &'static str) -> Result<String> {
         let key = keys::joined(&[&self.prefix, name.as_str()]);
         if let Some(namespace) = keys::reserved(&key) {
-            let says = format!("keys that begin with `{namespace}:` are reserved; use another name or prefix");
+            let message = format!("keys that begin with `{namespace}:` are reserved; use another name or prefix");
             return Err(
-                Error::new(ErrorKind::InvalidInput, Effect::None, self.strategy, operation, says).with_key(name)
+                Error::new(ErrorKind::InvalidInput, Effect::None, self.strategy, operation, message).with_key(name)
             );
         }
         Ok(key)
@@ -95,8 +95,8 @@ impl Entries {
     /// The names of the held locks that begin with `prefix`.
     pub(crate) async fn list(&self, connection: &Connection, prefix: &str) -> Result<Vec<LockKey>> {
         if self.prefix.is_empty() {
-            let says = "without a prefix, locks cannot be distinguished from other keys; set one in the options";
-            return Err(Error::new(ErrorKind::Unsupported, Effect::None, self.strategy, "list", says));
+            let message = "without a prefix, locks cannot be distinguished from other keys; set one in the options";
+            return Err(Error::new(ErrorKind::Unsupported, Effect::None, self.strategy, "list", message));
         }
         let pattern = keys::beginning_with(&format!("{}{prefix}", self.prefix));
         let found = listing::scan(connection, &pattern, "string").await;

@@ -70,13 +70,13 @@ impl Connection {
 
     /// Adds to the failure the command inside the script, or the key, that the server refuses.
     async fn forbidden(&self, script: &Script, call: &Call<'_>, failure: Failure) -> Failure {
-        let Some(says) = failure.refusal().map(ToOwned::to_owned) else { return failure };
+        let Some(message) = failure.refusal().map(ToOwned::to_owned) else { return failure };
         if let Some(step) =
-            (is_in_script(&says) || says.contains("user_script:")).then(|| script.step(call, &says)).flatten()
+            (is_in_script(&message) || message.contains("user_script:")).then(|| script.step(call, &message)).flatten()
         {
             return failure.forbidden(step);
         }
-        if !is_about_key(&says) {
+        if !is_about_key(&message) {
             return failure;
         }
         let mut forbidden = Vec::new();
@@ -132,7 +132,7 @@ impl Connection {
             for (answer, call) in chunk.iter_mut().zip(calls) {
                 if let Err(failure) = answer
                     && failure.is_command_missing()
-                    && let Some(step) = failure.refusal().and_then(|says| script.step(call, says))
+                    && let Some(step) = failure.refusal().and_then(|message| script.step(call, message))
                 {
                     *answer = Err(failure.clone().forbidden(step));
                 }

@@ -168,8 +168,8 @@ impl Reentrant {
     /// Cancel safe: nothing is kept.
     pub async fn from_connection(connection: Connection, options: ReentrantOptions) -> Result<Self> {
         if options.fence_outlives > Lease::MAX_TTL {
-            let says = "`fence_outlives` is above 365 days; use a shorter one";
-            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, CONNECT, says));
+            let message = "`fence_outlives` is above 365 days; use a shorter one";
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, CONNECT, message));
         }
         if let Some(min_replicas) = &options.min_replicas {
             min_replicas.check(&connection, NAME).await?;
@@ -370,8 +370,8 @@ impl Names {
         let problem = if let Some(namespace) = keys::reserved(key.as_str()) {
             format!("keys that begin with `{namespace}:` are reserved; use another name")
         } else if keys::slot(&channel) != keys::slot(key.as_str()) {
-            let says = "Redisson would put the keys of this lock into different cluster slots";
-            format!("{says}; use a name without braces, or `Token`")
+            let message = "Redisson would put the keys of this lock into different cluster slots";
+            format!("{message}; use a name without braces, or `Token`")
         } else {
             return Ok(Self { fence: keys::sibling(keys::FENCE, key.as_str()), channel });
         };

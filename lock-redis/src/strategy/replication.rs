@@ -32,17 +32,17 @@ impl MinReplicas {
     /// Checks the values, and that `connection` can wait for replicas.
     pub(crate) fn check<'a>(&'a self, connection: &'a Connection, backend: &'a str) -> CompiledOnce<'a, Result<()>> {
         Box::pin(async move {
-            let refused = |kind, says: &str| Err(Error::new(kind, Effect::None, backend, CONNECT, says));
+            let refused = |kind, message: &str| Err(Error::new(kind, Effect::None, backend, CONNECT, message));
             if self.count == 0 || self.limit < Duration::from_millis(1) || self.limit > Lease::MAX_TTL {
-                let says =
+                let message =
                     "`min_replicas` needs a count of at least 1, and a limit from 1 ms to 365 days; correct the value";
-                return refused(ErrorKind::InvalidInput, says);
+                return refused(ErrorKind::InvalidInput, message);
             }
             let pinned = match connection.pin("", Purpose::Test).await {
                 Ok(Some(pinned)) => pinned,
                 Ok(None) => {
-                    let says = "`min_replicas` needs a dedicated connection; add a pool (`Connection::with_pool`)";
-                    return refused(ErrorKind::Unsupported, says);
+                    let message = "`min_replicas` needs a dedicated connection; add a pool (`Connection::with_pool`)";
+                    return refused(ErrorKind::Unsupported, message);
                 }
                 Err(failure) => return Err(explain(&failure, backend, CONNECT)),
             };
@@ -62,9 +62,9 @@ impl MinReplicas {
     ) -> std::result::Result<i64, Failure> {
         let mut answers = self.run(connection, Purpose::Grant, script, slice::from_ref(call)).await;
         let answer = answers.pop().expect("each call has a result");
-        if let Err(failure @ Failure { cause: Cause::Replicas(says), .. }) = &answer {
+        if let Err(failure @ Failure { cause: Cause::Replicas(message), .. }) = &answer {
             match undo.await {
-                Ok(_) => return Err(failure.clone().with_cause(Cause::Undone(says.clone()))),
+                Ok(_) => return Err(failure.clone().with_cause(Cause::Undone(message.clone()))),
                 // The effect stays unknown, so the driver abandons the claim.
                 Err(error) => {
                     // Only the kind, because the text contains the key.
@@ -95,8 +95,8 @@ impl MinReplicas {
                 Err(failure) => {
                     cluster.failed(call.keys[0], &failure);
                     let is_moving = matches!(&failure.cause, Cause::Redis(error) if error.redirect_node().is_some());
-                    let says = || "the slot of the lock is being moved to another node".to_owned();
-                    Err(if is_moving { Cause::Master(says()).into() } else { failure })
+                    let message = || "the slot of the lock is being moved to another node".to_owned();
+                    Err(if is_moving { Cause::Master(message()).into() } else { failure })
                 }
                 answer => answer,
             }
@@ -123,13 +123,13 @@ impl MinReplicas {
             pinned.end(answers.iter().all(Result::is_ok));
             return answers;
         }
-        let says = match self.wait(pinned, connection, &self.count.to_string()).await {
+        let message = match self.wait(pinned, connection, &self.count.to_string()).await {
             Ok(replicas) if replicas >= self.count => return answers,
             Ok(replicas) => format!("{replicas} of {} had the lock within {:?}", self.count, self.limit),
             Err(failure) => format!("WAIT failed: {}", failure.problem()),
         };
         for answer in answers.iter_mut().filter(|answer| matches!(answer, Ok(1..))) {
-            *answer = Err(Failure::from(Cause::Replicas(says.clone())).at(&server));
+            *answer = Err(Failure::from(Cause::Replicas(message.clone())).at(&server));
         }
         answers
     }

@@ -29,8 +29,9 @@ impl Script {
 
     /// The commands that were refused inside the script, and their key. Servers before 7.2 report only the line number.
     /// Without a line number it was the first `redis.pcall` on a key, whose error the script returns.
-    pub(crate) fn step(&self, call: &Call<'_>, says: &str) -> Option<String> {
-        let number = says.split_once("user_script:").map(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
+    pub(crate) fn step(&self, call: &Call<'_>, message: &str) -> Option<String> {
+        let number =
+            message.split_once("user_script:").map(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
         let line = match number {
             Some(number) => self.source.lines().nth(number?.parse::<usize>().ok()?.checked_sub(1)?)?,
             None => self.source.lines().find(|line| line.contains("redis.pcall('") && line.contains("KEYS["))?,

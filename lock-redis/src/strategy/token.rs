@@ -291,12 +291,12 @@ impl Token {
     pub async fn from_connection(connection: Connection, mut options: TokenOptions) -> Result<Self> {
         let name = strategy(options.unlock);
         if options.unlock == Unlock::Watch && connection.cluster().is_some() {
-            let says = "`Unlock::Watch` needs a pool, which does not work with a cluster; use `Unlock::Script`";
-            return Err(Error::new(ErrorKind::Unsupported, Effect::None, name, "connect", says));
+            let message = "`Unlock::Watch` needs a pool, which does not work with a cluster; use `Unlock::Script`";
+            return Err(Error::new(ErrorKind::Unsupported, Effect::None, name, "connect", message));
         }
         if options.unlock == Unlock::Watch && connection.pool().is_none() {
-            let says = "`Unlock::Watch` needs a pool; add one with `Connection::with_pool`, or use `Unlock::Script`";
-            return Err(Error::new(ErrorKind::Unsupported, Effect::None, name, "connect", says));
+            let message = "`Unlock::Watch` needs a pool; add one with `Connection::with_pool`, or use `Unlock::Script`";
+            return Err(Error::new(ErrorKind::Unsupported, Effect::None, name, "connect", message));
         }
         let entries = Entries::new(name, &options.prefix, options.fencing.then_some(options.fence_outlives))?;
         if let Some(min_replicas) = &options.min_replicas {

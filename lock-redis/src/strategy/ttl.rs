@@ -35,10 +35,10 @@ impl Ttl {
     ///
     /// `InvalidInput` below [`MIN`](Ttl::MIN) and above [`Lease::MAX_TTL`].
     pub fn new(ttl: Duration, backend: &str, operation: &'static str) -> Result<Self> {
-        let refused = |says| Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, says);
+        let refused = |message| Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, message);
         if ttl < Self::MIN {
-            let says = format!("a ttl of {ttl:?} is below the minimum of {:?}; use at least that", Self::MIN);
-            return Err(refused(says));
+            let message = format!("a ttl of {ttl:?} is below the minimum of {:?}; use at least that", Self::MIN);
+            return Err(refused(message));
         }
         if ttl > Lease::MAX_TTL {
             return Err(refused(format!(
@@ -125,14 +125,14 @@ mod tests {
 
     #[test]
     fn a_ttl_out_of_range_is_refused_with_the_range() {
-        for (ttl, says) in [
+        for (ttl, message) in [
             (Duration::ZERO, "below the minimum of 100ms"),
             (Duration::from_micros(99_999), "below the minimum of 100ms"),
             (Duration::MAX, "above the maximum of 365 days"),
         ] {
             let error = Ttl::new(ttl, "redis", "renew").unwrap_err();
             assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None));
-            assert!(error.to_string().contains(says), "{error}");
+            assert!(error.to_string().contains(message), "{error}");
         }
     }
 }

@@ -23,8 +23,8 @@ pub(crate) fn check_version(info: &str, server: &str) -> Result<(u32, u32)> {
     if version_pair >= MIN_VERSION {
         return Ok(version_pair);
     }
-    let says = format!("{server} is Redis {version}, and 6.2 or newer is needed; upgrade it");
-    Err(Error::new(ErrorKind::Unsupported, Effect::None, "redis", CONNECT, says))
+    let message = format!("{server} is Redis {version}, and 6.2 or newer is needed; upgrade it");
+    Err(Error::new(ErrorKind::Unsupported, Effect::None, "redis", CONNECT, message))
 }
 
 #[cfg(test)]

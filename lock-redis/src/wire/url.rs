@@ -11,13 +11,13 @@ const FRAGMENT: &str = "the URL has a part after a `#`, which has no meaning; re
 
 /// A client for the server at `url`.
 pub(crate) fn client(url: &str) -> Result<Client, Failure> {
-    if let Some(says) = problem_with(url) {
-        return Err(Cause::Url(says).into());
+    if let Some(message) = problem_with(url) {
+        return Err(Cause::Url(message).into());
     }
     Client::open(url).map_err(|error| {
-        let says = error.to_string();
+        let message = error.to_string();
         // The rest of the text may contain a part of the URL.
-        Cause::Url(explain_client_error(says.split(" - ").next().unwrap_or_default())).into()
+        Cause::Url(explain_client_error(message.split(" - ").next().unwrap_or_default())).into()
     })
 }
 
@@ -71,13 +71,13 @@ fn problem_with(url: &str) -> Option<String> {
 }
 
 /// Explains the client's own error.
-fn explain_client_error(says: &str) -> String {
-    if says.contains("feature is not enabled") {
+fn explain_client_error(message: &str) -> String {
+    if message.contains("feature is not enabled") {
         "the URL asks for TLS, which this build does not include; enable the feature `tls` of lock-redis".to_owned()
-    } else if says.contains("did not parse") {
+    } else if message.contains("did not parse") {
         format!("the URL cannot be parsed; {FORM}, and percent-encode special characters in the password")
     } else {
-        format!("the URL cannot be used ({says}); {FORM}")
+        format!("the URL cannot be used ({message}); {FORM}")
     }
 }
 
@@ -121,11 +121,11 @@ mod tests {
             ("redis://localhost/nine", "Invalid database number"),
             ("redis://0.0.0.0:6379", "wildcard"),
         ];
-        for (url, says) in table {
+        for (url, message) in table {
             let error = explain(&client(url).unwrap_err(), "redis", "connect");
             assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None), "{url}: {error}");
             let text = error.to_string();
-            assert!(text.contains(says), "{url}: {text}");
+            assert!(text.contains(message), "{url}: {text}");
             assert!(text.contains("; "), "{url} says what to do: {text}");
             assert!(!format!("{text}{error:?}").contains("hunter2"), "{url}: {text}");
             assert_eq!(text.matches("redis: connect: ").count(), 1, "{text}");

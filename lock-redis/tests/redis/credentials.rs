@@ -257,13 +257,13 @@ async fn a_provider_that_fails_is_named_and_no_password_is_shown() {
             "the server refused the credentials of the provider: invalid username-password pair",
         ),
     ];
-    for (values, says) in table {
+    for (values, message) in table {
         let options = ConnectionOptions::new().with_connect_limit(millis(2_000)).with_credentials(Provider(values));
         let shown = format!("{options:?}");
         let error = Connection::connect_with(&server.url(), options).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
         let text = error.to_string();
-        assert!(text.contains(says) && text.contains(&server.addr().to_string()), "{text}");
+        assert!(text.contains(message) && text.contains(&server.addr().to_string()), "{text}");
         assert!(text.contains("; check the credentials provider"), "{text}");
         assert!(!format!("{text}{error:?}{shown}").contains("hunter2"), "{text}");
     }

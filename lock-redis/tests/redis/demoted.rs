@@ -27,7 +27,7 @@ impl Pair {
         let at_once = || RedisServer::builder().config("repl-diskless-sync-delay", "0");
         let master = at_once().start().unwrap();
         let replica = at_once().config("replicaof", &format!("127.0.0.1 {}", master.port())).start().unwrap();
-        eventually("the replica has copied the data", async || says(&replica, "master_link_status:up")).await;
+        eventually("the replica has copied the data", async || message(&replica, "master_link_status:up")).await;
         let address = Proxy::start(master.addr()).unwrap();
         Self { master, replica, address }
     }
@@ -44,7 +44,7 @@ impl Pair {
     }
 }
 
-fn says(server: &RedisServer, what: &str) -> bool {
+fn message(server: &RedisServer, what: &str) -> bool {
     server.command::<String>(&["INFO", "replication"]).unwrap().contains(what)
 }
 
@@ -183,7 +183,7 @@ async fn a_hand_over_right_after_a_failover_makes_one_holder() {
     let waiters = [acquiring(&client().await), acquiring(&client().await)];
     until_queued(&pair.replica, 2).await;
     pair.fail_over();
-    eventually("the old master follows", async || says(&pair.master, "master_link_status:up")).await;
+    eventually("the old master follows", async || message(&pair.master, "master_link_status:up")).await;
     client().await.release(&held).await.unwrap();
     let (first, _, mut others) = soon(futures_util::future::select_all(waiters)).await;
     let first = first.unwrap();
@@ -253,7 +253,7 @@ async fn subscriptions_under_sentinel_leave_a_demoted_server() {
             sentinel.command::<()>(&["SENTINEL", "REMOVE", RedisSentinel::NAME]).unwrap();
         }
         old.command::<()>(&["FAILOVER"]).unwrap();
-        eventually("the replica is promoted", async || says(new, "role:master")).await;
+        eventually("the replica is promoted", async || message(new, "role:master")).await;
         let port = new.port().to_string();
         for sentinel in redis.sentinels() {
             sentinel.command::<()>(&["SENTINEL", "MONITOR", RedisSentinel::NAME, "127.0.0.1", &port, "2"]).unwrap();
@@ -273,7 +273,7 @@ async fn subscriptions_in_a_cluster_leave_a_demoted_node() {
         let urls = cluster.iter().map(|node| format!("redis://app:secret@{}", node.addr()));
         let connection = Connection::connect_cluster(urls, ConnectionOptions::new()).await.unwrap();
         let old = &cluster[cluster.master_of(cluster.slot("a").unwrap()).unwrap()];
-        let new = cluster.iter().find(|node| says(node, &format!("master_port:{}\r", old.port()))).unwrap();
+        let new = cluster.iter().find(|node| message(node, &format!("master_port:{}\r", old.port()))).unwrap();
         assert_subscriptions_move(connection, old, new, async || new.command(&["CLUSTER", "FAILOVER"]).unwrap()).await;
     }
 }

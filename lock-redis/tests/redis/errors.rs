@@ -93,9 +93,9 @@ async fn every_constructor_names_the_server_that_it_cannot_reach() {
         (url(&silent), short_limit(), silent.to_string(), "within"),
         (url("no.such.host.invalid:7000"), long_limit(), "no.such.host.invalid:7000".to_owned(), "the host name of"),
     ];
-    for (url, config, server, says) in table {
+    for (url, config, server, message) in table {
         for error in every_constructor(&url, &config).await {
-            check(&error, ErrorKind::Unavailable, &[&server, says]);
+            check(&error, ErrorKind::Unavailable, &[&server, message]);
             assert_eq!(error.effect(), Effect::None, "{error}");
             assert_eq!(error.operation(), "connect");
         }

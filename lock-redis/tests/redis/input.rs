@@ -145,7 +145,7 @@ async fn invalid_options_are_refused_at_connect() {
     assert!(error.to_string().contains("needs a pool"), "{error}");
     let error = Token::from_connection(connection, TokenOptions::new().with_prefix("a\n")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
-    for (config, says) in [
+    for (config, message) in [
         (ConnectionOptions::new().with_request_limit(Duration::ZERO), "is zero"),
         (ConnectionOptions::new().with_poll_interval(Duration::ZERO), "is zero"),
         (ConnectionOptions::new().with_pinned_connections(0), "is zero"),
@@ -153,7 +153,7 @@ async fn invalid_options_are_refused_at_connect() {
     ] {
         let error = Connection::connect_with(&fixture.server.url(), config).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
     }
 }
 

@@ -239,8 +239,9 @@ async fn protected_mode_is_reported() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("redis://{}", listener.local_addr().unwrap());
     let refusing = async {
-        let says = b"-DENIED Redis is running in protected mode because protected mode is enabled and no password\r\n";
-        listener.accept().await.unwrap().0.write_all(says).await.unwrap();
+        let message =
+            b"-DENIED Redis is running in protected mode because protected mode is enabled and no password\r\n";
+        listener.accept().await.unwrap().0.write_all(message).await.unwrap();
     };
     let error = tokio::join!(Token::connect(&url), refusing).0.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");

@@ -266,9 +266,9 @@ async fn a_replica_is_not_taken_for_the_master() {
         backend.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap_err(),
         backend.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap_err(),
     ];
-    for (error, says) in errors.iter().zip(["READONLY", "is a replica"]) {
+    for (error, message) in errors.iter().zip(["READONLY", "is a replica"]) {
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
-        assert!(error.to_string().contains(says), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
     }
 }
 

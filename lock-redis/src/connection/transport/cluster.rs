@@ -181,8 +181,8 @@ impl Cluster {
                 answer => return answer,
             }
         }
-        let says = format!("{address} and other nodes disagree on slot {}", slot.unwrap_or_default());
-        Err(Cause::Master(says).into())
+        let message = format!("{address} and other nodes disagree on slot {}", slot.unwrap_or_default());
+        Err(Cause::Master(message).into())
     }
 
     /// A dedicated connection to the node that has `key`.
@@ -266,8 +266,8 @@ impl Cluster {
         let limit = self.options.request_limit / 2;
         let late_at = Moment::now().saturating_add(limit / 4);
         let Ok(_turn) = timeout(limit, self.learning.take(limit / 2)).await else {
-            let says = format!("none of {} reported the slots within {limit:?}", self.names());
-            return Err(Cause::Master(says).into());
+            let message = format!("none of {} reported the slots within {limit:?}", self.names());
+            return Err(Cause::Master(message).into());
         };
         // Another request may have read the slots meanwhile.
         if self.known_master(slot).is_none() && !self.has_just_learnt() {

@@ -38,8 +38,8 @@ impl Dedicated {
         limit: Duration,
     ) -> Result<Self, Failure> {
         let Ok(permit) = timeout(limit, multiplexed.permits(purpose).acquire_owned()).await else {
-            let says = format!("no dedicated connection became free within {limit:?}");
-            return Err(Failure::from(Cause::Pool(says)).at(&multiplexed.server().name()));
+            let message = format!("no dedicated connection became free within {limit:?}");
+            return Err(Failure::from(Cause::Pool(message)).at(&multiplexed.server().name()));
         };
         let permit = permit.expect("the semaphore is never closed");
         let (link, left) = multiplexed.current(limit).await?;

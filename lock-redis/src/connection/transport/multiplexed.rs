@@ -107,8 +107,8 @@ impl Multiplexed {
         let (mut connection, _in_flight) = link.session.for_request();
         let answer = self.observe(link, bounded(limit, Request::One(&role::request(3)).on(&mut connection))).await;
         let outcome = role::expect_master(answer);
-        if let Err(Failure { cause: Cause::Master(says), .. }) = &outcome {
-            tracing::debug!(server = &*link.server, "{says}; reconnecting");
+        if let Err(Failure { cause: Cause::Master(message), .. }) = &outcome {
+            tracing::debug!(server = &*link.server, "{message}; reconnecting");
             self.shared().discard(link);
         }
         outcome.map(|()| PubSubReply { liveness: Arc::clone(&link.liveness), outcomes: Vec::new() })

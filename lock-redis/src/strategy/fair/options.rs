@@ -54,8 +54,8 @@ impl FairOptions {
         if (Ttl::MIN * 2..=LONGEST).contains(&self.heartbeat) {
             return Ok(());
         }
-        let says = format!("`heartbeat` is {:?}; use a value from 200 ms to 1 hour", self.heartbeat);
-        Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", says))
+        let message = format!("`heartbeat` is {:?}; use a value from 200 ms to 1 hour", self.heartbeat);
+        Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", message))
     }
 
     /// How long a waiter counts as alive after a request: two heartbeats may be lost.
