@@ -8,7 +8,7 @@ use std::time::Duration;
 use lock_core::{Effect, Error, ErrorKind};
 use redis::RedisError;
 
-pub(crate) use self::reply::{blames_server, is_about_key, is_in_script, server_code};
+pub(crate) use self::reply::{blames_server, is_about_key, is_acceptable, is_in_script, server_code};
 use self::reply::{diagnose_code, is_unknown_command};
 
 /// Why a request failed, and at which server. The operation that sent the request is added later, by [`explain`].
@@ -397,6 +397,3 @@ fn io_kind(error: &RedisError) -> Option<io::ErrorKind> {
     let source = std::error::Error::source(error)?.downcast_ref::<Arc<dyn std::error::Error + Send + Sync>>()?;
     source.downcast_ref::<io::Error>().map(io::Error::kind)
 }
-
-#[cfg(test)]
-mod tests;

@@ -45,9 +45,17 @@
 //!
 //! # Your own strategy
 //!
-//! [`Script`], [`Call`], [`Channel`], [`Listener`], [`Identity`], [`Ttl`] and [`key_beside`] are for the author of a
-//! strategy that keeps its locks over a [`Connection`], as `lock-redlock` does. A program that uses locks needs none of
-//! them.
+//! These items are for the author of a strategy that keeps its locks over a [`Connection`], as `lock-redlock` does. A
+//! program that uses locks needs none of them.
+//!
+//! | to | use |
+//! | --- | --- |
+//! | send requests | [`Script`], [`Call`], [`SetIfAbsent`] |
+//! | write their keys and arguments | [`key_beside`], [`Ttl`], [`Digits`] |
+//! | wake waiters | [`Channel`], [`Listener`] |
+//! | distinguish servers | [`Identity`] |
+//!
+//! The methods of `Connection` that serve them form their own block, which begins with [`Connection::set_if_absent`].
 //!
 //! # Features
 //!
@@ -58,7 +66,6 @@
 
 #![cfg_attr(not(feature = "deadpool"), allow(rustdoc::broken_intra_doc_links, reason = "some links lead to pools"))]
 
-mod compiled_once;
 mod connection;
 mod deprecated;
 mod error;
@@ -67,10 +74,10 @@ mod strategy;
 mod tests;
 mod wire;
 
-pub use connection::Connection;
 pub use connection::credentials::Credentials;
-pub use connection::identity::Identity;
-pub use connection::options::ConnectionOptions;
+pub use connection::{
+    Call, Channel, Connection, ConnectionOptions, Digits, Identity, Listener, Script, SetIfAbsent, Ttl,
+};
 /// The crate of the pool that [`Connection::from_pool`] and [`Connection::with_pool`] take.
 #[cfg(feature = "deadpool")]
 pub use deadpool_redis;
@@ -78,16 +85,13 @@ pub use deadpool_redis;
 pub use deprecated::*;
 /// The client crate whose types the constructors of [`Connection`] take.
 pub use redis;
-pub use strategy::channel::Channel;
-pub use strategy::extension::{Listener, SetIfAbsent, key_beside};
+#[doc(hidden)]
+pub use strategy::Scripts;
 pub use strategy::fair::Fair;
 pub use strategy::fair::options::FairOptions;
+pub use strategy::keys::key_beside;
 #[doc(hidden)]
 pub use strategy::keys::of_claim;
 pub use strategy::reentrant::{Reentrant, ReentrantOptions};
 pub use strategy::replication::MinReplicas;
-#[doc(hidden)]
-pub use strategy::script::Scripts;
-pub use strategy::script::{Call, Script};
 pub use strategy::token::{Token, TokenOptions, Unlock};
-pub use strategy::ttl::{Digits, Ttl};

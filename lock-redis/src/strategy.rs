@@ -1,19 +1,43 @@
-//! The strategies, and their shared parts: scripts, key names, and the channels that wake waiters.
+//! The strategies, and what they share: the names of keys, the renewal, the wait for replicas and the test lock.
 
 mod answer;
-pub(crate) mod channel;
 mod entry;
-mod evaluation;
-pub(crate) mod extension;
 pub(crate) mod fair;
 pub(crate) mod keys;
-mod listing;
 mod probe;
 pub(crate) mod reentrant;
 mod renewal;
 pub(crate) mod replication;
-pub(crate) mod script;
 pub(crate) mod token;
-pub(crate) mod ttl;
 #[cfg(feature = "deadpool")]
 mod watch;
+
+use std::fmt;
+
+/// The scripts of a strategy, or their texts.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct Scripts<T> {
+    pub acquire: T,
+    pub renew: T,
+    pub release: T,
+    pub force_release: T,
+}
+
+impl<T> Scripts<T> {
+    pub fn map<U>(self, make: impl Fn(T) -> U) -> Scripts<U> {
+        Scripts {
+            acquire: make(self.acquire),
+            renew: make(self.renew),
+            release: make(self.release),
+            force_release: make(self.force_release),
+        }
+    }
+}
+
+/// Omits the texts, which are long.
+impl<T> fmt::Debug for Scripts<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Scripts")
+    }
+}

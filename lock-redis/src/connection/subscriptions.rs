@@ -3,9 +3,9 @@
 //!
 //! A subscription outlives its last waiter by [`KEPT`], because a client that waits for a lock often does so again soon.
 
-mod owner;
+mod state;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -16,98 +16,26 @@ use redis::{FromRedisValue, PushInfo, PushKind};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 
+use self::state::{State, Subscribed};
 use crate::connection::hand_overs::HandOvers;
 use crate::connection::liveness::Liveness;
 use crate::error::Failure;
 use crate::wire::address::Address;
 use crate::wire::pubsub_command::PubSubCommand;
 
-/// The most channels in one request, so that its confirmations arrive within the request limit.
-const BATCH: usize = 512;
-
 /// How late the owner may be before another task replaces it. Its runtime may have stopped.
-const MAX_DELAY: Duration = Duration::from_secs(1);
+pub(super) const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a subscription is kept after its last waiter has left.
 const KEPT: Duration = Duration::from_secs(1);
-
-/// The first pause after a failed subscription. It doubles each time, up to the interval between two checks of a
-/// connection.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(crate) struct Subscriptions {
     state: Mutex<State>,
     /// Wakes the owner, because there is work.
-    work: Notify,
+    pub(super) work: Notify,
     /// The waiters of fair locks, which messages name.
     pub(crate) hand_overs: Arc<HandOvers>,
-}
-
-#[derive(Default)]
-struct State {
-    channels: HashMap<Arc<str>, Channel>,
-    /// The channels that need work: a waiter came, or the subscription has ended.
-    changed: HashSet<Arc<str>>,
-    /// The channels that need work at a later moment: the last attempt failed, or the last waiter left.
-    deferred: BTreeSet<(Moment, Arc<str>)>,
-    /// The number of the last request.
-    requests: u64,
-    owner: Option<JoinHandle<()>>,
-    /// When the owner must do its next work.
-    check_at: Option<Moment>,
-    /// Whether the task that receives the pushes has ended. The server may still send them.
-    are_pushes_lost: bool,
-}
-
-#[derive(Default)]
-struct Channel {
-    signal: Arc<Signal>,
-    waiters: usize,
-    subscribed: Subscribed,
-    /// The nodes that may have the subscription. A failed request may have been applied, and a node keeps a channel that
-    /// is not sharded when its slot moves away.
-    nodes: Vec<PubSubNode>,
-    /// The waiters that wait for the confirmation of the server.
-    joining: Vec<oneshot::Sender<()>>,
-    /// The last pause after a failure, or zero if there was none.
-    pause: Duration,
-    /// When the last waiter left. It stays set until the channel has been checked, so that each channel has only one
-    /// entry in `deferred`, however often waiters come and go.
-    idle_since: Option<Moment>,
-}
-
-impl Channel {
-    /// Until when the subscription is kept, although it has no waiters.
-    fn kept_until(&mut self) -> Option<Moment> {
-        let idle_since = self.idle_since.take()?;
-        let until = idle_since.saturating_add(KEPT);
-        let is_kept = self.waiters == 0 && self.subscribed.is_confirmed() && !until.remaining().is_zero();
-        is_kept.then(|| {
-            self.idle_since = Some(idle_since);
-            until
-        })
-    }
-}
-
-/// Whether waiters can rely on the subscription, and on which connection.
-#[derive(Clone, Default)]
-enum Subscribed {
-    #[default]
-    No,
-    /// The request with this number, which subscribes or unsubscribes, has not been answered yet.
-    Requested(u64),
-    On(Arc<Liveness>),
-}
-
-impl Subscribed {
-    const fn is_confirmed(&self) -> bool {
-        matches!(self, Self::On(_))
-    }
-
-    fn is_on(&self, liveness: &Arc<Liveness>) -> bool {
-        matches!(self, Self::On(on) if Arc::ptr_eq(on, liveness))
-    }
 }
 
 /// The reply to a [`PubSubCommand`].
@@ -130,133 +58,11 @@ pub(crate) enum PubSubNode {
 }
 
 /// A request for some channels of one node.
-struct Batch {
-    number: u64,
-    node: PubSubNode,
-    command: PubSubCommand,
-    channels: Vec<Arc<str>>,
-}
-
-impl State {
-    /// Notes that there is work now.
-    fn set_due(&mut self) {
-        let now = Moment::now();
-        self.check_at = Some(self.check_at.map_or(now, |at| at.min(now)));
-    }
-
-    /// Whether there is an owner, and it is not late.
-    fn is_owned(&self) -> bool {
-        let is_late = self.check_at.is_some_and(|at| Moment::now() > at.saturating_add(MAX_DELAY));
-        self.owner.as_ref().is_some_and(|owner| !owner.is_finished()) && !is_late
-    }
-
-    /// Marks each channel without a confirmed subscription as changed, for a new owner. The last owner may have ended
-    /// while its request was under way.
-    fn reset_unconfirmed(&mut self) {
-        for (name, channel) in &mut self.channels {
-            if !channel.subscribed.is_confirmed() {
-                channel.subscribed = Subscribed::No;
-                self.changed.insert(Arc::clone(name));
-            }
-        }
-    }
-
-    /// The requests to send now: one for each node that is not in `busy`.
-    fn batches(&mut self, busy: &HashSet<PubSubNode>, node_of: impl Fn(&str) -> PubSubNode) -> Vec<Batch> {
-        while self.deferred.first().is_some_and(|(at, _)| at.remaining().is_zero()) {
-            let (_, name) = self.deferred.pop_first().expect("the set is not empty");
-            self.changed.insert(name);
-        }
-        let (channels, deferred, requests) = (&mut self.channels, &mut self.deferred, &mut self.requests);
-        let mut batches = HashMap::<PubSubNode, Batch>::new();
-        self.changed.retain(|name| {
-            let Some(channel) = channels.get_mut(name) else { return false };
-            if let Some(until) = channel.kept_until() {
-                deferred.insert((until, Arc::clone(name)));
-                return false;
-            }
-            let (command, node) = match (&channel.subscribed, channel.waiters, channel.nodes.last()) {
-                // The reply to the request marks the channel as changed again, if necessary.
-                (Subscribed::Requested(_), ..) | (Subscribed::On(_), 1.., _) => return false,
-                (Subscribed::No, 1.., _) => (PubSubCommand::Subscribe, node_of(name)),
-                (_, 0, Some(node)) => (PubSubCommand::Unsubscribe, node.clone()),
-                (_, 0, None) => {
-                    channels.remove(name);
-                    return false;
-                }
-            };
-            if busy.contains(&node) {
-                return true;
-            }
-            let batch = batches.entry(node.clone()).or_insert_with(|| {
-                *requests += 1;
-                Batch { number: *requests, node, command, channels: Vec::new() }
-            });
-            if batch.command != command || batch.channels.len() == BATCH {
-                return true;
-            }
-            if batch.node != PubSubNode::Unknown && !channel.nodes.contains(&batch.node) {
-                channel.nodes.push(batch.node.clone());
-            }
-            channel.subscribed = Subscribed::Requested(batch.number);
-            batch.channels.push(Arc::clone(name));
-            false
-        });
-        batches.into_values().collect()
-    }
-
-    /// The channel, if it still waits for the reply to the request with this number.
-    fn awaiting(&mut self, name: &str, number: u64) -> Option<&mut Channel> {
-        let channel = self.channels.get_mut(name)?;
-        matches!(channel.subscribed, Subscribed::Requested(requested) if requested == number).then_some(channel)
-    }
-
-    /// Notes that the channel has no subscription after the request with this number, and needs work.
-    fn mark_unsubscribed(&mut self, name: &Arc<str>, number: u64) {
-        if let Some(channel) = self.awaiting(name, number) {
-            channel.subscribed = Subscribed::No;
-            self.changed.insert(Arc::clone(name));
-        }
-    }
-
-    /// Applies the reply to a subscription request. Returns the channel if it is now subscribed.
-    fn settle(
-        &mut self,
-        name: &Arc<str>,
-        number: u64,
-        outcome: Result<&Arc<Liveness>, &Failure>,
-    ) -> Option<&mut Channel> {
-        let channel = self.awaiting(name, number)?;
-        if let Ok(liveness) = outcome
-            && !liveness.has_ended()
-        {
-            channel.subscribed = Subscribed::On(Arc::clone(liveness));
-            channel.pause = Duration::ZERO;
-        } else {
-            channel.subscribed = Subscribed::No;
-            channel.pause = (channel.pause * 2).clamp(FIRST_PAUSE, PROOF_INTERVAL);
-            // The waiters go on without the confirmation, and try again by themselves.
-            channel.joining.clear();
-            let check_at = Moment::now().saturating_add(channel.pause);
-            self.deferred.insert((check_at, Arc::clone(name)));
-            return None;
-        }
-        if channel.waiters == 0 {
-            self.changed.insert(Arc::clone(name));
-        }
-        self.channels.get_mut(name)
-    }
-
-    /// Notes that the subscription to a channel has ended. Wakes its waiters, because messages may have been missed,
-    /// and has the channel subscribed again.
-    fn end(&mut self, name: &Arc<str>) {
-        let Some(channel) = self.channels.get_mut(name) else { return };
-        if !matches!(channel.subscribed, Subscribed::No) {
-            channel.subscribed = Subscribed::No;
-            channel.signal.doubt();
-            self.changed.insert(Arc::clone(name));
-        }
-    }
+pub(super) struct Batch {
+    pub(super) number: u64,
+    pub(super) node: PubSubNode,
+    pub(super) command: PubSubCommand,
+    pub(super) channels: Vec<Arc<str>>,
 }
 
 impl Subscriptions {
@@ -279,7 +85,7 @@ impl Subscriptions {
     }
 
     /// Adds a waiter to a channel. Returns a receiver for the confirmation, if the waiter should wait for it.
-    fn register(self: &Arc<Self>, name: &str) -> (Subscription, Option<oneshot::Receiver<()>>) {
+    pub(super) fn register(self: &Arc<Self>, name: &str) -> (Subscription, Option<oneshot::Receiver<()>>) {
         let mut state = self.state();
         let name = state.channels.get_key_value(name).map_or_else(|| Arc::from(name), |(name, _)| Arc::clone(name));
         let channel = state.channels.entry(Arc::clone(&name)).or_default();
@@ -357,8 +163,48 @@ impl Subscriptions {
         self.end_where(|_, _| true);
     }
 
+    /// Spawns an owner if there is none, or if the last one has ended or is late.
+    pub(super) fn ensure_owner(&self, spawn: impl FnOnce() -> JoinHandle<()>) {
+        let mut state = self.state();
+        if !state.channels.is_empty() && !state.is_owned() {
+            if let Some(late_owner) = state.owner.take() {
+                late_owner.abort();
+            }
+            state.check_at = None;
+            state.reset_unconfirmed();
+            state.owner = Some(spawn());
+        }
+    }
+
+    /// The requests to send now, or `None` if there are no channels left and the owner can end.
+    pub(super) fn next_batches(
+        &self,
+        busy: &HashSet<PubSubNode>,
+        node_of: impl Fn(&str) -> PubSubNode,
+    ) -> Option<Vec<Batch>> {
+        let state = &mut *self.state();
+        let batches = state.batches(busy, node_of);
+        if state.channels.is_empty() && busy.is_empty() {
+            // Cleared while `state` is locked, so that the next waiter starts a new owner.
+            state.owner = None;
+            return None;
+        }
+        Some(batches)
+    }
+
+    /// One channel for each connection that has subscriptions.
+    pub(super) fn sample_channels(&self) -> Vec<Arc<str>> {
+        let state = self.state();
+        let mut seen = HashSet::new();
+        let of_each = state.channels.iter().filter(|(_, channel)| match &channel.subscribed {
+            Subscribed::On(liveness) => seen.insert(Arc::as_ptr(liveness)),
+            Subscribed::No | Subscribed::Requested(_) => false,
+        });
+        of_each.map(|(name, _)| Arc::clone(name)).collect()
+    }
+
     /// When the owner must do its next work: when the next deferred channel is due, or at `prove_at`.
-    fn next_check(&self, prove_at: Moment) -> Moment {
+    pub(super) fn next_check(&self, prove_at: Moment) -> Moment {
         let state = &mut *self.state();
         let check_at = state.deferred.first().map_or(prove_at, |(at, _)| prove_at.min(*at));
         state.check_at = Some(check_at);
@@ -366,7 +212,13 @@ impl Subscriptions {
     }
 
     /// Applies the reply to a request that was sent at `sent_at`, or its failure.
-    fn answered(&self, batch: &Batch, answer: Result<Option<PubSubReply>, Failure>, sent_at: Moment, limit: Duration) {
+    pub(super) fn answered(
+        &self,
+        batch: &Batch,
+        answer: Result<Option<PubSubReply>, Failure>,
+        sent_at: Moment,
+        limit: Duration,
+    ) {
         if let Err(failure) = &answer {
             tracing::debug!(error = ?failure, channels = batch.channels.len(), "{:?} failed", batch.command);
         }
@@ -484,4 +336,5 @@ impl Drop for Subscription {
 }
 
 #[cfg(test)]
+#[path = "../tests/subscriptions.rs"]
 mod tests;

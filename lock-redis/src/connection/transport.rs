@@ -24,10 +24,10 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lock_core::Moment;
-use redis::Value;
+use redis::{Cmd, FromRedisValue, Pipeline, Value};
 
-use crate::compiled_once::CompiledOnce;
 use crate::connection::identity::Identity;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply};
 use crate::connection::transport::cluster::Cluster;
@@ -37,7 +37,8 @@ use crate::connection::transport::multiplexed::Multiplexed;
 use crate::connection::transport::pinned::Pinned;
 use crate::connection::transport::pool::NamedPool;
 use crate::connection::transport::pubsub::PubSub;
-use crate::error::{Cause, Failure};
+use crate::error::{CONNECT, Cause, Failure, explain};
+use crate::wire::info;
 use crate::wire::pubsub_command::PubSubCommand;
 use crate::wire::request::{Request, from_replica, typed};
 
@@ -80,12 +81,13 @@ impl Transport {
         }
     }
 
+    /// Whether a separate connection receives the messages.
     pub(crate) const fn has_pubsub(&self) -> bool {
         self.pubsub.is_some()
     }
 
     /// Connects for a constructor, which waits for a slow login as long as `limit`. A manager connects by itself.
-    pub(crate) fn open(&self, limit: Duration) -> CompiledOnce<'_, Result<(), Failure>> {
+    pub(crate) fn open(&self, limit: Duration) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
             match &*self.connection {
                 ConnectionKind::Own(multiplexed) => multiplexed.ensure_open().await,
@@ -97,8 +99,36 @@ impl Transport {
     }
 
     /// Does the same for the separate connection for subscriptions, if there is one.
-    pub(crate) fn open_pubsub(&self) -> CompiledOnce<'_, Result<(), Failure>> {
+    pub(crate) fn open_pubsub(&self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move { if let Some(pubsub) = &self.pubsub { pubsub.ensure_open().await } else { Ok(()) } })
+    }
+
+    /// Checks the version and the eviction policy of the server, if the user may run INFO.
+    pub(crate) fn check_server(&self) -> BoxFuture<'_, lock_core::Result<()>> {
+        Box::pin(async move {
+            let info = match self.command::<String>(&redis::cmd("INFO")).await {
+                Ok(info) => info,
+                Err(failure) if failure.is_command_missing() => {
+                    tracing::debug!(error = ?failure, "INFO is not available; the server's version is not checked");
+                    return Ok(());
+                }
+                Err(failure) => return Err(explain(&failure, "redis", CONNECT)),
+            };
+            let version = info::check_version(&info, &self.server())?;
+            if let Some(cluster) = self.cluster() {
+                cluster.set_sharded(version >= info::SHARDED);
+            }
+            if let Some(policy) = info::field(&info, "maxmemory_policy")
+                && policy != "noeviction"
+            {
+                tracing::warn!(
+                    policy,
+                    "this Redis may evict locks while they are held: set maxmemory-policy to noeviction, or use \
+                     another server"
+                );
+            }
+            Ok(())
+        })
     }
 
     /// Returns the reply as the server sent it. The callers convert it, so that this is compiled only once.
@@ -116,6 +146,20 @@ impl Transport {
             pubsub.reconnect_later();
         }
         answer
+    }
+
+    pub(crate) async fn command<T: FromRedisValue + Send>(&self, command: &Cmd) -> Result<T, Failure> {
+        typed(self.send(Request::One(command)).await)
+    }
+
+    pub(crate) async fn pipeline<T: FromRedisValue + Send>(&self, pipeline: &Pipeline) -> Result<T, Failure> {
+        typed(self.send(Request::Many(pipeline)).await)
+    }
+
+    /// Whether a request that may run twice is sent again after `failure`. A `ConnectionManager` notices only at the next
+    /// request that the server has closed an idle connection.
+    pub(crate) fn should_repeat(&self, failure: &Failure) -> bool {
+        matches!(*self.connection, ConnectionKind::Manager(_)) && failure.is_closed()
     }
 
     /// Waits until a waiter may try to acquire. Over a pool, fewer waiters may try at once than the pool has
@@ -139,6 +183,11 @@ impl Transport {
             ConnectionKind::Cluster(cluster) => Some(cluster),
             ConnectionKind::Own(_) | ConnectionKind::Manager(_) | ConnectionKind::Pool(_) => None,
         }
+    }
+
+    /// Whether channels are sharded, so that a message goes only to the node that has the slot of its channel.
+    pub(crate) fn is_sharded(&self) -> bool {
+        self.cluster().is_some_and(Cluster::is_sharded)
     }
 
     /// What distinguishes the server from others.
@@ -176,11 +225,6 @@ impl Transport {
         }
     }
 
-    /// Whether it uses the program's `ConnectionManager`.
-    pub(crate) fn is_managed(&self) -> bool {
-        matches!(*self.connection, ConnectionKind::Manager(_))
-    }
-
     /// A dedicated connection to the server that has `key`, or `None` over a connection manager.
     pub(crate) async fn pin(&self, key: &str, purpose: Purpose) -> Result<Option<Pinned>, Failure> {
         match &*self.connection {
@@ -216,6 +260,13 @@ impl Transport {
         }
     }
 
+    /// Subscribes or unsubscribes once, to test the right to do so.
+    pub(crate) async fn try_channel(&self, command: PubSubCommand, channel: &str) -> Result<(), Failure> {
+        self.find_pubsub_node(channel).await?;
+        let reply = self.send_pubsub(&self.pubsub_node(channel), command, &[Arc::from(channel)]).await?;
+        reply.into_iter().flat_map(|reply| reply.outcomes).collect()
+    }
+
     /// Sends a pub/sub command on the connection that receives the messages of `node`. Returns `None` if there is no
     /// such connection any more.
     pub(crate) fn send_pubsub<'a>(
@@ -223,7 +274,7 @@ impl Transport {
         node: &'a PubSubNode,
         command: PubSubCommand,
         channels: &'a [Arc<str>],
-    ) -> CompiledOnce<'a, Result<Option<PubSubReply>, Failure>> {
+    ) -> BoxFuture<'a, Result<Option<PubSubReply>, Failure>> {
         Box::pin(async move {
             if let Some(pubsub) = &self.pubsub {
                 return pubsub.send_pubsub(command, channels, self.limit).await;

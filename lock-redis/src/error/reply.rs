@@ -1,6 +1,6 @@
 //! The error replies of Redis 6.2 to 8.8 and of Valkey up to 9.1.
 
-use lock_core::ErrorKind;
+use lock_core::{Error, ErrorKind};
 use redis::RedisError;
 
 /// The kind and the advice for an error reply, by its first word.
@@ -62,6 +62,24 @@ pub(crate) fn blames_server(error: &RedisError) -> bool {
     match server_code(error) {
         None | Some("NOPERM" | "NOSCRIPT" | "WRONGTYPE" | "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT") => false,
         Some(_) => !error.detail().is_some_and(is_unknown_command),
+    }
+}
+
+/// Whether real locks may work although the test lock failed: later, or with another name.
+pub(crate) fn is_acceptable(error: &Error, is_prefixed: bool) -> bool {
+    let refusal = std::error::Error::source(error).and_then(|source| source.downcast_ref::<RedisError>());
+    let is_forbidden_key = |error: &RedisError| error.detail().is_some_and(is_about_key);
+    match refusal.and_then(server_code) {
+        Some("OOM" | "MISCONF" | "NOREPLICAS") => true,
+        // The user may still have rights to the keys of real locks.
+        Some("NOPERM") if !is_prefixed && refusal.is_some_and(is_forbidden_key) => {
+            tracing::warn!(
+                "the user's rights were not tested, because they do not include the test key; grant ~hasp-probe-*"
+            );
+            true
+        }
+        // On a slow machine the test lock may expire before its renewal.
+        _ => error.kind() == ErrorKind::Lost,
     }
 }
 

@@ -6,7 +6,7 @@ use lock_core::backend::wait::Attempt;
 use lock_core::backend::{Claim, Grant, Renewal};
 use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Result};
 
-use crate::strategy::ttl::Ttl;
+use crate::connection::Ttl;
 
 /// Reads the result of an acquire script. A positive number is the fencing token. Otherwise another claim holds the
 /// lock, and the result is minus its remaining milliseconds, or zero if it has no ttl.

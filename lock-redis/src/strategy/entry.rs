@@ -9,12 +9,10 @@ use std::time::Duration;
 use lock_core::backend::{Inspection, Renew, Renewal};
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Result};
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Script, Ttl, listing};
 use crate::error::{Failure, explain};
 use crate::strategy::replication::MinReplicas;
-use crate::strategy::script::Script;
-use crate::strategy::ttl::Ttl;
-use crate::strategy::{answer, keys, listing, renewal};
+use crate::strategy::{answer, keys, renewal};
 
 /// The entries of one strategy.
 #[derive(Clone, Debug)]
@@ -98,8 +96,7 @@ impl Entries {
             let message = "without a prefix, locks cannot be distinguished from other keys; set one in the options";
             return Err(Error::new(ErrorKind::Unsupported, Effect::None, self.strategy, "list", message));
         }
-        let pattern = keys::beginning_with(&format!("{}{prefix}", self.prefix));
-        let found = listing::scan(connection, &pattern, "string").await;
+        let found = listing::strings(connection.transport(), &format!("{}{prefix}", self.prefix)).await;
         let found = found.map_err(|failure| explain(&failure, self.strategy, "list"))?;
         let locks = found.iter().filter(|key| keys::reserved(key).is_none());
         // A key without a valid lock name is not one of our locks.

@@ -11,11 +11,10 @@ use lock_core::{LockKey, Release};
 
 use self::options::FairOptions;
 use self::queue::Queue;
-use crate::connection::Connection;
-use crate::strategy::channel::Channel;
+use crate::connection::{Channel, Connection, Script};
+use crate::strategy::Scripts;
 use crate::strategy::entry::Entries;
 use crate::strategy::probe;
-use crate::strategy::script::{Script, Scripts};
 use crate::strategy::token::Token;
 
 const NAME: &str = "redis-fair";

@@ -33,6 +33,13 @@ pub(crate) fn sibling(namespace: &str, key: &str) -> String {
     }
 }
 
+/// The name of an additional key for the lock with the key `key`, usually `namespace:{key}`. It is in the same cluster
+/// slot. Two locks never share such a key.
+#[must_use]
+pub fn key_beside(namespace: &str, key: &str) -> String {
+    sibling(namespace, key)
+}
+
 /// Joins the parts. The names of a lock are built for every request, and `format!` takes several times as long.
 pub(crate) fn joined(parts: &[&str]) -> String {
     let mut text = String::with_capacity(parts.iter().map(|part| part.len()).sum());
@@ -103,19 +110,6 @@ static TAG_OF_SLOT: LazyLock<Box<[u32]>> = LazyLock::new(|| {
     }
     numbers.into_iter().flatten().collect()
 });
-
-/// The `SCAN` pattern for all keys that begin with `prefix`, byte for byte.
-pub(crate) fn beginning_with(prefix: &str) -> String {
-    let mut pattern = String::with_capacity(prefix.len() + 1);
-    for char in prefix.chars() {
-        if matches!(char, '*' | '?' | '[' | ']' | '\\') {
-            pattern.push('\\');
-        }
-        pattern.push(char);
-    }
-    pattern.push('*');
-    pattern
-}
 
 #[cfg(test)]
 mod tests {
@@ -194,11 +188,5 @@ mod tests {
     fn every_slot_has_a_tag() {
         assert_eq!(TAG_OF_SLOT.len(), usize::from(SLOTS));
         assert!(TAG_OF_SLOT.iter().enumerate().all(|(at, number)| usize::from(slot(&number.to_string())) == at));
-    }
-
-    #[test]
-    fn patterns_are_literal() {
-        assert_eq!(beginning_with(r"a*?[b]\"), r"a\*\?\[b\]\\*");
-        assert_eq!(beginning_with(""), "*");
     }
 }

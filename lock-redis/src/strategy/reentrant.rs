@@ -5,14 +5,12 @@ use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, R
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Moment, Release, Result};
 use redis::{Pipeline, RedisResult};
 
-use crate::connection::Connection;
+use crate::connection::{Call, Channel, Connection, Script, Ttl, listing};
 use crate::error::{CONNECT, Failure, explain};
-use crate::strategy::channel::Channel;
+use crate::strategy::Scripts;
 use crate::strategy::replication::MinReplicas;
-use crate::strategy::script::{Call, Script, Scripts};
 use crate::strategy::token::Token;
-use crate::strategy::ttl::Ttl;
-use crate::strategy::{answer, keys, listing, probe, renewal};
+use crate::strategy::{answer, keys, probe, renewal};
 
 /// The prefix of Redisson's channel for a plain lock.
 const CHANNEL: &str = "redisson_lock__channel";
@@ -206,7 +204,7 @@ impl Reentrant {
         };
         let sent_at = Moment::now();
         let answer = match &self.options.min_replicas {
-            None => self.connection.run_idempotent(&self.scripts.acquire, &call).await,
+            None => self.scripts.acquire.run_idempotent(&self.connection, &call).await,
             Some(min_replicas) => {
                 let undo = self.end_hold(claim, "acquire");
                 // Boxed, so that the future of an attempt without replicas does not have its size.
@@ -225,7 +223,7 @@ impl Reentrant {
         let channel = self.channel.to_publish(names.channel);
         let call =
             Call { keys: &[claim.key.as_str()], args: &[&owner(claim), &id(claim), &channel, self.channel.publish()] };
-        let answer = self.connection.run(&self.scripts.release, &call).await;
+        let answer = self.scripts.release.run(&self.connection, &call).await;
         answer
             .map(|answer| self.channel.released(answer))
             .map_err(|failure| explain_key(&failure, operation, &claim.key))
@@ -290,7 +288,7 @@ impl Backend for Reentrant {
             RedisResult<Option<u64>>,
             RedisResult<(String, u64)>,
         );
-        let found: Result<Found, Failure> = self.connection.pipeline(pipeline.ignore_errors()).await;
+        let found: Result<Found, Failure> = self.connection.transport().pipeline(pipeline.ignore_errors()).await;
         let (fields, remaining, token, waiters) = found.map_err(|failure| explain_key(&failure, "inspect", key))?;
         let mut inspection = Inspection::default();
         // Waiters that poll cannot be counted.
@@ -318,8 +316,8 @@ impl Backend for Reentrant {
     /// distinguished from other hashes.
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
         let explain = |failure| explain(&failure, NAME, "list");
-        let pattern = keys::beginning_with(&format!("{}:{{", keys::FENCE));
-        let found = listing::scan(&self.connection, &pattern, "string").await.map_err(explain)?;
+        let fences = format!("{}:{{", keys::FENCE);
+        let found = listing::strings(self.connection.transport(), &fences).await.map_err(explain)?;
         let names: Vec<_> = found
             .iter()
             .filter_map(|fence| keys::of_sibling(keys::FENCE, fence).filter(|name| name.starts_with(prefix)))
@@ -332,7 +330,7 @@ impl Backend for Reentrant {
             for name in names {
                 pipeline.cmd("TYPE").arg(name.as_str());
             }
-            let types: Vec<String> = self.connection.pipeline(&pipeline).await.map_err(explain)?;
+            let types: Vec<String> = self.connection.transport().pipeline(&pipeline).await.map_err(explain)?;
             held.extend(names.iter().zip(types).filter(|(_, kind)| kind == "hash").map(|(name, _)| name.clone()));
         }
         Ok(held)
@@ -342,7 +340,7 @@ impl Backend for Reentrant {
         let names = Names::new(key, "force_release")?;
         let channel = self.channel.to_publish(names.channel);
         let call = Call { keys: &[key.as_str()], args: &[&channel, self.channel.publish()] };
-        let answer = self.connection.run(&self.scripts.force_release, &call).await;
+        let answer = self.scripts.force_release.run(&self.connection, &call).await;
         answer
             .map(|answer| self.channel.released(answer))
             .map_err(|failure| explain_key(&failure, "force_release", key))

@@ -6,12 +6,11 @@ use std::time::Duration;
 use lock_core::backend::{Claim, Renew, Renewal};
 use lock_core::{Moment, Result};
 
-use crate::connection::Connection;
 use crate::connection::transport::dedicated::Purpose;
+use crate::connection::{Call, Connection, Script};
 use crate::error::explain;
 use crate::strategy::answer;
 use crate::strategy::replication::MinReplicas;
-use crate::strategy::script::{Call, Script};
 
 /// The request that renews one lock.
 pub(crate) struct Request<'a, const KEYS: usize, const ARGS: usize> {
@@ -44,7 +43,7 @@ pub(crate) async fn run<const KEYS: usize, const ARGS: usize>(
         texts.iter().map(|(keys, args)| Call { keys: keys.strip_suffix(&[""]).unwrap_or(keys), args }).collect();
     let sent_at = Moment::now();
     let answers = match min_replicas {
-        None => connection.run_all(script, &calls).await,
+        None => script.run_all(connection, &calls).await,
         Some(min_replicas) => Box::pin(min_replicas.run(connection, Purpose::Renewal, script, &calls)).await,
     };
     let mut answers = answers.into_iter();

@@ -3,15 +3,13 @@
 use std::slice;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use lock_core::{Effect, Error, ErrorKind, Lease, Release, Result};
 
-use crate::compiled_once::CompiledOnce;
-use crate::connection::Connection;
 use crate::connection::transport::dedicated::Purpose;
 use crate::connection::transport::pinned::Pinned;
+use crate::connection::{Call, Connection, Script};
 use crate::error::{CONNECT, Cause, Failure, explain};
-use crate::strategy::script::{Call, Script};
 use crate::wire::request::Request;
 
 /// How many replicas must have a lock before it counts, and how long they may take to get it.
@@ -30,7 +28,7 @@ impl MinReplicas {
     }
 
     /// Checks the values, and that `connection` can wait for replicas.
-    pub(crate) fn check<'a>(&'a self, connection: &'a Connection, backend: &'a str) -> CompiledOnce<'a, Result<()>> {
+    pub(crate) fn check<'a>(&'a self, connection: &'a Connection, backend: &'a str) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let refused = |kind, message: &str| Err(Error::new(kind, Effect::None, backend, CONNECT, message));
             if self.count == 0 || self.limit < Duration::from_millis(1) || self.limit > Lease::MAX_TTL {
@@ -118,7 +116,7 @@ impl MinReplicas {
             Err(failure) => return vec![Err(failure); calls.len()],
         };
         let server = pinned.server();
-        let mut answers = connection.run_all_on(&mut pinned, script, calls).await;
+        let mut answers = script.run_all_on(connection, &mut pinned, calls).await;
         if !answers.iter().any(|answer| matches!(answer, Ok(1..))) {
             pinned.end(answers.iter().all(Result::is_ok));
             return answers;

@@ -2,20 +2,16 @@ use std::time::Duration;
 
 use lock_core::backend::wait::Attempt;
 use lock_core::backend::{
-    Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
-    Stop, Undone, WakeUp, async_trait,
+    Backend, Claim, Fencing, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait,
 };
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
 use redis::RedisResult;
 
-use crate::connection::Connection;
-use crate::connection::options::ConnectionOptions;
+use crate::connection::{Call, Channel, Connection, Script, SetIfAbsent, Ttl, guarantees};
 use crate::error::Failure;
-use crate::strategy::channel::Channel;
+use crate::strategy::Scripts;
 use crate::strategy::entry::{Entries, Found};
 use crate::strategy::replication::MinReplicas;
-use crate::strategy::script::{Call, Script, Scripts};
-use crate::strategy::ttl::Ttl;
 #[cfg(feature = "deadpool")]
 use crate::strategy::watch;
 use crate::strategy::{answer, keys, probe};
@@ -214,24 +210,7 @@ pub enum Unlock {
 impl Token {
     /// The guarantees with default options, for a user who has the rights to publish and subscribe.
     #[doc(hidden)]
-    pub const GUARANTEES: Guarantees = Guarantees {
-        exclusion: Exclusion::WhileLeaseHolds,
-        fencing: Fencing::ServerClock,
-        fair: false,
-        reentrant: false,
-        idempotent_acquire: true,
-        release_check: OwnerCheck::Atomic,
-        renew_check: OwnerCheck::Atomic,
-        frees_after_crash: true,
-        trusts_client_clock: false,
-        wake_up: WakeUp::Push,
-        node_failure: NodeFailure::LosesLocks,
-        expiry: Expiry::Entry,
-        outlives_client: true,
-        min_ttl: Ttl::MIN,
-        ttl_step: Ttl::STEP,
-        request_limit: ConnectionOptions::REQUEST_LIMIT,
-    };
+    pub const GUARANTEES: Guarantees = guarantees::ONE_SERVER;
 
     /// The texts of the scripts.
     #[doc(hidden)]
@@ -274,7 +253,7 @@ impl Token {
     }
 
     /// Keeps locks over `connection`. The constructor acquires, renews and releases a test lock, `hasp-probe-…`, to
-    /// find missing rights, unless the connection has a [`quick_start`](ConnectionOptions::quick_start). Without rights
+    /// find missing rights, unless the connection has a [`quick_start`](crate::ConnectionOptions::quick_start). Without rights
     /// on the channels, waiters poll.
     ///
     /// # Errors
@@ -337,11 +316,11 @@ impl Token {
         let mut unanswered = None;
         if fence.is_none() && self.options.min_replicas.is_none() {
             let sent_at = Moment::now();
-            match self.connection.set_absent(key, &value, ttl).await {
+            match SetIfAbsent::new(key, &value, ttl).send(&self.connection).await {
                 Ok(true) => return Ok(Attempt::Granted(Grant::new(claim.clone(), sent_at, ttl.given))),
                 Ok(false) => {}
                 // As in `run_idempotent`.
-                Err(failure) if self.connection.transport().is_managed() && failure.is_closed() => {
+                Err(failure) if self.connection.transport().should_repeat(&failure) => {
                     unanswered = Some(failure);
                 }
                 Err(failure) => return Err(self.entries.explain(&failure, "acquire", &claim.key)),
@@ -352,7 +331,7 @@ impl Token {
         let call = Call { keys, args: &[&value, &ttl.millis, &ttl.fence_millis] };
         let sent_at = Moment::now();
         let answer = match &self.options.min_replicas {
-            None => self.connection.run_idempotent(&self.scripts.acquire, &call).await,
+            None => self.scripts.acquire.run_idempotent(&self.connection, &call).await,
             Some(min_replicas) => {
                 let undo = self.unlock(claim, "acquire");
                 // Boxed, so that the future of an attempt without replicas does not have its size.
@@ -388,7 +367,7 @@ impl Token {
             Some(answer) => answer,
             None => {
                 let args = [&*value, &channel, self.channel.publish()];
-                self.connection.run(&self.scripts.release, &Call { keys: &[&key], args: &args }).await
+                self.scripts.release.run(&self.connection, &Call { keys: &[&key], args: &args }).await
             }
         };
         answer
@@ -445,7 +424,7 @@ impl Backend for Token {
         pipeline.cmd("PUBSUB").arg(self.channel.count()).arg(Self::channel_of(&redis_key));
         type Replies =
             (RedisResult<Option<Vec<u8>>>, RedisResult<i64>, RedisResult<Option<u64>>, RedisResult<(String, u64)>);
-        let found: Result<Replies, Failure> = self.connection.pipeline(pipeline.ignore_errors()).await;
+        let found: Result<Replies, Failure> = self.connection.transport().pipeline(pipeline.ignore_errors()).await;
         let (value, remaining, token, waiters) =
             found.map_err(|failure| self.entries.explain(&failure, "inspect", key))?;
         let value = value.map_err(|error| {
@@ -467,7 +446,7 @@ impl Backend for Token {
         let redis_key = self.entries.key(key, "force_release")?;
         let channel = self.channel.to_publish(Self::channel_of(&redis_key));
         let call = Call { keys: &[&redis_key], args: &[&channel, self.channel.publish()] };
-        let answer = self.connection.run(&self.scripts.force_release, &call).await;
+        let answer = self.scripts.force_release.run(&self.connection, &call).await;
         answer
             .map(|answer| self.channel.released(answer))
             .map_err(|failure| self.entries.explain(&failure, "force_release", key))

@@ -1,3 +1,4 @@
 //! Tests that need private items.
 
+mod error;
 mod fair;

@@ -3,17 +3,17 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lock_core::Moment;
 use lock_core::backend::timeout;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::compiled_once::CompiledOnce;
 use crate::connection::options::ConnectionOptions;
 use crate::error::{Cause, Failure};
 
 /// Connects within the given limit, and stores the connection where requests find it.
-pub(crate) type Connect<'a> = &'a (dyn Fn(Duration) -> CompiledOnce<'static, Result<(), Failure>> + Sync);
+pub(crate) type Connect<'a> = &'a (dyn Fn(Duration) -> BoxFuture<'static, Result<(), Failure>> + Sync);
 
 /// The attempts to open one connection. The first that succeeds ends the others, and so does a drop of this value.
 ///
@@ -78,7 +78,7 @@ impl Attempts {
     }
 
     /// Lets a login that a request has begun run to its end, unless another one is running.
-    pub(crate) fn finish(&self, login: CompiledOnce<'static, Result<(), Failure>>) {
+    pub(crate) fn finish(&self, login: BoxFuture<'static, Result<(), Failure>>) {
         let login = Mutex::new(Some(login));
         let take = || login.lock().unwrap_or_else(PoisonError::into_inner).take().expect("one attempt is started");
         self.start(self.connect_limit, &|_limit| take());
@@ -141,7 +141,7 @@ mod tests {
     async fn connect(login: fn(Duration) -> Duration) -> (Duration, usize) {
         let (attempts, is_open) = (Attempts::new(&ConnectionOptions::new()), Arc::new(AtomicBool::new(false)));
         let (start, mut most) = (tokio::time::Instant::now(), 0);
-        let connect = |_limit| -> CompiledOnce<'static, _> {
+        let connect = |_limit| -> BoxFuture<'static, _> {
             let (is_open, login) = (Arc::clone(&is_open), login(start.elapsed()));
             Box::pin(async move {
                 sleep(login).await;

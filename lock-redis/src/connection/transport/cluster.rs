@@ -15,13 +15,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::wait::Turn;
 use redis::{Arg, Client, Cmd, ConnectionInfo, FromRedisValue, Pipeline, RedisResult, ServerError, Value};
 
-use crate::compiled_once::CompiledOnce;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply, Subscriptions};
 use crate::connection::transport::connector::Server;
@@ -117,7 +116,7 @@ impl Cluster {
         self.sharded.store(sharded, Ordering::Relaxed);
     }
 
-    pub(crate) fn send<'a>(&'a self, request: Request<'a>) -> CompiledOnce<'a, Result<Value, Failure>> {
+    pub(crate) fn send<'a>(&'a self, request: Request<'a>) -> BoxFuture<'a, Result<Value, Failure>> {
         Box::pin(async move {
             match request {
                 Request::One(command) => self.command(command, slot_of(command)).await,
@@ -305,7 +304,7 @@ impl Cluster {
 
     /// Asks all nodes for the slots at once, so that a silent node delays nothing. Uses the first answer from a node
     /// that is not suspected.
-    fn learn(&self, limit: Duration) -> CompiledOnce<'_, Result<(), Failure>> {
+    fn learn(&self, limit: Duration) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(self.ask_all(limit))
     }
 

@@ -4,11 +4,11 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lock_core::Moment;
 use redis::aio::{MultiplexedConnection, SendError};
 use redis::{AsyncConnectionConfig, Client, Role};
 
-use crate::compiled_once::CompiledOnce;
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::link::Link;
@@ -61,7 +61,7 @@ impl Connector {
         self: &Arc<Self>,
         old: Option<&Arc<Link>>,
         limit: Duration,
-    ) -> CompiledOnce<'static, Result<(), Failure>> {
+    ) -> BoxFuture<'static, Result<(), Failure>> {
         let (connector, old) = (Arc::clone(self), old.map(Arc::downgrade).unwrap_or_default());
         Box::pin(async move {
             let link = match &connector.server {

@@ -5,13 +5,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lock_core::Moment;
 use lock_core::backend::timeout;
 use redis::Value;
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
-use crate::compiled_once::CompiledOnce;
 use crate::connection::identity::Identity;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubReply, Subscriptions};
@@ -160,7 +160,7 @@ impl Multiplexed {
     }
 
     /// Waits for a new connection. If that fails or is slow, a silent connection that has recovered is used again.
-    fn reconnect(&self, limit: Duration) -> CompiledOnce<'_, Result<Arc<Link>, Failure>> {
+    fn reconnect(&self, limit: Duration) -> BoxFuture<'_, Result<Arc<Link>, Failure>> {
         Box::pin(async move {
             let silent = self.shared().alive().filter(|link| !link.is_trusted());
             let connect = |limit| self.connector.attempt(silent.as_ref(), limit);

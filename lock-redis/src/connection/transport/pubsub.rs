@@ -6,13 +6,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use lock_core::Moment;
 use redis::aio::{PubSubSink, PubSubStream};
 use redis::{AsyncConnectionConfig, Client, ConnectionInfo, PushInfo, PushKind, RedisResult, Value};
 use tokio::task::AbortHandle;
 
-use crate::compiled_once::CompiledOnce;
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubReply, Subscriptions};
@@ -107,7 +106,7 @@ impl PubSub {
     }
 
     async fn connect(&self, limit: Duration) -> Result<Arc<Link>, Failure> {
-        let connect = |limit| -> CompiledOnce<'static, _> {
+        let connect = |limit| -> BoxFuture<'static, _> {
             Box::pin(open(self.settings.clone(), self.options.clone(), Arc::clone(&self.shared), limit))
         };
         self.attempts.until_open(limit, || self.shared.alive(), &connect).await

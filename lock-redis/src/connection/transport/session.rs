@@ -2,7 +2,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::select_ok;
+use futures_util::future::{BoxFuture, select_ok};
 use lock_core::backend::yielding;
 use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
@@ -14,7 +14,6 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::compiled_once::CompiledOnce;
 use crate::connection::credentials::{Latest, Source};
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::greeting::Greeting;
@@ -42,7 +41,7 @@ impl Session {
         config: AsyncConnectionConfig,
         options: &'a ConnectionOptions,
         limit: Duration,
-    ) -> CompiledOnce<'a, Result<Self, Failure>> {
+    ) -> BoxFuture<'a, Result<Self, Failure>> {
         Box::pin(Self::connect(client, config, options, limit))
     }
 

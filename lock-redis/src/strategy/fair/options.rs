@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind, Result};
 
-use crate::strategy::ttl::Ttl;
+use crate::connection::Ttl;
 
 /// Options of [`Fair`](crate::Fair). All programs that use the same locks should have the same options.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,5 @@
 //! The requests about the queue of a fair lock, and the wait in it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -12,14 +11,12 @@ use redis::RedisError;
 use super::options::FairOptions;
 use super::place::Place;
 use super::tickets::Tickets;
-use crate::connection::Connection;
-use crate::connection::subscriptions::Subscriptions;
+use crate::connection::subscriber::Subscriber;
+use crate::connection::{Call, Channel, Connection, Script, Ttl};
 use crate::error::Failure;
-use crate::strategy::channel::Channel;
+use crate::strategy::Scripts;
 use crate::strategy::entry::{Entries, Found};
-use crate::strategy::script::{Call, Script, Scripts};
 use crate::strategy::token::Token;
-use crate::strategy::ttl::Ttl;
 use crate::strategy::{answer, keys, probe};
 
 /// The beginning of the channels on which locks are handed over.
@@ -120,8 +117,8 @@ impl Queue {
         let texts = self.texts(claim, "acquire")?;
         // Zero until the server has given a ticket.
         let ticket = AtomicU64::new(self.tickets.take(claim.id.bits()));
-        let waited = match self.connection.subscriptions().filter(|_| self.channel.pushes()) {
-            Some(subscriptions) => self.listen(claim, &texts, stop, subscriptions, &ticket).await,
+        let waited = match self.connection.subscriber().filter(|_| self.channel.pushes()) {
+            Some(subscriber) => self.listen(claim, &texts, stop, subscriber, &ticket).await,
             None => self.poll(claim, &texts, stop, &ticket).await,
         };
         match waited {
@@ -145,11 +142,11 @@ impl Queue {
         claim: &Claim,
         texts: &Texts,
         stop: &Stop,
-        subscriptions: &Arc<Subscriptions>,
+        subscriber: Subscriber<'_>,
         ticket: &AtomicU64,
     ) -> Result<Option<Grant>> {
         let channel = keys::joined(&[&texts.args[4], &self.client]);
-        let subscription = match subscriptions.rejoin(|| channel.clone()) {
+        let subscription = match subscriber.subscriptions.rejoin(|| channel.clone()) {
             Some(subscription) => subscription,
             None => {
                 // A waiter joins the queue only when it can be reached. Otherwise it would be passed over.
@@ -158,12 +155,12 @@ impl Queue {
                     Some(Answer::Granted(grant)) => return Ok(Some(grant)),
                     Some(Answer::Waiting(_)) => {}
                 }
-                self.connection.join(subscriptions, &channel).await
+                subscriber.join(&channel).await
             }
         };
-        let hand_overs = subscriptions.hand_overs.expect(claim.id.bits());
+        let hand_overs = subscriber.subscriptions.hand_overs.expect(claim.id.bits());
         loop {
-            self.connection.ensure_owner(subscriptions);
+            subscriber.ensure_owner();
             // Before the request, so that a message that overtakes its reply is not missed.
             let (woken, handed_over) = (subscription.woken(), hand_overs.next());
             let place = match self.ask_in_turn(claim, texts, stop, Some(ticket)).await? {
@@ -224,7 +221,7 @@ impl Queue {
         let args = [value, entry, fence_ttl, publish, channels, pickup_ttl, ttl, life, &ticket_text];
         let call = Call { keys: &texts.keys.each_ref().map(|key| &**key), args: &args };
         let sent_at = Moment::now();
-        let answer: Result<Vec<i64>, _> = self.connection.run_idempotent(&self.scripts.acquire, &call).await;
+        let answer: Result<Vec<i64>, _> = self.scripts.acquire.run_idempotent(&self.connection, &call).await;
         let answer = answer.map_err(|failure| self.entries.explain(&failure, "acquire", &claim.key))?;
         let number = |number: i64| u64::try_from(number).unwrap_or_default();
         match *answer {
@@ -255,7 +252,7 @@ impl Queue {
             // waiters then find the free lock by themselves.
             Err(failure) if failure.is_server_code("TRYAGAIN") => {
                 let call = Call { keys: &[&texts.keys[0]], args: &[&texts.args[0], "", ""] };
-                self.connection.run(&self.release_alone, &call).await
+                self.release_alone.run(&self.connection, &call).await
             }
             freed => freed,
         };
@@ -280,10 +277,10 @@ impl Queue {
     async fn free(&self, script: &Script, texts: &Texts) -> Result<i64, Failure> {
         let (keys, args) = (texts.keys.each_ref().map(|key| &**key), texts.args.each_ref().map(|arg| &**arg));
         let call = Call { keys: &keys, args: &args };
-        let (released, mut left): (i64, i64) = self.connection.run(script, &call).await?;
+        let (released, mut left): (i64, i64) = script.run(&self.connection, &call).await?;
         while left == MORE {
             // The claim holds nothing now, so this only hands the lock over.
-            left = match self.connection.run(&self.scripts.release, &call).await {
+            left = match self.scripts.release.run(&self.connection, &call).await {
                 Ok((_, left)) => left,
                 Err::<(i64, i64), _>(failure) => {
                     // Without `forbidden`, which may contain the key.
@@ -298,7 +295,7 @@ impl Queue {
     pub(crate) async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let lock = self.entries.key(key, "inspect")?;
         let keys = [&*lock, &keys::sibling(keys::FENCE, &lock), &keys::sibling(keys::ALIVE, &lock)];
-        let found = self.connection.run(&self.inspect, &Call { keys: &keys, args: &[] }).await;
+        let found = self.inspect.run(&self.connection, &Call { keys: &keys, args: &[] }).await;
         let (value, remaining, token, waiters) =
             found.map_err(|failure| self.entries.explain(&failure, "inspect", key))?;
         Ok(Found { value, remaining: Some(remaining), token }.inspection(Some(waiters)))

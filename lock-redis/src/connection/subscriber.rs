@@ -1,4 +1,4 @@
-//! The task that subscribes and unsubscribes.
+//! Subscribes waiters, and runs the owner: the task that sends the requests which the subscriptions need.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -8,63 +8,40 @@ use lock_core::Moment;
 use lock_core::backend::wait::PROOF_INTERVAL;
 use tokio::time::timeout;
 
-use super::{Batch, MAX_DELAY, PubSubNode, PubSubReply, Subscribed, Subscription, Subscriptions};
+use crate::connection::subscriptions::{Batch, MAX_DELAY, PubSubNode, PubSubReply, Subscription, Subscriptions};
 use crate::connection::transport::Transport;
 use crate::error::Failure;
 use crate::wire::pubsub_command::PubSubCommand;
 
-impl Subscriptions {
+/// The subscriptions of a connection, and the transport on which their owner sends its requests.
+#[derive(Clone, Copy)]
+pub(crate) struct Subscriber<'a> {
+    pub(crate) subscriptions: &'a Arc<Subscriptions>,
+    pub(super) transport: &'a Arc<Transport>,
+}
+
+impl Subscriber<'_> {
     /// Adds a waiter to `channel`, and waits until the server has confirmed the subscription, at most for the request
     /// limit. Without the confirmation the waiter is subscribed later; until then it tries again after each floor.
-    pub(crate) async fn join(self: &Arc<Self>, channel: &str, transport: &Arc<Transport>) -> Subscription {
-        let (subscription, confirmed) = self.register(channel);
-        self.ensure_owner(transport);
+    pub(crate) async fn join(self, channel: &str) -> Subscription {
+        let (subscription, confirmed) = self.subscriptions.register(channel);
+        self.ensure_owner();
         if let Some(mut confirmed) = confirmed {
             let confirmed = async {
                 // The runtime of the owner may end before the confirmation arrives.
                 while timeout(MAX_DELAY, &mut confirmed).await.is_err() {
-                    self.ensure_owner(transport);
+                    self.ensure_owner();
                 }
             };
-            let _confirmed_or_late = timeout(transport.limit(), confirmed).await;
+            let _confirmed_or_late = timeout(self.transport.limit(), confirmed).await;
         }
         subscription
     }
 
     /// Starts an owner for the subscriptions if there is none, or if the last one has ended or is late.
-    pub(crate) fn ensure_owner(self: &Arc<Self>, transport: &Arc<Transport>) {
-        let mut state = self.state();
-        if !state.channels.is_empty() && !state.is_owned() {
-            if let Some(late_owner) = state.owner.take() {
-                late_owner.abort();
-            }
-            state.check_at = None;
-            state.reset_unconfirmed();
-            state.owner = Some(tokio::spawn(run_owner(Arc::clone(self), Arc::downgrade(transport))));
-        }
-    }
-
-    /// The requests to send now, or `None` if there are no channels left and the owner can end.
-    fn next_batches(&self, busy: &HashSet<PubSubNode>, transport: &Transport) -> Option<Vec<Batch>> {
-        let state = &mut *self.state();
-        let batches = state.batches(busy, |channel| transport.pubsub_node(channel));
-        if state.channels.is_empty() && busy.is_empty() {
-            // Cleared while `state` is locked, so that the next waiter starts a new owner.
-            state.owner = None;
-            return None;
-        }
-        Some(batches)
-    }
-
-    /// One channel for each connection that has subscriptions.
-    fn sample_channels(&self) -> Vec<Arc<str>> {
-        let state = self.state();
-        let mut seen = HashSet::new();
-        let of_each = state.channels.iter().filter(|(_, channel)| match &channel.subscribed {
-            Subscribed::On(liveness) => seen.insert(Arc::as_ptr(liveness)),
-            Subscribed::No | Subscribed::Requested(_) => false,
-        });
-        of_each.map(|(name, _)| Arc::clone(name)).collect()
+    pub(crate) fn ensure_owner(self) {
+        let Self { subscriptions, transport } = self;
+        subscriptions.ensure_owner(|| tokio::spawn(run_owner(Arc::clone(subscriptions), Arc::downgrade(transport))));
     }
 }
 
@@ -86,7 +63,7 @@ async fn run_owner(subscriptions: Arc<Subscriptions>, transport: Weak<Transport>
                 replies.push(send(Arc::clone(&transport), proof));
             }
         }
-        let Some(batches) = subscriptions.next_batches(&busy, &transport) else { return };
+        let Some(batches) = subscriptions.next_batches(&busy, |name| transport.pubsub_node(name)) else { return };
         for batch in batches {
             busy.insert(batch.node.clone());
             replies.push(send(Arc::clone(&transport), batch));

@@ -4,7 +4,9 @@ use std::fmt;
 use std::ops::Deref;
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind, Lease, Result};
+use lock_core::{Lease, Result};
+
+use crate::connection::guarantees::ONE_SERVER;
 
 /// A ttl that Redis can keep, for the grant and for the command. Strategies that keep their locks in Redis use it, here
 /// and in other crates.
@@ -35,18 +37,7 @@ impl Ttl {
     ///
     /// `InvalidInput` below [`MIN`](Ttl::MIN) and above [`Lease::MAX_TTL`].
     pub fn new(ttl: Duration, backend: &str, operation: &'static str) -> Result<Self> {
-        let refused = |message| Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, message);
-        if ttl < Self::MIN {
-            let message = format!("a ttl of {ttl:?} is below the minimum of {:?}; use at least that", Self::MIN);
-            return Err(refused(message));
-        }
-        if ttl > Lease::MAX_TTL {
-            return Err(refused(format!(
-                "a ttl of {ttl:?} is above the maximum of 365 days; use a shorter one and renew it"
-            )));
-        }
-        let nanos = ttl.subsec_nanos().next_multiple_of(1_000_000);
-        let given = Duration::from_secs(ttl.as_secs()) + Duration::from_nanos(nanos.into());
+        let given = ONE_SERVER.round_ttl(ttl, backend, operation)?;
         let millis = Digits::of(given);
         Ok(Self { given, millis, fence_millis: millis }.with_fence_outlives(Self::FENCE_OUTLIVES))
     }
@@ -101,6 +92,8 @@ impl fmt::Debug for Digits {
 
 #[cfg(test)]
 mod tests {
+    use lock_core::{Effect, ErrorKind};
+
     use super::*;
 
     #[test]

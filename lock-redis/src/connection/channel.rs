@@ -3,12 +3,11 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join, join3};
+use futures_util::future::{BoxFuture, join, join3};
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Grant, Stop, WakeUp};
 use lock_core::{Release, Result};
 
-use crate::compiled_once::CompiledOnce;
 use crate::connection::Connection;
 use crate::error::{CONNECT, Failure, explain};
 use crate::wire::pubsub_command::PubSubCommand;
@@ -31,7 +30,8 @@ impl Channel {
     pub(crate) async fn probe(connection: &Connection, sample: &str, backend: &str) -> Result<Self> {
         connection.transport().open_pubsub().await.map_err(|failure| explain(&failure, backend, CONNECT))?;
         let rights = if connection.checks_later() {
-            let (checked, rights) = join(connection.check_server(), rights(connection, sample, backend)).await;
+            let (checked, rights) =
+                join(connection.transport().check_server(), rights(connection, sample, backend)).await;
             checked.and(rights)?
         } else {
             rights(connection, sample, backend).await?
@@ -47,7 +47,7 @@ impl Channel {
     fn new(connection: &Connection, rights: Rights) -> Self {
         Self {
             rights,
-            sharded: connection.is_sharded(),
+            sharded: connection.transport().is_sharded(),
             poll_interval: connection.options().poll_interval,
             has_warned: AtomicBool::new(false),
         }
@@ -121,16 +121,16 @@ impl Channel {
                 () = stop.fired() => Ok(Attempt::Busy { remaining: None }),
             }
         };
-        let Some(subscriptions) = connection.subscriptions().filter(|_| self.pushes()) else {
+        let Some(subscriber) = connection.subscriber().filter(|_| self.pushes()) else {
             return wait::poll(stop, self.poll_interval, attempt).await;
         };
         let attempt = || {
-            connection.ensure_owner(subscriptions);
+            subscriber.ensure_owner();
             attempt()
         };
-        match subscriptions.rejoin(&name) {
+        match subscriber.subscriptions.rejoin(&name) {
             Some(subscription) => wait::subscribed(stop, attempt, &subscription).await,
-            None => wait::notified(stop, attempt, || async { Ok(connection.join(subscriptions, &name()).await) }).await,
+            None => wait::notified(stop, attempt, || async { Ok(subscriber.join(&name()).await) }).await,
         }
     }
 }
@@ -145,14 +145,15 @@ struct Rights {
 }
 
 /// Tests the rights on one channel.
-fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) -> CompiledOnce<'a, Result<Rights>> {
+fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) -> BoxFuture<'a, Result<Rights>> {
     Box::pin(async move {
-        let mut command = redis::cmd(publish(connection.is_sharded()));
-        let publishing = connection.command::<i64>(command.arg(channel).arg("0"));
-        let subscribing = connection.try_channel(PubSubCommand::Subscribe, channel);
-        let unsubscribing = connection.try_channel(PubSubCommand::Unsubscribe, channel);
+        let transport = connection.transport();
+        let mut command = redis::cmd(publish(transport.is_sharded()));
+        let publishing = transport.command::<i64>(command.arg(channel).arg("0"));
+        let subscribing = transport.try_channel(PubSubCommand::Subscribe, channel);
+        let unsubscribing = transport.try_channel(PubSubCommand::Unsubscribe, channel);
         let (subscribe, subscribers) =
-            if connection.checks_later() && connection.has_pushes() && !connection.has_pubsub() {
+            if connection.checks_later() && connection.has_pushes() && !transport.has_pubsub() {
                 // One multiplexed connection sends all three at once, in this order.
                 let (subscribed, unsubscribed, subscribers) = join3(subscribing, unsubscribing, publishing).await;
                 let subscribe = permitted(subscribed, backend)?;
@@ -166,7 +167,7 @@ fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) ->
                 }
                 (subscribe, subscribers)
             };
-        if subscribe && connection.has_pubsub() && matches!(subscribers, Ok(0)) {
+        if subscribe && transport.has_pubsub() && matches!(subscribers, Ok(0)) {
             tracing::warn!(
                 "waiters poll, because the client for pub/sub leads to another server; check the URL in `with_pubsub`"
             );

@@ -1,10 +1,13 @@
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
-use redis::ErrorKind as Kind;
+use lock_core::ErrorKind;
+use redis::{ErrorKind as Kind, RedisError};
 
-use super::*;
+use crate::error::*;
 
-fn reply(line: &str) -> RedisError {
+pub(super) fn reply(line: &str) -> RedisError {
     redis::parse_redis_value(format!("-{line}\r\n").as_bytes()).unwrap().extract_error().unwrap_err()
 }
 

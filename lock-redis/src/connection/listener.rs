@@ -1,0 +1,45 @@
+use std::fmt;
+
+use lock_core::Moment;
+use lock_core::backend::wait::WakeSource;
+
+use crate::connection::Connection;
+use crate::connection::subscriptions::Subscription;
+
+/// A waiter's subscription to a channel. It ends when this is dropped.
+pub struct Listener {
+    subscription: Subscription,
+    connection: Connection,
+}
+
+impl Listener {
+    pub(super) fn new(subscription: Subscription, connection: Connection) -> Self {
+        let listener = Self { subscription, connection };
+        listener.ensure_owner();
+        listener
+    }
+
+    /// Subscriptions are kept by a task. Its runtime may have ended, so each attempt of a waiter checks it.
+    fn ensure_owner(&self) {
+        if let Some(subscriber) = self.connection.subscriber() {
+            subscriber.ensure_owner();
+        }
+    }
+}
+
+impl WakeSource for Listener {
+    fn woken(&self) -> impl Future<Output = ()> + Send {
+        self.ensure_owner();
+        self.subscription.woken()
+    }
+
+    fn proven_until(&self) -> Option<Moment> {
+        self.subscription.proven_until()
+    }
+}
+
+impl fmt::Debug for Listener {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Listener").field("connection", &self.connection).finish_non_exhaustive()
+    }
+}

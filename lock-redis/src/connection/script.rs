@@ -1,0 +1,261 @@
+//! Runs scripts over a [`Connection`]: one at a time, or many in few round trips.
+
+use futures_util::future::BoxFuture;
+use redis::{Cmd, FromRedisValue, Pipeline, RedisResult, Value};
+
+use crate::connection::Connection;
+use crate::connection::transport::pinned::Pinned;
+use crate::error::{Failure, is_about_key, is_in_script};
+use crate::wire::request::{Request, typed};
+
+/// The most scripts in one pipeline: enough to share a round trip, few enough to keep it short.
+const PIPELINE: usize = 256;
+
+/// The most bytes of keys and arguments in one pipeline, unless one script alone has more. Other requests of the
+/// connection wait until the whole pipeline is written, and names and labels may be long.
+const PIPELINE_BYTES: usize = 64 * 1024;
+
+/// A Lua script and its digest.
+#[derive(Debug)]
+pub struct Script {
+    source: &'static str,
+    digest: String,
+}
+
+impl Script {
+    /// Makes a script from its text.
+    #[must_use]
+    pub fn new(source: &'static str) -> Self {
+        Self { source, digest: redis::Script::new(source).get_hash().to_owned() }
+    }
+
+    /// Runs the script by its digest. If the server does not have the script, it has not run, and is sent again as text.
+    /// After a quick start the server may not have it, so the text is sent at once.
+    pub(crate) async fn run<T: FromRedisValue + Send>(
+        &self,
+        connection: &Connection,
+        call: &Call<'_>,
+    ) -> Result<T, Failure> {
+        typed(self.reply(connection, call).await)
+    }
+
+    /// Like [`run`](Self::run), for a script that may run twice.
+    pub(crate) async fn run_idempotent<T: FromRedisValue + Send>(
+        &self,
+        connection: &Connection,
+        call: &Call<'_>,
+    ) -> Result<T, Failure> {
+        let mut reply = self.reply(connection, call).await;
+        if reply.as_ref().is_err_and(|failure| connection.transport().should_repeat(failure)) {
+            // The first request may have been applied, so its error stays if the second one fails, too.
+            reply = self.reply(connection, call).await.or(reply);
+        }
+        typed(reply)
+    }
+
+    /// The reply to the script. This is separate from its conversion, so that it is compiled only once.
+    async fn reply(&self, connection: &Connection, call: &Call<'_>) -> Result<Value, Failure> {
+        // Not a `match`: there the first command would stay in memory beside the second, and enlarge the future of
+        // every request.
+        let first = if connection.options().quick_start { self.eval(call) } else { self.evalsha(call) };
+        let mut answer = connection.transport().send(Request::One(&first)).await;
+        if answer.as_ref().is_err_and(|failure| failure.is_server_code("NOSCRIPT")) {
+            answer = connection.transport().send(Request::One(&self.eval(call))).await;
+        }
+        match answer {
+            // Boxed, so that the future of a successful run does not have its size.
+            Err(failure) if failure.is_command_missing() || failure.is_server_code("WRONGTYPE") => {
+                Err(Box::pin(self.forbidden(connection, call, failure)).await)
+            }
+            answer => answer,
+        }
+    }
+
+    /// Adds to the failure the command inside the script, or the key, that the server refuses.
+    async fn forbidden(&self, connection: &Connection, call: &Call<'_>, failure: Failure) -> Failure {
+        let Some(message) = failure.refusal().map(ToOwned::to_owned) else { return failure };
+        if let Some(step) =
+            (is_in_script(&message) || message.contains("user_script:")).then(|| self.step(call, &message)).flatten()
+        {
+            return failure.forbidden(step);
+        }
+        if !is_about_key(&message) {
+            return failure;
+        }
+        let mut forbidden = Vec::new();
+        for key in call.keys {
+            let alone: Result<i64, _> =
+                connection.transport().command(redis::cmd("EVAL").arg("return 1").arg(1).arg(key)).await;
+            if alone.is_err_and(|failure| failure.is_server_code("NOPERM")) {
+                forbidden.push(format!("`{key}`"));
+            }
+        }
+        if forbidden.is_empty() { failure } else { failure.forbidden(format!("the key {}", forbidden.join(", "))) }
+    }
+
+    /// Runs the script once per call, in few round trips. The results are in the order of the calls.
+    pub(crate) fn run_all<'a>(
+        &'a self,
+        connection: &'a Connection,
+        calls: &'a [Call<'a>],
+    ) -> BoxFuture<'a, Vec<Result<i64, Failure>>> {
+        Box::pin(async move { self.run_batch(connection, &mut Target::Any, calls).await })
+    }
+
+    /// Does the same on one dedicated connection.
+    pub(crate) async fn run_all_on(
+        &self,
+        connection: &Connection,
+        pinned: &mut Pinned,
+        calls: &[Call<'_>],
+    ) -> Vec<Result<i64, Failure>> {
+        self.run_batch(connection, &mut Target::Pinned(pinned), calls).await
+    }
+
+    async fn run_batch(
+        &self,
+        connection: &Connection,
+        target: &mut Target<'_>,
+        calls: &[Call<'_>],
+    ) -> Vec<Result<i64, Failure>> {
+        let mut answers = Vec::with_capacity(calls.len());
+        let mut rest = calls;
+        while !rest.is_empty() {
+            let calls;
+            (calls, rest) = rest.split_at(pipeline_len(rest));
+            let mut chunk = target.run(connection, calls.iter().map(|call| self.evalsha(call))).await;
+            let forgotten: Vec<_> = (0..calls.len())
+                .filter(|&at| matches!(&chunk[at], Err(failure) if failure.is_server_code("NOSCRIPT")))
+                .collect();
+            if !forgotten.is_empty() {
+                let again = target.run(connection, forgotten.iter().map(|&at| self.eval(&calls[at]))).await;
+                for (at, answer) in forgotten.into_iter().zip(again) {
+                    chunk[at] = answer;
+                }
+            }
+            for (answer, call) in chunk.iter_mut().zip(calls) {
+                if let Err(failure) = answer
+                    && failure.is_command_missing()
+                    && let Some(step) = failure.refusal().and_then(|message| self.step(call, message))
+                {
+                    *answer = Err(failure.clone().forbidden(step));
+                }
+            }
+            answers.append(&mut chunk);
+        }
+        answers
+    }
+
+    /// The command that runs the script by its digest.
+    fn evalsha(&self, call: &Call<'_>) -> Cmd {
+        call.command("EVALSHA", &self.digest)
+    }
+
+    /// The command that runs the script by its text, for a server that does not have it. The server keeps it
+    /// afterwards.
+    fn eval(&self, call: &Call<'_>) -> Cmd {
+        call.command("EVAL", self.source)
+    }
+
+    /// The commands that were refused inside the script, and their key. Servers before 7.2 report only the line number.
+    /// Without a line number it was the first `redis.pcall` on a key, whose error the script returns.
+    fn step(&self, call: &Call<'_>, message: &str) -> Option<String> {
+        let number =
+            message.split_once("user_script:").map(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
+        let line = match number {
+            Some(number) => self.source.lines().nth(number?.parse::<usize>().ok()?.checked_sub(1)?)?,
+            None => self.source.lines().find(|line| line.contains("redis.pcall('") && line.contains("KEYS["))?,
+        };
+        let commands: Vec<_> = line.split("call('").skip(1).filter_map(|rest| rest.split('\'').next()).collect();
+        let key = line.split_once("KEYS[").and_then(|(_, rest)| rest.split(']').next()?.parse::<usize>().ok());
+        let commands = (!commands.is_empty()).then(|| commands.join(", "))?;
+        match key.and_then(|at| call.keys.get(at.checked_sub(1)?)) {
+            Some(key) => Some(format!("{commands} on the key `{key}`")),
+            None => Some(commands),
+        }
+    }
+}
+
+/// The keys and arguments for one run of a [`Script`].
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::exhaustive_structs, reason = "a script has keys and arguments and nothing else")]
+pub struct Call<'a> {
+    /// The KEYS of the script.
+    pub keys: &'a [&'a str],
+    /// The ARGV of the script.
+    pub args: &'a [&'a str],
+}
+
+impl Call<'_> {
+    /// The bytes of the keys and arguments.
+    fn len(&self) -> usize {
+        self.keys.iter().chain(self.args).map(|arg| arg.len()).sum()
+    }
+
+    fn command(&self, name: &str, script: &str) -> Cmd {
+        let mut command = Cmd::with_capacity(3 + self.keys.len() + self.args.len(), self.len() + script.len() + 16);
+        command.arg(name).arg(script).arg(self.keys.len()).arg(self.keys).arg(self.args);
+        command
+    }
+}
+
+/// How many of these calls fit into one pipeline; at least one.
+fn pipeline_len(calls: &[Call<'_>]) -> usize {
+    let bytes = calls.iter().scan(0, |bytes, call| {
+        *bytes += call.len();
+        Some(*bytes)
+    });
+    bytes.take(PIPELINE).take_while(|&bytes| bytes <= PIPELINE_BYTES).count().max(1)
+}
+
+/// The connection that a batch is sent on.
+enum Target<'a> {
+    Any,
+    Pinned(&'a mut Pinned),
+}
+
+impl Target<'_> {
+    /// Sends the commands in one round trip to each server.
+    async fn run(
+        &mut self,
+        connection: &Connection,
+        commands: impl ExactSizeIterator<Item = Cmd> + Send,
+    ) -> Vec<Result<i64, Failure>> {
+        if let (Self::Any, Some(cluster)) = (&self, connection.cluster()) {
+            return cluster.send_each(&commands.collect::<Vec<_>>()).await;
+        }
+        let count = commands.len();
+        let mut pipeline = Pipeline::with_capacity(count);
+        for command in commands {
+            pipeline.add_command(command);
+        }
+        let pipeline: &Pipeline = pipeline.ignore_errors();
+        let answers = match self {
+            Self::Any => connection.transport().pipeline::<Vec<RedisResult<i64>>>(pipeline).await,
+            Self::Pinned(pinned) => pinned.send(Request::Many(pipeline), connection.options().request_limit).await,
+        };
+        match answers {
+            Ok(answers) => {
+                let server = || if let Self::Pinned(pinned) = &self { pinned.server() } else { connection.server() };
+                let failed = |error| Failure::from(error).at(&server());
+                answers.into_iter().map(|answer| answer.map_err(failed)).collect()
+            }
+            Err(failure) => vec![Err(failure); count],
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pipeline_is_limited_in_scripts_and_in_bytes() {
+        let long = "a".repeat(PIPELINE_BYTES / 10);
+        let too_long = "a".repeat(PIPELINE_BYTES + 1);
+        for (key, expected) in [("a", PIPELINE), (&*long, 10), (&*too_long, 1)] {
+            let keys = [key];
+            assert_eq!(pipeline_len(&vec![Call { keys: &keys, args: &[] }; 1_000]), expected);
+        }
+    }
+}
