@@ -69,6 +69,9 @@
 mod connection;
 mod deprecated;
 mod error;
+#[cfg(feature = "lab")]
+#[doc(hidden)]
+pub mod lab;
 mod strategy;
 #[cfg(test)]
 mod tests;
@@ -85,13 +88,9 @@ pub use deadpool_redis;
 pub use deprecated::*;
 /// The client crate whose types the constructors of [`Connection`] take.
 pub use redis;
-#[doc(hidden)]
-pub use strategy::Scripts;
 pub use strategy::fair::Fair;
 pub use strategy::fair::options::FairOptions;
 pub use strategy::keys::key_beside;
-#[doc(hidden)]
-pub use strategy::keys::of_claim;
 pub use strategy::reentrant::{Reentrant, ReentrantOptions};
 pub use strategy::replication::MinReplicas;
 pub use strategy::token::{Token, TokenOptions, Unlock};

@@ -17,6 +17,7 @@ use std::fmt;
 /// The scripts of a strategy, or their texts.
 #[doc(hidden)]
 #[derive(Clone, Copy)]
+#[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
 pub struct Scripts<T> {
     pub acquire: T,
     pub renew: T,
@@ -25,6 +26,7 @@ pub struct Scripts<T> {
 }
 
 impl<T> Scripts<T> {
+    #[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
     pub fn map<U>(self, make: impl Fn(T) -> U) -> Scripts<U> {
         Scripts {
             acquire: make(self.acquire),

@@ -1,6 +1,6 @@
 pub(crate) mod options;
 pub(crate) mod place;
-mod queue;
+pub(crate) mod queue;
 mod tickets;
 
 use lock_core::Result;
@@ -74,21 +74,16 @@ const NAME: &str = "redis-fair";
 /// ```
 #[derive(Debug)]
 pub struct Fair {
-    queue: Queue,
+    pub(crate) queue: Queue,
 }
 
 impl Fair {
-    /// The guarantees with default options, for a user who has the rights to publish and subscribe.
-    #[doc(hidden)]
+    /// The guarantees with default options, for a user who has the rights to publish and subscribe. An instance
+    /// may differ in `wake_up` and `request_limit`.
     pub const GUARANTEES: Guarantees = Guarantees { fair: true, wake_up: WakeUp::Queue, ..Token::GUARANTEES };
 
-    /// The beginning of the channels on which locks are handed over.
-    #[doc(hidden)]
-    pub const CHANNELS: &'static str = queue::GRANTED;
-
     /// The texts of the scripts.
-    #[doc(hidden)]
-    pub const SCRIPTS: Scripts<&'static str> = Scripts {
+    pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
         acquire: concat!(include_str!("fair/queue.lua"), include_str!("fair/acquire.lua")),
         renew: Token::SCRIPTS.renew,
         release: concat!(include_str!("fair/queue.lua"), include_str!("fair/release.lua")),
@@ -151,14 +146,6 @@ impl Fair {
         }
         fair.queue.entries = entries;
         Ok(fair)
-    }
-
-    /// The same strategy with other scripts, for example one with a deliberate flaw.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_scripts(mut self, texts: Scripts<&'static str>) -> Self {
-        self.queue.scripts = texts.map(Script::new);
-        self
     }
 }
 

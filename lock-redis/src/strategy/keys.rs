@@ -40,6 +40,11 @@ pub fn key_beside(namespace: &str, key: &str) -> String {
     sibling(namespace, key)
 }
 
+/// The channel on which releases of the lock with this key are published.
+pub(crate) fn channel_of(key: &str) -> String {
+    sibling(RELEASED, key)
+}
+
 /// Joins the parts. The names of a lock are built for every request, and `format!` takes several times as long.
 pub(crate) fn joined(parts: &[&str]) -> String {
     let mut text = String::with_capacity(parts.iter().map(|part| part.len()).sum());
@@ -50,7 +55,7 @@ pub(crate) fn joined(parts: &[&str]) -> String {
 }
 
 /// The id of a claim as 32 hex digits, followed by a colon and its label if it has one.
-pub fn of_claim(claim: &Claim) -> String {
+pub(crate) fn of_claim(claim: &Claim) -> String {
     let label = claim.label.as_deref();
     let mut text = String::with_capacity(32 + label.map_or(0, |label| 1 + label.len()));
     push_hex(&mut text, claim.id.bits());

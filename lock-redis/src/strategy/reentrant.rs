@@ -63,7 +63,7 @@ pub struct Reentrant {
     connection: Connection,
     options: ReentrantOptions,
     channel: Channel,
-    scripts: Scripts<Script>,
+    pub(crate) scripts: Scripts<Script>,
 }
 
 /// Options of [`Reentrant`].
@@ -110,13 +110,12 @@ impl Default for ReentrantOptions {
 }
 
 impl Reentrant {
-    /// The guarantees with default options, for a user who has the rights to publish and subscribe.
-    #[doc(hidden)]
+    /// The guarantees with default options, for a user who has the rights to publish and subscribe. An instance
+    /// may differ in `wake_up` and `request_limit`.
     pub const GUARANTEES: Guarantees = Guarantees { reentrant: true, ..Token::GUARANTEES };
 
     /// The texts of the scripts.
-    #[doc(hidden)]
-    pub const SCRIPTS: Scripts<&'static str> = Scripts {
+    pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
         acquire: include_str!("reentrant/acquire.lua"),
         renew: include_str!("reentrant/renew.lua"),
         release: include_str!("reentrant/release.lua"),
@@ -183,13 +182,6 @@ impl Reentrant {
         probe::rehearse(&reentrant, false).await?;
         reentrant.options = options;
         Ok(reentrant)
-    }
-
-    /// The same strategy with other scripts, for example one with a deliberate flaw.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_scripts(self, texts: Scripts<&'static str>) -> Self {
-        Self { scripts: texts.map(Script::new), ..self }
     }
 
     fn ttl(&self, ttl: Duration, operation: &'static str, key: &LockKey) -> Result<Ttl> {

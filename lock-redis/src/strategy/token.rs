@@ -73,7 +73,7 @@ pub struct Token {
     options: TokenOptions,
     entries: Entries,
     channel: Channel,
-    scripts: Scripts<Script>,
+    pub(crate) scripts: Scripts<Script>,
 }
 
 /// Options of [`Token`].
@@ -177,13 +177,6 @@ impl TokenOptions {
         self.fence_outlives = duration;
         self
     }
-
-    /// The key of a lock.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn key(&self, name: &LockKey) -> String {
-        keys::joined(&[&self.prefix, name.as_str()])
-    }
 }
 
 impl Default for TokenOptions {
@@ -208,13 +201,12 @@ pub enum Unlock {
 }
 
 impl Token {
-    /// The guarantees with default options, for a user who has the rights to publish and subscribe.
-    #[doc(hidden)]
+    /// The guarantees with default options, for a user who has the rights to publish and subscribe. An instance
+    /// may differ in `fencing`, `wake_up` and `request_limit`.
     pub const GUARANTEES: Guarantees = guarantees::ONE_SERVER;
 
     /// The texts of the scripts.
-    #[doc(hidden)]
-    pub const SCRIPTS: Scripts<&'static str> = Scripts {
+    pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
         acquire: include_str!("token/acquire.lua"),
         renew: include_str!("token/renew.lua"),
         release: include_str!("token/release.lua"),
@@ -281,7 +273,7 @@ impl Token {
         if let Some(min_replicas) = &options.min_replicas {
             min_replicas.check(&connection, name).await?;
         }
-        let sample = Self::channel_of(&format!("{}probe", options.prefix));
+        let sample = keys::channel_of(&format!("{}probe", options.prefix));
         let channel = Channel::probe(&connection, &sample, name).await?;
         let scripts = if options.fencing { Self::SCRIPTS } else { Self::UNFENCED_SCRIPTS }.map(Script::new);
         if connection.options().quick_start {
@@ -293,20 +285,6 @@ impl Token {
         probe::rehearse(&token, !entries.prefix.is_empty()).await?;
         token.options.min_replicas = min_replicas;
         Ok(Self { entries, ..token })
-    }
-
-    /// The same strategy with other scripts, for example one with a deliberate flaw.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_scripts(self, texts: Scripts<&'static str>) -> Self {
-        Self { scripts: texts.map(Script::new), ..self }
-    }
-
-    /// The channel on which releases of the lock with this key are published.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn channel_of(key: &str) -> String {
-        keys::sibling(keys::RELEASED, key)
     }
 
     async fn attempt(&self, claim: &Claim, ttl: &Ttl, key: &str) -> Result<Attempt> {
@@ -347,7 +325,7 @@ impl Token {
 
     async fn unlock(&self, claim: &Claim, operation: &'static str) -> Result<Release> {
         let key = self.entries.key(&claim.key, operation)?;
-        let channel = self.channel.to_publish(Self::channel_of(&key));
+        let channel = self.channel.to_publish(keys::channel_of(&key));
         let value = keys::of_claim(claim);
         let watched: Option<Result<i64, Failure>> = match (self.options.unlock, self.connection.pool()) {
             #[cfg(feature = "deadpool")]
@@ -397,7 +375,7 @@ impl Backend for Token {
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ttl = self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let key = self.entries.key(&claim.key, "acquire")?;
-        let channel = || Self::channel_of(&key);
+        let channel = || keys::channel_of(&key);
         self.channel.wait(&self.connection, channel, stop, || self.attempt(claim, &ttl, &key)).await
     }
 
@@ -421,7 +399,7 @@ impl Backend for Token {
         let mut pipeline = redis::pipe();
         pipeline.cmd("GET").arg(&redis_key).cmd("PTTL").arg(&redis_key);
         pipeline.cmd("GET").arg(keys::sibling(keys::FENCE, &redis_key));
-        pipeline.cmd("PUBSUB").arg(self.channel.count()).arg(Self::channel_of(&redis_key));
+        pipeline.cmd("PUBSUB").arg(self.channel.count()).arg(keys::channel_of(&redis_key));
         type Replies =
             (RedisResult<Option<Vec<u8>>>, RedisResult<i64>, RedisResult<Option<u64>>, RedisResult<(String, u64)>);
         let found: Result<Replies, Failure> = self.connection.transport().pipeline(pipeline.ignore_errors()).await;
@@ -444,7 +422,7 @@ impl Backend for Token {
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
         let redis_key = self.entries.key(key, "force_release")?;
-        let channel = self.channel.to_publish(Self::channel_of(&redis_key));
+        let channel = self.channel.to_publish(keys::channel_of(&redis_key));
         let call = Call { keys: &[&redis_key], args: &[&channel, self.channel.publish()] };
         let answer = self.scripts.force_release.run(&self.connection, &call).await;
         answer

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend, Claim, Grant, Renew};
 use lock_core::{Locks, Moment, Options, Release};
-use lock_redis::{Fair, FairOptions};
+use lock_redis::{Fair, FairOptions, lab};
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire_with_retries, eventually, fixed_claim, renewed_claim, soon};
 
@@ -223,7 +223,7 @@ async fn a_late_message_of_an_earlier_hand_over_is_confirmed_first() {
     let waiter = slow.wait().await;
     let late = slow.proxy.when_pushed(push()).hold();
     // The lock is handed over for 200 ms. The waiter does not learn of it, and its requests are held back, too.
-    let requests = slow.proxy.when(script(Fair::SCRIPTS.acquire)).every_time().hold_request();
+    let requests = slow.proxy.when(script(lab::FAIR_SCRIPTS.acquire)).every_time().hold_request();
     releasing.release(&held).await;
     soon(late.seen()).await;
     let taken = other.wait().await.granted().await;

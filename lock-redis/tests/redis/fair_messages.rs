@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use futures_util::StreamExt;
 use lock_core::backend::{Backend, Claim};
-use lock_redis::{Fair, FairOptions, Scripts};
+use lock_redis::lab::{self, Scripts};
+use lock_redis::{Fair, FairOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, renewed_claim, soon};
 
@@ -74,7 +75,7 @@ async fn a_waiter_confirms_the_message_of_a_release_of_0_1_0() {
     // Without ZREM, the script fails between the message and the write.
     for right in ["+zrem", "-zrem"] {
         let (server, url) = server_for("~* &* +@all");
-        let old = fair(&url).await.with_scripts(Scripts { release: RELEASE_OF_0_1_0, ..Fair::SCRIPTS });
+        let old = lab::fair_with_scripts(fair(&url).await, Scripts { release: RELEASE_OF_0_1_0, ..lab::FAIR_SCRIPTS });
         let held = acquire(&old, &claim()).await;
         let waiter = Waiter::start(fair(&server.url()).await, claim()).await;
         server.command::<()>(&["ACL", "SETUSER", "app", right]).unwrap();

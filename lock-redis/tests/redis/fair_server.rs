@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, Renew, Stop, WakeUp};
 use lock_core::{Effect, ErrorKind, Release};
-use lock_redis::{Connection, ConnectionOptions, Fair, FairOptions};
+use lock_redis::{Connection, ConnectionOptions, Fair, FairOptions, lab};
 use lock_testkit::RedisServer;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_claim, soon};
 
@@ -40,12 +40,12 @@ impl Claim {
     /// Joins the queue, or acquires the lock. Returns the fencing token, or zero and the claim's place.
     fn join(&self, server: &RedisServer, ticket: i64) -> Vec<i64> {
         let more = ["30000", &self.life.to_string(), &ticket.to_string()];
-        self.run(server, Fair::SCRIPTS.acquire, &more)
+        self.run(server, lab::FAIR_SCRIPTS.acquire, &more)
     }
 
     /// Releases the lock, or leaves the queue. Returns whether the lock was released, and what is left to do.
     fn release(&self, server: &RedisServer) -> Vec<i64> {
-        self.run(server, Fair::SCRIPTS.release, &[])
+        self.run(server, lab::FAIR_SCRIPTS.release, &[])
     }
 
     fn run(&self, server: &RedisServer, script: &str, more: &[&str]) -> Vec<i64> {

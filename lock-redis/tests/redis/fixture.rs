@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{Lease, Locks, Options};
-use lock_redis::{
-    Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Scripts, Token, TokenOptions,
-};
+use lock_redis::lab::{self, Scripts};
+use lock_redis::{Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::TEST_LIMIT;
@@ -114,9 +113,9 @@ pub(crate) fn script(source: &str) -> Request {
 /// Matches the requests that run the scripts of this strategy.
 pub(crate) fn requests(backend: &dyn Backend) -> Scripts<Request> {
     let texts = match backend.name() {
-        "redis-reentrant" => Reentrant::SCRIPTS,
-        "redis-fair" => Fair::SCRIPTS,
-        _ => Token::SCRIPTS,
+        "redis-reentrant" => lab::REENTRANT_SCRIPTS,
+        "redis-fair" => lab::FAIR_SCRIPTS,
+        _ => lab::TOKEN_SCRIPTS,
     };
     texts.map(script)
 }

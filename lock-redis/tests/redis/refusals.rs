@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, Claim, Grant, Renew, Stop};
 use lock_core::{FencingToken, Result};
-use lock_redis::{Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_redis::{Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions, lab};
 use lock_testkit::RedisServer;
 use lock_testkit::support::{TEST_LIMIT, eventually, renewed_claim, soon};
 
@@ -101,7 +101,7 @@ async fn refuse_each_command(server: &RedisServer, backend: Arc<dyn Backend>) {
 async fn a_token_lock_survives_each_refusal() {
     let server = RedisServer::start().unwrap();
     let token = Token::from_connection(open(&server.url(), TEST_LIMIT).await, TokenOptions::new()).await.unwrap();
-    refuse_each_command(&server, Arc::new(token.with_scripts(Token::SCRIPTS.map(refusing)))).await;
+    refuse_each_command(&server, Arc::new(lab::token_with_scripts(token, lab::TOKEN_SCRIPTS.map(refusing)))).await;
 }
 
 #[tokio::test]
@@ -109,7 +109,11 @@ async fn a_reentrant_lock_survives_each_refusal() {
     let server = RedisServer::start().unwrap();
     let connection = open(&server.url(), TEST_LIMIT).await;
     let reentrant = Reentrant::from_connection(connection, ReentrantOptions::new()).await.unwrap();
-    refuse_each_command(&server, Arc::new(reentrant.with_scripts(Reentrant::SCRIPTS.map(refusing)))).await;
+    refuse_each_command(
+        &server,
+        Arc::new(lab::reentrant_with_scripts(reentrant, lab::REENTRANT_SCRIPTS.map(refusing))),
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -117,5 +121,5 @@ async fn a_fair_lock_survives_each_refusal() {
     let server = RedisServer::start().unwrap();
     let options = FairOptions::new().with_prefix("fair:").with_heartbeat(millis(200));
     let fair = Fair::from_connection(open(&server.url(), TEST_LIMIT).await, options).await.unwrap();
-    refuse_each_command(&server, Arc::new(fair.with_scripts(Fair::SCRIPTS.map(refusing)))).await;
+    refuse_each_command(&server, Arc::new(lab::fair_with_scripts(fair, lab::FAIR_SCRIPTS.map(refusing)))).await;
 }

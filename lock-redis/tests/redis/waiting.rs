@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_core::backend::wait::FLOOR;
 use lock_core::backend::{Backend, Stop, WakeUp};
 use lock_core::{Lease, Locks, Moment, Options, Release};
-use lock_redis::{Connection, ConnectionOptions, Fair, Token, TokenOptions};
+use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions, lab};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Request;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire_with_retries, eventually, fixed_claim, soon};
@@ -59,7 +59,7 @@ async fn the_end_of_a_crashed_holders_lease_is_noticed() {
 #[test]
 fn a_fair_lock_that_is_about_to_end_has_time_left() {
     let server = RedisServer::start().unwrap();
-    let mut ask = vec!["EVAL", Fair::SCRIPTS.acquire, "4", "lock", "fence", "queue", "alive"];
+    let mut ask = vec!["EVAL", lab::FAIR_SCRIPTS.acquire, "4", "lock", "fence", "queue", "alive"];
     ask.extend(["ours", "entry", "60000", "PUBLISH", "hasp-granted:", "3000", "30000", "15000", ""]);
     for _ in 0..200 {
         server.command::<()>(&["SET", "lock", "another client's", "PX", "2"]).unwrap();

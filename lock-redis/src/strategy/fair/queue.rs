@@ -20,7 +20,7 @@ use crate::strategy::token::Token;
 use crate::strategy::{answer, keys, probe};
 
 /// The beginning of the channels on which locks are handed over.
-pub(super) const GRANTED: &str = "hasp-granted";
+pub(crate) const GRANTED: &str = "hasp-granted";
 
 /// The ttl of a test lock that must not expire before its release.
 const LONG_ENOUGH: Duration = Duration::from_secs(10);

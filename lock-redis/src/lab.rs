@@ -1,0 +1,46 @@
+//! Hooks with which the fault lab breaks a strategy on purpose, and finds its requests. They may change in any release.
+
+use lock_core::LockKey;
+use lock_core::backend::Claim;
+
+pub use crate::strategy::Scripts;
+use crate::strategy::{fair, keys};
+use crate::{Fair, Reentrant, Script, Token, TokenOptions};
+
+pub const TOKEN_SCRIPTS: Scripts<&str> = Token::SCRIPTS;
+pub const REENTRANT_SCRIPTS: Scripts<&str> = Reentrant::SCRIPTS;
+pub const FAIR_SCRIPTS: Scripts<&str> = Fair::SCRIPTS;
+
+/// The beginning of the channels on which fair locks are handed over.
+pub const FAIR_CHANNELS: &str = fair::queue::GRANTED;
+
+/// The same strategy with other scripts, for example one with a deliberate flaw.
+pub fn token_with_scripts(mut token: Token, texts: Scripts<&'static str>) -> Token {
+    token.scripts = texts.map(Script::new);
+    token
+}
+
+pub fn reentrant_with_scripts(mut reentrant: Reentrant, texts: Scripts<&'static str>) -> Reentrant {
+    reentrant.scripts = texts.map(Script::new);
+    reentrant
+}
+
+pub fn fair_with_scripts(mut fair: Fair, texts: Scripts<&'static str>) -> Fair {
+    fair.queue.scripts = texts.map(Script::new);
+    fair
+}
+
+/// The key of a lock of [`Token`].
+pub fn key_of(options: &TokenOptions, name: &LockKey) -> String {
+    keys::joined(&[&options.prefix, name.as_str()])
+}
+
+/// The value that [`Token`] and [`Fair`] store for a claim.
+pub fn value_of(claim: &Claim) -> String {
+    keys::of_claim(claim)
+}
+
+/// The channel on which [`Token`] publishes the releases of the lock with this key.
+pub fn channel_of(key: &str) -> String {
+    keys::channel_of(key)
+}
