@@ -12,7 +12,7 @@ pub const REENTRANT_SCRIPTS: Scripts<&str> = Reentrant::SCRIPTS;
 pub const FAIR_SCRIPTS: Scripts<&str> = Fair::SCRIPTS;
 
 /// The beginning of the channels on which fair locks are handed over.
-pub const FAIR_CHANNELS: &str = fair::queue::GRANTED;
+pub const FAIR_CHANNELS: &str = fair::texts::GRANTED;
 
 /// The same strategy with other scripts, for example one with a deliberate flaw.
 pub fn token_with_scripts(mut token: Token, texts: Scripts<&'static str>) -> Token {

@@ -156,8 +156,8 @@ impl Transport {
         typed(self.send(Request::Many(pipeline)).await)
     }
 
-    /// Whether a request that may run twice is sent again after `failure`. A `ConnectionManager` notices only at the next
-    /// request that the server has closed an idle connection.
+    /// Whether a request that may run twice is sent again after `failure`. A `ConnectionManager` notices only at the
+    /// next request that the server has closed an idle connection.
     pub(crate) fn should_repeat(&self, failure: &Failure) -> bool {
         matches!(*self.connection, ConnectionKind::Manager(_)) && failure.is_closed()
     }

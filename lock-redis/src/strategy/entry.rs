@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use lock_core::backend::{Inspection, Renew, Renewal};
+use lock_core::backend::Inspection;
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Result};
+use redis::RedisResult;
 
-use crate::connection::{Connection, Script, Ttl, listing};
+use crate::connection::{Channel, Connection, Ttl, listing};
 use crate::error::{Failure, explain};
-use crate::strategy::replication::MinReplicas;
-use crate::strategy::{answer, keys, renewal};
+use crate::strategy::{answer, keys};
 
 /// The entries of one strategy.
 #[derive(Clone, Debug)]
@@ -70,24 +70,30 @@ impl Entries {
         explain(failure, self.strategy, operation).with_key(key)
     }
 
-    /// Renews locks with `script`, which compares the value.
-    pub(crate) async fn renew(
+    /// Reads a lock, and counts the waiters that have subscribed to its releases.
+    pub(crate) async fn inspect(
         &self,
         connection: &Connection,
-        min_replicas: Option<&MinReplicas>,
-        script: &Script,
-        batch: &[Renew<'_>],
-    ) -> Vec<Result<Renewal>> {
-        let requests = batch.iter().map(|renew| {
-            let claim = &renew.grant.claim;
-            let ttl = self.ttl(renew.ttl, "renew", &claim.key)?;
-            let key = self.key(&claim.key, "renew")?;
-            let fence = self.fence(&key).unwrap_or_default();
-            let args =
-                [keys::of_claim(claim), (*ttl.millis).to_owned(), (*ttl.fence_millis).to_owned(), renewal::last(renew)];
-            Ok(renewal::Request { claim, ttl: ttl.given, keys: [key.into(), fence.into()], args })
-        });
-        renewal::run(connection, min_replicas, script, self.strategy, requests.collect()).await
+        channel: &Channel,
+        key: &LockKey,
+    ) -> Result<Inspection> {
+        let redis_key = self.key(key, "inspect")?;
+        let mut pipeline = redis::pipe();
+        pipeline.cmd("GET").arg(&redis_key).cmd("PTTL").arg(&redis_key);
+        pipeline.cmd("GET").arg(keys::sibling(keys::FENCE, &redis_key));
+        pipeline.cmd("PUBSUB").arg(channel.count()).arg(keys::channel_of(&redis_key));
+        type Replies =
+            (RedisResult<Option<Vec<u8>>>, RedisResult<i64>, RedisResult<Option<u64>>, RedisResult<(String, u64)>);
+        let found: Result<Replies, Failure> = connection.transport().pipeline(pipeline.ignore_errors()).await;
+        let (value, remaining, token, waiters) = found.map_err(|failure| self.explain(&failure, "inspect", key))?;
+        let value =
+            value.map_err(|error| self.explain(&Failure::from(error).at(&connection.server()), "inspect", key))?;
+        // Without fencing tokens, the last one is that of another client.
+        let token = token.ok().flatten().filter(|_| self.fence_outlives.is_some());
+        let entry = Found { value, remaining: remaining.ok(), token };
+        // Waiters that poll cannot be counted.
+        let waiters = waiters.ok().filter(|_| channel.pushes()).map(|(_, waiters)| waiters);
+        Ok(entry.inspection(waiters))
     }
 
     /// The names of the held locks that begin with `prefix`.

@@ -1,23 +1,32 @@
+//! [`Fair`], its constructors and its inspection. The algorithm is in [`queue`].
+
 pub(crate) mod options;
 pub(crate) mod place;
-pub(crate) mod queue;
-mod tickets;
+mod queue;
+pub(crate) mod texts;
+pub(crate) mod tickets;
 
-use lock_core::Result;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
 use lock_core::backend::{
     Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{LockKey, Release};
+use lock_core::{Lease, LockKey, Owner, Release, Result};
 
 use self::options::FairOptions;
 use self::queue::Queue;
-use crate::connection::{Channel, Connection, Script};
-use crate::strategy::Scripts;
-use crate::strategy::entry::Entries;
-use crate::strategy::probe;
+use self::texts::Texts;
+use self::tickets::Tickets;
+use crate::connection::{Call, Channel, Connection, Script};
+use crate::strategy::entry::{Entries, Found};
 use crate::strategy::token::Token;
+use crate::strategy::{Scripts, keys, probe};
 
 const NAME: &str = "redis-fair";
+
+/// The ttl of a test lock that must not expire before its release.
+const LONG_ENOUGH: Duration = Duration::from_secs(10);
 
 /// A lock whose waiters are served in the order of their arrival. A release hands the lock over to the next waiter.
 ///
@@ -75,6 +84,7 @@ const NAME: &str = "redis-fair";
 #[derive(Debug)]
 pub struct Fair {
     pub(crate) queue: Queue,
+    inspect: Script,
 }
 
 impl Fair {
@@ -133,19 +143,44 @@ impl Fair {
     pub async fn from_connection(connection: Connection, options: FairOptions) -> Result<Self> {
         options.check(NAME)?;
         let entries = Entries::new(NAME, &options.prefix, Some(options.fence_outlives))?;
-        let channel = Channel::probe(&connection, &Queue::sample_channel(&connection, &entries), NAME).await?;
+        let sample = texts::channels(&connection, &format!("{}probe", entries.prefix)) + "probe";
+        let channel = Channel::probe(&connection, &sample, NAME).await?;
         // A lock is kept for the pickup ttl until its next holder asks for it.
         let channel = channel.with_longest_poll_interval(options.pickup_ttl() / 2);
         let is_quick = connection.options().quick_start;
-        let scripts = Self::SCRIPTS.map(Script::new);
-        let mut fair = Self { queue: Queue::new(connection, entries.of_test_lock(), channel, scripts, options) };
+        let queue = Queue {
+            connection,
+            entries: entries.of_test_lock(),
+            channel,
+            scripts: Self::SCRIPTS.map(Script::new),
+            release_alone: Script::new(Token::SCRIPTS.release),
+            life: options.life().as_millis().to_string(),
+            pickup_ttl: options.pickup_ttl().as_millis().to_string(),
+            options,
+            client: format!("{:016x}", Owner::random().bits() >> 64),
+            tickets: Tickets::default(),
+        };
+        let mut fair = Self { queue, inspect: Script::new(include_str!("fair/inspect.lua")) };
         if !is_quick {
             let is_prefixed = !entries.prefix.is_empty();
             probe::rehearse(&fair, is_prefixed).await?;
-            fair.queue.rehearse().await.or_else(|error| probe::passed(error, is_prefixed))?;
+            fair.rehearse_waiting().await.or_else(|error| probe::passed(error, is_prefixed))?;
         }
         fair.queue.entries = entries;
         Ok(fair)
+    }
+
+    /// Lets a claim wait for a test lock and acquire it. So a missing right or command is reported now, and not when a
+    /// real lock is busy.
+    async fn rehearse_waiting(&self) -> Result<()> {
+        let holder = probe::claim(LONG_ENOUGH);
+        let next = Claim::new(holder.key.clone(), Owner::random(), holder.lease);
+        let (texts, ticket) = (Texts::new(&self.queue, &next, "acquire")?, AtomicU64::new(0));
+        self.queue.try_acquire(&holder).await?;
+        self.queue.ask(&next, &texts, Some(&ticket)).await?;
+        self.queue.release(&holder, "release").await?;
+        self.queue.ask(&next, &texts, Some(&ticket)).await?;
+        self.queue.release(&next, "release").await.map(drop)
     }
 }
 
@@ -170,7 +205,7 @@ impl Backend for Fair {
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        self.queue.entries.renew(&self.queue.connection, None, &self.queue.scripts.renew, batch).await
+        self.queue.renew(batch).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
@@ -184,7 +219,12 @@ impl Backend for Fair {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        self.queue.inspect(key).await
+        let lock = self.queue.entries.key(key, "inspect")?;
+        let keys = [&*lock, &keys::sibling(keys::FENCE, &lock), &keys::sibling(keys::ALIVE, &lock)];
+        let found = self.inspect.run(&self.queue.connection, &Call { keys: &keys, args: &[] }).await;
+        let (value, remaining, token, waiters) =
+            found.map_err(|failure| self.queue.entries.explain(&failure, "inspect", key))?;
+        Ok(Found { value, remaining: Some(remaining), token }.inspection(Some(waiters)))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
@@ -192,7 +232,10 @@ impl Backend for Fair {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        self.queue.force_release(key).await
+        // A claim that does not exist, because the scripts also name the claim that they are for.
+        let nobody = Claim::new(key.clone(), Owner::random(), Lease::default());
+        let texts = Texts::new(&self.queue, &nobody, "force_release")?;
+        self.queue.released(self.queue.free(&self.queue.scripts.force_release, &texts).await, "force_release", key)
     }
 
     async fn close(&self) -> Result<()> {

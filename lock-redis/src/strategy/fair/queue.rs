@@ -1,61 +1,52 @@
-//! The requests about the queue of a fair lock, and the wait in it.
+//! The fair lock: the lock of [`Token`](crate::Token), with a queue of waiters in Redis. Redisson's `RFairLock` has
+//! such a queue, too; here the release also reserves the lock for the next waiter. All scripts begin with `queue.lua`.
+//!
+//! 1. **Acquire** (`acquire.lua`): take the lock if it is free and nobody waits. Otherwise subscribe to the client's
+//!    channel, and then join the queue with a ticket.
+//! 2. **Wait**: repeat that request at each heartbeat, to show that the waiter is alive, and after each message. If the
+//!    lock is reserved for the claim, the request confirms the hand-over, and the lease counts from it.
+//! 3. **Renew** as `Token` does.
+//! 4. **Release** (`release.lua`): delete the key if it has the claim's value. In the same step reserve the lock for
+//!    the first live waiter, with a short ttl, and send it a message. A waiter that gives up leaves by this script.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use lock_core::backend::wait::{Attempt, WakeSource};
-use lock_core::backend::{Claim, Grant, Inspection, Stop};
-use lock_core::{Effect, FencingToken, Lease, LockKey, Moment, Owner, Release, Result};
+use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop};
+use lock_core::{Effect, FencingToken, LockKey, Moment, Release, Result};
 use redis::RedisError;
 
+use super::NAME;
 use super::options::FairOptions;
 use super::place::Place;
+use super::texts::Texts;
 use super::tickets::Tickets;
 use crate::connection::subscriber::Subscriber;
-use crate::connection::{Call, Channel, Connection, Script, Ttl};
+use crate::connection::{Call, Channel, Connection, Script};
 use crate::error::Failure;
-use crate::strategy::Scripts;
-use crate::strategy::entry::{Entries, Found};
-use crate::strategy::token::Token;
-use crate::strategy::{answer, keys, probe};
-
-/// The beginning of the channels on which locks are handed over.
-pub(crate) const GRANTED: &str = "hasp-granted";
-
-/// The ttl of a test lock that must not expire before its release.
-const LONG_ENOUGH: Duration = Duration::from_secs(10);
+use crate::strategy::entry::Entries;
+use crate::strategy::{Scripts, answer, renewal};
 
 /// The queues that one client uses.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    pub(crate) connection: Connection,
-    pub(crate) entries: Entries,
-    pub(crate) channel: Channel,
+    pub(super) connection: Connection,
+    pub(super) entries: Entries,
+    pub(super) channel: Channel,
     pub(crate) scripts: Scripts<Script>,
     /// Releases the lock without a look at the queue.
-    release_alone: Script,
-    inspect: Script,
-    options: FairOptions,
+    pub(super) release_alone: Script,
+    pub(super) options: FairOptions,
     /// How long a waiter counts as alive after a request, and the ttl of a lock that is handed over, in milliseconds.
-    life: String,
-    pickup_ttl: String,
+    pub(super) life: String,
+    pub(super) pickup_ttl: String,
     /// Names the channel of this client: 64 random bits in hex.
-    client: String,
-    tickets: Tickets,
-}
-
-/// The keys and arguments in the requests of one claim. They stay the same for all its requests.
-struct Texts {
-    /// The lock, its fence, the queue, and the ends of the waiters' lives.
-    keys: [String; 4],
-    /// The value of the claim; its entry in the queue; the ttl of the fence; PUBLISH or SPUBLISH; the beginning of the
-    /// waiters' channels; the ttl of a lock that is handed over.
-    args: [String; 6],
-    ttl: Ttl,
+    pub(super) client: String,
+    pub(super) tickets: Tickets,
 }
 
 /// The answer to an acquiring request.
-enum Answer {
+pub(super) enum Answer {
     Granted(Grant),
     Waiting(Place),
 }
@@ -66,55 +57,15 @@ const MORE: i64 = 1;
 const REFUSED: i64 = 2;
 
 impl Queue {
-    pub(crate) fn new(
-        connection: Connection,
-        entries: Entries,
-        channel: Channel,
-        scripts: Scripts<Script>,
-        options: FairOptions,
-    ) -> Self {
-        Self {
-            connection,
-            entries,
-            channel,
-            scripts,
-            release_alone: Script::new(Token::SCRIPTS.release),
-            inspect: Script::new(include_str!("inspect.lua")),
-            life: options.life().as_millis().to_string(),
-            pickup_ttl: options.pickup_ttl().as_millis().to_string(),
-            options,
-            client: format!("{:016x}", Owner::random().bits() >> 64),
-            tickets: Tickets::default(),
-        }
-    }
-
-    /// A channel with the same kind of name as those of the waiters.
-    pub(crate) fn sample_channel(connection: &Connection, entries: &Entries) -> String {
-        channels(connection, &format!("{}probe", entries.prefix)) + "probe"
-    }
-
-    /// Lets a claim wait for a test lock and acquire it. So a missing right or command is reported now, and not when a
-    /// real lock is busy.
-    pub(crate) async fn rehearse(&self) -> Result<()> {
-        let holder = probe::claim(LONG_ENOUGH);
-        let next = Claim::new(holder.key.clone(), Owner::random(), holder.lease);
-        let (texts, ticket) = (self.texts(&next, "acquire")?, AtomicU64::new(0));
-        self.try_acquire(&holder).await?;
-        self.ask(&next, &texts, Some(&ticket)).await?;
-        self.release(&holder, "release").await?;
-        self.ask(&next, &texts, Some(&ticket)).await?;
-        self.release(&next, "release").await.map(drop)
-    }
-
     /// Asks for the lock without waiting.
-    pub(crate) async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        let texts = self.texts(claim, "acquire")?;
+    pub(super) async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        let texts = Texts::new(self, claim, "acquire")?;
         Ok(answer::granted(self.attempt(claim, &texts, None).await?))
     }
 
     /// Waits in the queue. Returns `None` after `stop`, and has left the queue by then.
-    pub(crate) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        let texts = self.texts(claim, "acquire")?;
+    pub(super) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        let texts = Texts::new(self, claim, "acquire")?;
         // Zero until the server has given a ticket.
         let ticket = AtomicU64::new(self.tickets.take(claim.id.bits()));
         let waited = match self.connection.subscriber().filter(|_| self.channel.pushes()) {
@@ -145,7 +96,7 @@ impl Queue {
         subscriber: Subscriber<'_>,
         ticket: &AtomicU64,
     ) -> Result<Option<Grant>> {
-        let channel = keys::joined(&[&texts.args[4], &self.client]);
+        let channel = texts.channel_of(&self.client);
         let subscription = match subscriber.subscriptions.rejoin(|| channel.clone()) {
             Some(subscription) => subscription,
             None => {
@@ -214,7 +165,7 @@ impl Queue {
     }
 
     /// Sends an acquiring request. With a ticket the claim joins the queue, or stays in it.
-    async fn ask(&self, claim: &Claim, texts: &Texts, ticket: Option<&AtomicU64>) -> Result<Answer> {
+    pub(super) async fn ask(&self, claim: &Claim, texts: &Texts, ticket: Option<&AtomicU64>) -> Result<Answer> {
         let ticket_text = ticket.map(|ticket| ticket.load(Ordering::Relaxed).to_string()).unwrap_or_default();
         let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
         let (ttl, life) = (&*texts.ttl.millis, &*self.life);
@@ -243,10 +194,16 @@ impl Queue {
         }
     }
 
+    /// Renews all leases that are due. Their scripts share a round trip.
+    pub(super) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let requests = batch.iter().map(|renew| renewal::Request::of_entry(&self.entries, renew)).collect();
+        renewal::run(&self.connection, None, &self.scripts.renew, NAME, requests).await
+    }
+
     /// Releases the lock if the claim holds it, and removes the claim from the queue. Hands the lock over if it is free
     /// then.
-    pub(crate) async fn release(&self, claim: &Claim, operation: &'static str) -> Result<Release> {
-        let texts = self.texts(claim, operation)?;
+    pub(super) async fn release(&self, claim: &Claim, operation: &'static str) -> Result<Release> {
+        let texts = Texts::new(self, claim, operation)?;
         let freed = match self.free(&self.scripts.release, &texts).await {
             // While a cluster moves the keys of a lock to another node, it may refuse requests with several of them. The
             // waiters then find the free lock by themselves.
@@ -259,22 +216,19 @@ impl Queue {
         self.released(freed, operation, &claim.key)
     }
 
-    /// Releases the lock, whichever claim holds it, and hands it over.
-    pub(crate) async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        // A claim that does not exist, because the scripts also name the claim that they are for.
-        let nobody = Claim::new(key.clone(), Owner::random(), Lease::default());
-        let texts = self.texts(&nobody, "force_release")?;
-        self.released(self.free(&self.scripts.force_release, &texts).await, "force_release", key)
-    }
-
-    fn released(&self, freed: Result<i64, Failure>, operation: &'static str, key: &LockKey) -> Result<Release> {
+    pub(super) fn released(
+        &self,
+        freed: Result<i64, Failure>,
+        operation: &'static str,
+        key: &LockKey,
+    ) -> Result<Release> {
         let answer = freed.map_err(|failure| self.entries.explain(&failure, operation, key))?;
         Ok(self.channel.released(answer))
     }
 
     /// Runs a script that releases the lock. Returns 0 if the lock was not released, 1 if it was, and 2 if also the server
     /// refused the message to the next waiter.
-    async fn free(&self, script: &Script, texts: &Texts) -> Result<i64, Failure> {
+    pub(super) async fn free(&self, script: &Script, texts: &Texts) -> Result<i64, Failure> {
         let (keys, args) = (texts.keys.each_ref().map(|key| &**key), texts.args.each_ref().map(|arg| &**arg));
         let call = Call { keys: &keys, args: &args };
         let (released, mut left): (i64, i64) = script.run(&self.connection, &call).await?;
@@ -291,38 +245,4 @@ impl Queue {
         }
         Ok(if released == 1 && left == REFUSED { 2 } else { released })
     }
-
-    pub(crate) async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        let lock = self.entries.key(key, "inspect")?;
-        let keys = [&*lock, &keys::sibling(keys::FENCE, &lock), &keys::sibling(keys::ALIVE, &lock)];
-        let found = self.inspect.run(&self.connection, &Call { keys: &keys, args: &[] }).await;
-        let (value, remaining, token, waiters) =
-            found.map_err(|failure| self.entries.explain(&failure, "inspect", key))?;
-        Ok(Found { value, remaining: Some(remaining), token }.inspection(Some(waiters)))
-    }
-
-    fn texts(&self, claim: &Claim, operation: &'static str) -> Result<Texts> {
-        let ttl = self.entries.ttl(claim.lease.ttl(), operation, &claim.key)?;
-        let key = self.entries.key(&claim.key, operation)?;
-        let value = keys::of_claim(claim);
-        let (id, label) = value.split_at(32);
-        let wake_up = if self.channel.pushes() { "push" } else { "poll" };
-        let entry = keys::joined(&["1:", wake_up, ":", id, ":", &self.client, ":", &ttl.millis, label]);
-        let [fence, queue, alive] = [keys::FENCE, keys::QUEUE, keys::ALIVE].map(|name| keys::sibling(name, &key));
-        let publish = self.channel.to_publish(self.channel.publish().to_owned());
-        let args = [
-            value,
-            entry,
-            (*ttl.fence_millis).to_owned(),
-            publish,
-            channels(&self.connection, &key),
-            self.pickup_ttl.clone(),
-        ];
-        Ok(Texts { keys: [key, fence, queue, alive], args, ttl })
-    }
-}
-
-/// The beginning of the names of the waiters' channels. In a cluster, a message must have the slot of its lock.
-fn channels(connection: &Connection, key: &str) -> String {
-    if connection.cluster().is_some() { keys::sibling(GRANTED, key) + ":" } else { format!("{GRANTED}:") }
 }

@@ -1,0 +1,139 @@
+//! The keys, the fields and the channel of a lock in Redisson's format, and how they are read back.
+
+use lock_core::backend::{Claim, Inspection};
+use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Result};
+use redis::{Pipeline, RedisResult};
+
+use super::{NAME, explain_key};
+use crate::connection::{Channel, Connection, listing};
+use crate::error::{Failure, explain};
+use crate::strategy::{answer, keys};
+
+/// The prefix of Redisson's channel for a plain lock.
+pub(super) const CHANNEL: &str = "redisson_lock__channel";
+
+/// The fields of claims begin with this.
+const CLAIM: &str = "claim:";
+
+/// The names of the additional keys and the channel of a lock.
+pub(crate) struct Names {
+    pub(crate) fence: String,
+    pub(crate) channel: String,
+}
+
+impl Names {
+    pub(crate) fn new(key: &LockKey, operation: &'static str) -> Result<Self> {
+        let channel = keys::redisson(CHANNEL, key.as_str());
+        let problem = if let Some(namespace) = keys::reserved(key.as_str()) {
+            format!("keys that begin with `{namespace}:` are reserved; use another name")
+        } else if keys::slot(&channel) != keys::slot(key.as_str()) {
+            let message = "Redisson would put the keys of this lock into different cluster slots";
+            format!("{message}; use a name without braces, or `Token`")
+        } else {
+            return Ok(Self { fence: keys::sibling(keys::FENCE, key.as_str()), channel });
+        };
+        Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, problem).with_key(key))
+    }
+}
+
+/// The field of the owner, in Redisson's format: the uuid of a client, and the number of a thread.
+pub(crate) fn owner(claim: &Claim) -> String {
+    let mut hex = String::with_capacity(32);
+    keys::push_hex(&mut hex, claim.owner.bits());
+    keys::joined(&[&hex[..8], "-", &hex[8..12], "-", &hex[12..16], "-", &hex[16..20], "-", &hex[20..], ":1"])
+}
+
+/// The field of the claim.
+pub(crate) fn id(claim: &Claim) -> String {
+    let mut id = String::with_capacity(CLAIM.len() + 32);
+    id.push_str(CLAIM);
+    keys::push_hex(&mut id, claim.id.bits());
+    id
+}
+
+pub(crate) fn label(claim: &Claim) -> &str {
+    claim.label.as_deref().unwrap_or_default()
+}
+
+pub(super) async fn inspect(connection: &Connection, channel: &Channel, key: &LockKey) -> Result<Inspection> {
+    let names = Names::new(key, "inspect")?;
+    let mut pipeline = redis::pipe();
+    pipeline.cmd("HGETALL").arg(key.as_str()).cmd("PTTL").arg(key.as_str());
+    pipeline.cmd("GET").arg(&names.fence).cmd("PUBSUB").arg(channel.count()).arg(&names.channel);
+    type Found =
+        (RedisResult<Vec<(String, String)>>, RedisResult<i64>, RedisResult<Option<u64>>, RedisResult<(String, u64)>);
+    let found: Result<Found, Failure> = connection.transport().pipeline(pipeline.ignore_errors()).await;
+    let (fields, remaining, token, waiters) = found.map_err(|failure| explain_key(&failure, "inspect", key))?;
+    let mut inspection = Inspection::default();
+    // Waiters that poll cannot be counted.
+    inspection.waiters = waiters.ok().filter(|_| channel.pushes()).map(|(_, waiters)| waiters);
+    let fields = fields.map_err(|error| explain_key(&Failure::from(error).at(&connection.server()), "inspect", key))?;
+    if fields.is_empty() {
+        return Ok(inspection);
+    }
+    inspection.held = true;
+    inspection.remaining = remaining.ok().and_then(answer::remaining);
+    for (field, value) in fields {
+        if field.starts_with(CLAIM) {
+            inspection.label = Some(value).filter(|label| !label.is_empty());
+            inspection.fencing_token = token.as_ref().ok().copied().flatten().map(FencingToken::new);
+        } else {
+            inspection.holder = Some(field);
+        }
+    }
+    // Without a claim the holder uses Redisson, and the last fencing token is not its own.
+    Ok(inspection)
+}
+
+/// The held locks that have a fence.
+pub(super) async fn list(connection: &Connection, prefix: &str) -> Result<Vec<LockKey>> {
+    let explain = |failure| explain(&failure, NAME, "list");
+    let fences = format!("{}:{{", keys::FENCE);
+    let found = listing::strings(connection.transport(), &fences).await.map_err(explain)?;
+    let names: Vec<_> = found
+        .iter()
+        .filter_map(|fence| keys::of_sibling(keys::FENCE, fence).filter(|name| name.starts_with(prefix)))
+        .filter_map(|name| LockKey::new(name).ok())
+        .collect();
+    let mut held = Vec::new();
+    // A fence outlives its lock. Locks of other strategies are no hashes.
+    for names in names.chunks(256) {
+        let mut pipeline = Pipeline::with_capacity(names.len());
+        for name in names {
+            pipeline.cmd("TYPE").arg(name.as_str());
+        }
+        let types: Vec<String> = connection.transport().pipeline(&pipeline).await.map_err(explain)?;
+        held.extend(names.iter().zip(types).filter(|(_, kind)| kind == "hash").map(|(name, _)| name.clone()));
+    }
+    Ok(held)
+}
+
+#[cfg(test)]
+mod tests {
+    use lock_core::{Lease, Owner};
+
+    use super::*;
+
+    #[test]
+    fn the_names_agree_with_redisson() {
+        for (key, channel) in [
+            ("orders/42", "redisson_lock__channel:{orders/42}"),
+            ("loc{ks}:e", "redisson_lock__channel:loc{ks}:e"),
+            ("{a}}", "redisson_lock__channel:{a}}"),
+        ] {
+            assert_eq!(Names::new(&LockKey::new(key).unwrap(), "acquire").unwrap().channel, channel);
+        }
+        let owner_id = Owner::from_bits(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef);
+        let claim = Claim::new(LockKey::new("a").unwrap(), owner_id, Lease::default());
+        assert_eq!(owner(&claim), "01234567-89ab-cdef-0123-456789abcdef:1");
+    }
+
+    #[test]
+    fn names_whose_keys_would_have_different_slots_are_refused() {
+        for key in ["a{", "a}b", "{", "}", "{}a", "a}{b"] {
+            let error = Names::new(&LockKey::new(key).unwrap(), "acquire").map(|_| ()).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::InvalidInput, "{key}");
+            assert!(error.to_string().contains("cluster slots"), "{error}");
+        }
+    }
+}
