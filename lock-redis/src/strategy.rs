@@ -1,7 +1,7 @@
 //! The strategies, and what they share: the names of keys, the renewal, the wait for replicas and the test lock.
 
 mod answer;
-mod entry;
+pub(crate) mod entry;
 pub(crate) mod fair;
 pub(crate) mod keys;
 mod probe;

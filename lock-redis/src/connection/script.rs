@@ -29,8 +29,8 @@ impl Script {
         Self { source, digest: redis::Script::new(source).get_hash().to_owned() }
     }
 
-    /// Runs the script by its digest. If the server does not have the script, it has not run, and is sent again as text.
-    /// After a quick start the server may not have it, so the text is sent at once.
+    /// Runs the script by its digest. If the server does not have the script, it has not run, and is sent again as
+    /// text. After a quick start the server may not have it, so the text is sent at once.
     pub(crate) async fn run<T: FromRedisValue + Send>(
         &self,
         connection: &Connection,
@@ -159,7 +159,7 @@ impl Script {
 
     /// The commands that were refused inside the script, and their key. Servers before 7.2 report only the line number.
     /// Without a line number it was the first `redis.pcall` on a key, whose error the script returns.
-    fn step(&self, call: &Call<'_>, message: &str) -> Option<String> {
+    pub(crate) fn step(&self, call: &Call<'_>, message: &str) -> Option<String> {
         let number =
             message.split_once("user_script:").map(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
         let line = match number {

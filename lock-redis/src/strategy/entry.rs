@@ -104,9 +104,12 @@ impl Entries {
         }
         let found = listing::strings(connection.transport(), &format!("{}{prefix}", self.prefix)).await;
         let found = found.map_err(|failure| explain(&failure, self.strategy, "list"))?;
-        let locks = found.iter().filter(|key| keys::reserved(key).is_none());
-        // A key without a valid lock name is not one of our locks.
-        Ok(locks.filter_map(|key| LockKey::new(key.strip_prefix(&self.prefix)?).ok()).collect())
+        Ok(found.iter().filter_map(|key| self.name_of(key)).collect())
+    }
+
+    /// The name of the lock that has this key. A key without a valid lock name is not one of our locks.
+    pub(crate) fn name_of(&self, key: &str) -> Option<LockKey> {
+        LockKey::new(key.strip_prefix(&self.prefix).filter(|_| keys::reserved(key).is_none())?).ok()
     }
 }
 

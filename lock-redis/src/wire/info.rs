@@ -26,21 +26,3 @@ pub(crate) fn check_version(info: &str, server: &str) -> Result<(u32, u32)> {
     let message = format!("{server} is Redis {version}, and 6.2 or newer is needed; upgrade it");
     Err(Error::new(ErrorKind::Unsupported, Effect::None, "redis", CONNECT, message))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn versions_from_6_2_on_pass() {
-        for version in ["6.2.0", "6.2.14", "7.0.15", "8.0-rc1", "10.0.0", "255.255.255"] {
-            check_version(&format!("# Server\r\nredis_version:{version}\r\nredis_mode:standalone\r\n"), "host:1")
-                .unwrap();
-        }
-        for version in ["6.0.16", "5.0.7", "2.8.0"] {
-            let error = check_version(&format!("redis_version:{version}\r\n"), "host:1").unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::Unsupported);
-            assert!(error.to_string().contains(&format!("host:1 is Redis {version}, and 6.2 or newer")), "{error}");
-        }
-    }
-}

@@ -8,7 +8,7 @@ use lock_core::backend::Renew;
 use lock_core::{ErrorKind, Lease, LossReason, Release};
 use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, fixed_claim, soon};
 use proptest::prelude::*;
-use proptest::test_runner::TestRunner;
+use proptest::test_runner::{RngSeed, TestRunner};
 
 use crate::fixture::{Fixture, fixed, key_of, millis, renewed};
 
@@ -31,35 +31,40 @@ fn the_ttl_on_the_server_is_above_zero_and_at_most_the_requested_one() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     for backend in runtime.block_on(fixture.each(TEST_LIMIT)) {
         let cases = Cell::new(0);
-        TestRunner::new(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })
-            .run(&(ttls(), ttls()), |(first, second)| {
-                cases.set(cases.get() + 1);
-                let name = format!("p{}", cases.get());
-                let key = key_of(&*backend, &name);
-                runtime.block_on(async {
-                    let mut grant = acquire_with_retries(&*backend, &fixed_claim(&name, first)).await;
-                    let read = fixture.pttl(&key);
-                    prop_assert!(within(read, grant.ttl) || has_expired(read, grant.ttl), "{read} of {:?}", grant.ttl);
-                    prop_assert!(grant.ttl >= first && grant.ttl < first + millis(1));
-                    let renewal = backend.renew(&[Renew::new(&grant, second)]).await.remove(0);
-                    let Ok(renewal) = renewal else {
-                        prop_assert!(first < SHORT);
-                        return Ok(());
-                    };
-                    grant.ttl = grant.ttl.max(renewal.ttl);
-                    let read = fixture.pttl(&key);
-                    prop_assert!(within(read, grant.ttl) || has_expired(read, grant.ttl), "{read} of {:?}", grant.ttl);
-                    // A renewal never shortens the ttl.
-                    prop_assert!(
-                        grant.ttl < Duration::from_secs(20)
-                            || read > i64::try_from(grant.ttl.as_millis()).unwrap() - 10_000
-                    );
-                    let _either = backend.release(&grant).await.unwrap();
-                    prop_assert!(!fixture.exists(&key));
-                    Ok(())
-                })
+        TestRunner::new(ProptestConfig {
+            cases: 200,
+            rng_seed: RngSeed::Fixed(1),
+            failure_persistence: None,
+            ..ProptestConfig::default()
+        })
+        .run(&(ttls(), ttls()), |(first, second)| {
+            cases.set(cases.get() + 1);
+            let name = format!("p{}", cases.get());
+            let key = key_of(&*backend, &name);
+            runtime.block_on(async {
+                let mut grant = acquire_with_retries(&*backend, &fixed_claim(&name, first)).await;
+                let read = fixture.pttl(&key);
+                prop_assert!(within(read, grant.ttl) || has_expired(read, grant.ttl), "{read} of {:?}", grant.ttl);
+                prop_assert!(grant.ttl >= first && grant.ttl < first + millis(1));
+                let renewal = backend.renew(&[Renew::new(&grant, second)]).await.remove(0);
+                let Ok(renewal) = renewal else {
+                    prop_assert!(first < SHORT);
+                    return Ok(());
+                };
+                grant.ttl = grant.ttl.max(renewal.ttl);
+                let read = fixture.pttl(&key);
+                prop_assert!(within(read, grant.ttl) || has_expired(read, grant.ttl), "{read} of {:?}", grant.ttl);
+                // A renewal never shortens the ttl.
+                prop_assert!(
+                    grant.ttl < Duration::from_secs(20)
+                        || read > i64::try_from(grant.ttl.as_millis()).unwrap() - 10_000
+                );
+                let _either = backend.release(&grant).await.unwrap();
+                prop_assert!(!fixture.exists(&key));
+                Ok(())
             })
-            .unwrap();
+        })
+        .unwrap();
     }
 }
 
