@@ -13,6 +13,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 /// use lock_testkit::{Certificates, RedisServer};
 ///
 /// let certificates = Certificates::new()?;
+/// # use rustls as _;
 /// let server = RedisServer::builder().tls(certificates.server(), certificates.key()).start()?;
 ///
 /// let trusted = redis::TlsCertificates { client_tls: None, root_cert: Some(certificates.authority().into()) };
