@@ -3,7 +3,7 @@
 use futures_util::FutureExt;
 use lock_core::backend::{Grant, async_trait};
 use lock_core::{Release, Result};
-use lock_redis::TokenOptions;
+use lock_redis::{TokenOptions, lab};
 use lock_stores::flawed::{Flaw, SharedBackend, failed, flawed};
 use redis::AsyncConnectionConfig;
 use redis::aio::MultiplexedConnection;
@@ -59,12 +59,12 @@ impl SharedWatch {
     /// Sends the commands that `lock_redis` sends on a separate connection for each release. Returns the reply to EXEC,
     /// or none if the lock belongs to another claim.
     async fn delete(&self, grant: &Grant) -> Result<Option<Option<(i64,)>>> {
-        let key = TokenOptions::new().key(&grant.claim.key);
+        let key = lab::key_of(&TokenOptions::new(), &grant.claim.key);
         let error = |error: redis::RedisError| failed("release", error);
         let mut watch = redis::pipe();
         watch.cmd("WATCH").arg(&key).ignore().cmd("GET").arg(&key);
         let (found,): (Option<String>,) = watch.query_async(&mut self.redis.clone()).await.map_err(error)?;
-        if found.is_none_or(|found| found != lock_redis::of_claim(&grant.claim)) {
+        if found.is_none_or(|found| found != lab::value_of(&grant.claim)) {
             redis::cmd("UNWATCH").exec_async(&mut self.redis.clone()).await.map_err(error)?;
             return Ok(None);
         }

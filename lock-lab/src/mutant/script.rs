@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use lock_core::Result;
-use lock_redis::{Fair, FairOptions, Reentrant, Scripts, Token};
+use lock_redis::lab::{self, Scripts};
+use lock_redis::{Fair, FairOptions, Reentrant, Token};
 use lock_stores::flawed::{SharedBackend, failed};
 use lock_stores::redis::connect;
 
@@ -17,9 +18,9 @@ pub(super) struct Scripted {
     texts: Scripts<&'static str>,
 }
 
-pub(super) const TOKEN: Scripted = Scripted { kind: Kind::Token, texts: Token::SCRIPTS };
-pub(super) const REENTRANT: Scripted = Scripted { kind: Kind::Reentrant, texts: Reentrant::SCRIPTS };
-pub(super) const FAIR: Scripted = Scripted { kind: Kind::Fair, texts: Fair::SCRIPTS };
+pub(super) const TOKEN: Scripted = Scripted { kind: Kind::Token, texts: lab::TOKEN_SCRIPTS };
+pub(super) const REENTRANT: Scripted = Scripted { kind: Kind::Reentrant, texts: lab::REENTRANT_SCRIPTS };
+pub(super) const FAIR: Scripted = Scripted { kind: Kind::Fair, texts: lab::FAIR_SCRIPTS };
 
 impl Scripted {
     pub(super) fn with_acquire(mut self, line: &str, changed: &str) -> Self {
@@ -48,11 +49,17 @@ impl Scripted {
         loaded.map_err(|error| failed("connect", error))?;
         let redis = connect::connection(endpoint).await?;
         Ok(match self.kind {
-            Kind::Reentrant => Arc::new(
-                Reentrant::from_connection(redis, connect::reentrant(endpoint)).await?.with_scripts(self.texts),
-            ),
-            Kind::Fair => Arc::new(Fair::from_connection(redis, FairOptions::new()).await?.with_scripts(self.texts)),
-            _ => Arc::new(Token::from_connection(redis, connect::token(endpoint)).await?.with_scripts(self.texts)),
+            Kind::Reentrant => Arc::new(lab::reentrant_with_scripts(
+                Reentrant::from_connection(redis, connect::reentrant(endpoint)).await?,
+                self.texts,
+            )),
+            Kind::Fair => {
+                Arc::new(lab::fair_with_scripts(Fair::from_connection(redis, FairOptions::new()).await?, self.texts))
+            }
+            _ => Arc::new(lab::token_with_scripts(
+                Token::from_connection(redis, connect::token(endpoint)).await?,
+                self.texts,
+            )),
         })
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use lock_core::Result;
 use lock_core::backend::{Backend, Claim, Grant, Stop, async_trait};
-use lock_redis::{Token, TokenOptions};
+use lock_redis::{TokenOptions, lab};
 use lock_stores::flawed::{Flaw, SharedBackend, failed, flawed};
 use redis::{AsyncConnectionConfig, Client, PushInfo, PushKind};
 use tokio::sync::Notify;
@@ -66,7 +66,7 @@ impl Flaw for Waiter {
         });
         let connected = self.redis.get_multiplexed_async_connection_with_config(&config).await;
         let mut redis = connected.map_err(|error| failed("acquire", error))?;
-        let channel = Token::channel_of(&TokenOptions::new().key(&claim.key));
+        let channel = lab::channel_of(&lab::key_of(&TokenOptions::new(), &claim.key));
         redis.subscribe(channel).await.map_err(|error| failed("acquire", error))?;
         let mut skips_try = !self.tries_again;
         loop {

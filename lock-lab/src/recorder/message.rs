@@ -1,7 +1,7 @@
 //! A message on the wire as an event.
 
 use bytes::Bytes;
-use lock_redis::Fair;
+use lock_redis::lab::FAIR_CHANNELS;
 use lock_testkit::fault::Message;
 
 use super::reply::{self, short};
@@ -21,7 +21,7 @@ fn describe(store: Store, key: &str, message: &Message) -> Option<(EventKind, St
     let is_about = |words: &[Bytes]| {
         let has_key = |word: &Bytes| word.windows(key.len()).any(|part| part == key.as_bytes());
         // The channels of `Fair` belong to clients and not to locks. Only its constructor uses the other one.
-        let hands_over = |word: &Bytes| word.starts_with(Fair::CHANNELS.as_bytes()) && !word.ends_with(b"probe");
+        let hands_over = |word: &Bytes| word.starts_with(FAIR_CHANNELS.as_bytes()) && !word.ends_with(b"probe");
         // These commands have no key. They belong to a transaction of the lock.
         let is_of_a_transaction = |word: &Bytes| {
             ["MULTI", "EXEC", "DISCARD", "UNWATCH"].iter().any(|name| word.eq_ignore_ascii_case(name.as_bytes()))

@@ -1,7 +1,7 @@
 //! The requests of a lock that scenarios delay, lose or wait for.
 
 use lock_core::backend::WakeUp;
-use lock_redis::Fair;
+use lock_redis::lab::FAIR_CHANNELS;
 use lock_testkit::fault::{Proxy, Request};
 
 use crate::scenario::case::Case;
@@ -58,7 +58,7 @@ pub(super) fn notifies(case: &Case<'_>) -> Request {
 
 /// The waiters of `Fair` have a channel for each client. With the other strategies, all notifications name the lock.
 fn named_by_notifications<'a>(case: &'a Case<'_>) -> &'a str {
-    if case.kind() == Kind::Fair { Fair::CHANNELS } else { &case.key }
+    if case.kind() == Kind::Fair { FAIR_CHANNELS } else { &case.key }
 }
 
 /// The requests with which a client begins to wait, and how many of them each client sends.

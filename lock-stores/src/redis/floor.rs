@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lock_core::backend::async_trait;
-use lock_redis::Token;
+use lock_redis::lab::TOKEN_SCRIPTS;
 use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 use redis::{Client, Cmd, IntoConnectionInfo, Pipeline, ProtocolVersion, Script, cmd, pipe};
 
@@ -32,7 +32,7 @@ static COMPARE_AND_RENEW: LazyLock<Script> = LazyLock::new(|| {
 
 /// The scripts of `lock_redis::Token`: acquire and release.
 static TOKEN: LazyLock<(Script, Script)> =
-    LazyLock::new(|| (Script::new(Token::SCRIPTS.acquire), Script::new(Token::SCRIPTS.release)));
+    LazyLock::new(|| (Script::new(TOKEN_SCRIPTS.acquire), Script::new(TOKEN_SCRIPTS.release)));
 
 /// Connects a floor whose pairs use the scripts of `lock_redis::Token`.
 pub fn with_token_scripts(at: &Endpoint) -> BoxFuture<'_, Result<Arc<dyn Floor>, Failure>> {
