@@ -31,6 +31,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use tokio::sync::Notify;
 
@@ -50,6 +51,9 @@ use crate::backend::{Backend, Expiry, Guarantees};
 use crate::flag::Flag;
 use crate::owner::random_bits;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Options, Result};
+
+/// A keeper that is late by this time is replaced. A task that depends on the keeper checks it at this interval.
+pub(crate) const LATE: Duration = Duration::from_secs(1);
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use crate::backend::Grant;
 use crate::driver::lease_state::Extended;
-use crate::driver::supervision::{self, LATE};
-use crate::driver::{self, Driver, HeldLease, KeeperRef};
+use crate::driver::{self, Driver, HeldLease, KeeperRef, LATE, supervision};
 use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result, lease};
 
 /// Proof that you hold a lock. Dropping the guard releases the lock.

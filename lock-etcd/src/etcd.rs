@@ -1,18 +1,15 @@
 use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
 use futures_util::FutureExt;
-use lock_core::backend::{
-    Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
-    Stop, Undone, WakeUp, async_trait,
-};
+use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
 
 use crate::endpoints::{self, Cluster, Endpoints};
 use crate::error::{Failure, NAME, explain, invalid};
+use crate::guarantees::{self, whole_seconds};
 use crate::keys::{self, Layout};
-use crate::leases::{Leases, explain_without_effect, whole_seconds};
+use crate::leases::{Leases, explain_without_effect};
 use crate::options::Limits;
 use crate::recipe::{ClaimKeys, GrantState, Position, QueueEntry, WaitOutcome, delete, grant, renewal};
 use crate::{EtcdOptions, listing};
@@ -69,25 +66,7 @@ pub struct Etcd {
 impl Etcd {
     /// The guarantees with the default options. An instance differs only in `request_limit`, which is that of its
     /// options.
-    pub const GUARANTEES: Guarantees = Guarantees {
-        exclusion: Exclusion::WhileLeaseHolds,
-        fencing: Fencing::Consensus,
-        fair: true,
-        reentrant: false,
-        idempotent_acquire: true,
-        release_check: OwnerCheck::Atomic,
-        renew_check: OwnerCheck::Atomic,
-        frees_after_crash: true,
-        trusts_client_clock: false,
-        wake_up: WakeUp::Queue,
-        node_failure: NodeFailure::SurvivesMinority,
-        expiry: Expiry::Session,
-        outlives_client: true,
-        // The server counts in seconds. It grants more if its election time is longer than two thirds of one.
-        min_ttl: Duration::from_secs(1),
-        ttl_step: Duration::from_secs(1),
-        request_limit: EtcdOptions::REQUEST_LIMIT,
-    };
+    pub const GUARANTEES: Guarantees = guarantees::DEFAULT;
 
     /// Connects to the cluster whose members are at `endpoints`, such as `http://127.0.0.1:2379`, with the default
     /// options.

@@ -11,9 +11,8 @@ use lock_core::backend::{Claim, ClaimId, timeout};
 use lock_core::{Effect, Error, Moment, Result};
 use tokio::task::JoinHandle;
 
-use crate::Etcd;
 use crate::endpoints::{ActiveWatch, Endpoints};
-use crate::error::{Failure, NAME, explain};
+use crate::error::{Failure, explain};
 use crate::keys::{self, Layout};
 use crate::lease::{Lease, LeaseUse};
 
@@ -388,12 +387,6 @@ where
     Ok((answer, lease.prove(kept, term)))
 }
 
-/// Converts a ttl to the server's unit, rounded up.
-pub(crate) fn whole_seconds(ttl: Duration, operation: &'static str) -> Result<i64> {
-    let seconds = Etcd::GUARANTEES.round_ttl(ttl, NAME, operation)?.as_secs();
-    Ok(i64::try_from(seconds).expect("365 days in seconds fit into an i64"))
-}
-
 /// The id of a fixed grant's lease. It depends only on the claim and the ttl, so that a repeated acquire and an abandon
 /// find the lease.
 pub(crate) fn fixed_lease_id(claim: ClaimId, seconds: i64) -> i64 {
@@ -417,6 +410,7 @@ pub(crate) fn explain_without_effect(failure: Failure, operation: &'static str) 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::guarantees::whole_seconds;
 
     #[test]
     fn a_ttl_is_rounded_up_and_never_truncated() {

@@ -45,6 +45,7 @@ mod diagnosis;
 mod endpoints;
 mod error;
 mod etcd;
+mod guarantees;
 mod keys;
 #[cfg(feature = "lab")]
 #[doc(hidden)]

@@ -4,7 +4,7 @@ use lock_core::{Effect, Error, ErrorKind, Release};
 use zookeeper_client::Error as ClientError;
 
 use crate::naming::Naming;
-use crate::sessions::Servers;
+use crate::servers::Servers;
 
 /// `EPHEMERALONLOCALSESSION` of `KeeperException.Code`, for which the client library has no name.
 const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;

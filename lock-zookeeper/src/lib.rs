@@ -40,6 +40,7 @@ mod naming;
 mod options;
 mod path;
 mod recipe;
+mod servers;
 mod sessions;
 #[cfg(test)]
 mod tests;

@@ -3,7 +3,6 @@
 mod load;
 mod probe;
 mod proof;
-mod servers;
 mod session;
 mod uncontended;
 
@@ -22,11 +21,11 @@ use spawns::{Spawn, Task};
 use tokio::sync::watch;
 use zookeeper_client::{Client, Connector, Error as ClientError};
 
-pub(crate) use self::servers::Servers;
 pub(crate) use self::session::{Call, Purpose, Session, SessionUse};
 pub(crate) use self::uncontended::{LastNode, Proof, Seen};
 use crate::ZooKeeperOptions;
 use crate::error::Failure;
+use crate::servers::Servers;
 
 /// The open sessions. There is one, unless it carries too much for another claim. A client cannot be used after its
 /// session has ended, so later claims get a new session.

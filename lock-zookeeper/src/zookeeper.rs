@@ -12,7 +12,8 @@ use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Moment, 
 
 use crate::error::{Failure, explain, released};
 use crate::recipe::{self, CreatedPaths, PositionCheck, QueueEntry, RecentlyHeld, UncertainClaims, delete};
-use crate::sessions::{Purpose, Servers, Session, SessionUse, Sessions};
+use crate::servers::Servers;
+use crate::sessions::{Purpose, Session, SessionUse, Sessions};
 use crate::{ZooKeeperOptions, listing, path};
 
 const NAME: &str = "zookeeper";

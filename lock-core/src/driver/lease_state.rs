@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
+use super::LATE;
 use super::backoff::Backoff;
-use super::supervision::LATE;
 use crate::backend::{Grant, Renewal};
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result, lease};
 

@@ -11,8 +11,7 @@ use futures_util::future::Shared;
 
 use super::keeper::panic_message;
 use super::schedule::BATCH;
-use super::supervision::LATE;
-use super::{BoxFuture, Driver, HeldLease};
+use super::{BoxFuture, Driver, HeldLease, LATE};
 use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
 

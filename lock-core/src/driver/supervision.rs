@@ -15,13 +15,10 @@ use tokio::time::Instant;
 
 use super::backoff::Backoff;
 use super::keeper::KeeperTask;
-use super::{Driver, HeldLease};
+use super::{Driver, HeldLease, LATE};
 use crate::backend::LossSignal;
 use crate::clock::sleep_until;
 use crate::{LossReason, Moment};
-
-/// A keeper that is late by this time is replaced. A task that depends on the keeper checks it at this interval.
-pub(crate) const LATE: Duration = Duration::from_secs(1);
 
 /// Starts and replaces the keeper of a driver, from the task that needs it.
 #[derive(Clone, Copy)]

@@ -11,7 +11,8 @@ use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result};
 use super::answer::{read_answer, revision};
 use super::{GrantState, Holders};
 use crate::error::{Failure, NAME, explain};
-use crate::leases::{Leases, fixed_lease_id, whole_seconds};
+use crate::guarantees::whole_seconds;
+use crate::leases::{Leases, fixed_lease_id};
 
 pub(super) type IndexedRenewal = (usize, Result<Renewal>);
 

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::servers::{Server, Servers};
+use crate::servers::{Server, Servers};
 
 /// How long to wait for an answer before sending a line break. `ZooKeeper` answers within this time; a server with a
 /// line protocol waits for the end of the line.

@@ -5,7 +5,7 @@ use proptest::option;
 use proptest::prelude::*;
 
 use super::{seeded, text};
-use crate::sessions::Servers;
+use crate::servers::Servers;
 
 const PIECES: &[&str] =
     &["tcp://", "tcp+tls://", "://", "a", "a", "[::1]", "[", "]", ":", ":1", ":0", ":65536", ",", "/", "é", "hunter2@"];
