@@ -1,7 +1,6 @@
 //! Servers that log clients in slowly, or not at all, and servers that keep refusing requests.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,8 +11,8 @@ use lock_redis::{Connection, ConnectionOptions, Credentials, Token, TokenOptions
 use lock_testkit::fault::{Proxy, Request, WrongAddress};
 use lock_testkit::support::{acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
-use tokio::io::{AsyncWriteExt, copy_bidirectional};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpListener;
 use tokio::time::sleep;
 
 use crate::fixture::{Fixture, millis, open};
@@ -27,19 +26,20 @@ fn options() -> ConnectionOptions {
     ConnectionOptions::new().with_request_limit(LIMIT)
 }
 
-/// The way from one client to its servers: a proxy for each, and before it a relay that delays each login.
+/// The way from one client to its servers: a proxy for each, which delays each login.
 struct Network {
     proxies: Vec<Proxy>,
-    /// The port of each server, and that of its relay.
+    /// The port of each server, and that of its proxy.
     ports: HashMap<u16, u16>,
 }
 
 impl Network {
-    async fn to(servers: impl IntoIterator<Item = &RedisServer>, login: Duration) -> Self {
+    fn to(servers: impl IntoIterator<Item = &RedisServer>, login: Duration) -> Self {
         let mut network = Self { proxies: Vec::new(), ports: HashMap::new() };
         for server in servers {
             let proxy = Proxy::start(server.addr()).unwrap();
-            network.ports.insert(server.port(), relay(proxy.addr(), login).await);
+            proxy.set_connect_delay(login);
+            network.ports.insert(server.port(), proxy.addr().port());
             network.proxies.push(proxy);
         }
         network
@@ -57,20 +57,6 @@ impl Network {
     fn each(&self, fault: fn(&Proxy)) {
         self.proxies.iter().for_each(fault);
     }
-}
-
-async fn relay(server: SocketAddr, login: Duration) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let port = listener.local_addr().unwrap().port();
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            tokio::spawn(async move {
-                sleep(login).await;
-                copy_bidirectional(&mut client, &mut TcpStream::connect(server).await?).await
-            });
-        }
-    });
-    port
 }
 
 /// A client that holds a lock.
@@ -92,19 +78,19 @@ impl Holder {
     async fn each(sentinel: &RedisSentinel, cluster: &RedisCluster, login: Duration) -> [Self; 4] {
         let master = sentinel.master().unwrap();
         let direct = async |way, options| {
-            let network = Network::to([master], login).await;
+            let network = Network::to([master], login);
             let connection = Connection::connect_with(&network.url(master), network.options()).await.expect(way);
             Self::new(way, network, connection, options).await
         };
         let under_sentinel = async {
-            let network = Network::to(sentinel.servers().iter().chain(sentinel.sentinels()), login).await;
+            let network = Network::to(sentinel.servers().iter().chain(sentinel.sentinels()), login);
             let urls: Vec<_> = sentinel.sentinels().iter().map(|sentinel| network.url(sentinel)).collect();
             let name = format!("redis://{}", RedisSentinel::NAME);
             let connection = Connection::connect_sentinel(urls, &name, network.options()).await.unwrap();
             Self::new("sentinel", network, connection, TokenOptions::new()).await
         };
         let in_cluster = async {
-            let network = Network::to(cluster.iter(), login).await;
+            let network = Network::to(cluster.iter(), login);
             let connection = Connection::connect_cluster([network.url(&cluster[0])], network.options()).await.unwrap();
             Self::new("cluster", network, connection, TokenOptions::new()).await
         };
@@ -148,7 +134,7 @@ async fn a_connection_that_was_silent_renews_again_if_the_server_accepts_no_othe
 async fn a_connection_that_was_silent_renews_again_if_its_password_has_expired() {
     let server = RedisServer::start().unwrap();
     server.command::<()>(&["ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all"]).unwrap();
-    let network = Network::to([&server], Duration::ZERO).await;
+    let network = Network::to([&server], Duration::ZERO);
     let options = options().with_credentials(Credentials::new("app", "old"));
     let connection = Connection::connect_with(&network.url(&server), options).await.unwrap();
     let holder = Holder::new("credentials", network, connection, TokenOptions::new()).await;
@@ -162,7 +148,7 @@ async fn a_login_may_take_longer_than_a_request() {
     let (sentinel, cluster) = (RedisSentinel::start().unwrap(), RedisCluster::start().unwrap());
     let (master, login) = (sentinel.master().unwrap(), LIMIT + millis(100));
     let pooled = async {
-        let network = Network::to([master], login).await;
+        let network = Network::to([master], login);
         let patient = redis::AsyncConnectionConfig::new().set_connection_timeout(None);
         let manager = deadpool_redis::Manager::new_with_config(network.url(master), patient).unwrap();
         let pool = deadpool_redis::Pool::builder(manager).max_size(2).build().unwrap();
