@@ -333,7 +333,7 @@ mod tests {
             ("unix:run/redis.sock", "path of a socket"),
             ("redis+unix://localhost/redis.sock", "path of a socket"),
         ] {
-            let failure = Url::parse(text).err().expect(text);
+            let failure = Url::parse(text).expect_err(text);
             assert_eq!(failure.code, USAGE);
             assert!(failure.message.contains(message) && failure.message.contains("; "), "{text}: {failure}");
             assert!(!failure.message.contains("hunter2"), "{text}: {failure}");

@@ -34,7 +34,7 @@ struct Network {
 }
 
 impl Network {
-    fn to(servers: impl IntoIterator<Item = &RedisServer>, login: Duration) -> Self {
+    fn to<'a>(servers: impl IntoIterator<Item = &'a RedisServer>, login: Duration) -> Self {
         let mut network = Self { proxies: Vec::new(), ports: HashMap::new() };
         for server in servers {
             let proxy = Proxy::start(server.addr()).unwrap();
