@@ -82,7 +82,7 @@ impl fmt::Debug for Lease {
 /// The part of a ttl that a holder gives up because clocks run at different rates: 1 % plus 2 ms. The driver subtracts
 /// it from every deadline, so a backend needs it only to compute a validity of its own.
 ///
-/// The figure comes from Redlock (redis.io, "Distributed Locks with Redis": a `CLOCK_DRIFT_FACTOR` of 0.01 plus 2 ms).
+/// The figures come from `redlock-rb`, the reference implementation of Redlock.
 #[must_use]
 pub fn drift(ttl: Duration) -> Duration {
     ttl / 100 + Duration::from_millis(2)

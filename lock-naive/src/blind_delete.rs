@@ -10,8 +10,9 @@
 //! # Source
 //!
 //! The section "Patterns" on the Redis documentation's page for SET. It shows this acquire with a DEL as the release,
-//! and then advises against that release, for the reason above. Articles often copy only the first half, with a
-//! constant as the value. Here the value is the claim's id. The release does not check the id, but an undo does.
+//! and then advises against that release, because it can delete the lock of the next holder. Articles often copy only
+//! the first half, with a constant as the value. Here the value is the claim's id. The release does not check the id,
+//! but an undo does.
 
 use std::time::Duration;
 

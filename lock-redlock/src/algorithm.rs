@@ -7,7 +7,8 @@
 //!    (`SET key value NX PX ttl`). It waits for a node for much less than the ttl;
 //! 3. has the lock if a majority, N / 2 + 1, has set the key, and the lease is still valid;
 //! 4. may use the lock for the ttl, minus the time that has passed since step 1, minus an allowance for clock drift;
-//! 5. otherwise releases the lock on the nodes, including those that have not answered.
+//! 5. otherwise releases the lock on all nodes, including those that have not answered. (We leave out a node that has
+//!    refused, and wait until the call to a silent one has ended, so that the release does not overtake it.)
 //!
 //! To renew a lock, the client restarts the ttl on each node where the key still has its value. This needs a majority
 //! within the validity, too. To release a lock, it deletes the key on each such node.
@@ -209,7 +210,7 @@ impl Algorithm {
 }
 
 /// When the validity of a round ends whose first request was sent at `sent_at`. The validity is the ttl minus 1 % and 2
-/// ms, because clocks run at different rates. These are redis.io's own figures.
+/// ms, because clocks run at different rates. The figures come from `redlock-rb`.
 pub(crate) fn valid_until(ttl: &Ttl, sent_at: Moment) -> Moment {
     sent_at.saturating_add(ttl.given.saturating_sub(drift(ttl.given)))
 }

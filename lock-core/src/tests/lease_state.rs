@@ -309,3 +309,27 @@ async fn a_lease_follows_its_model() {
         }
     });
 }
+
+/// A keeper is replaced during a renewal. The next keeper extends the lease by a minute, and then the store applies the
+/// first renewal. Random steps rarely get this far.
+#[test]
+fn an_overtaken_renewal_may_have_shortened_the_lease() {
+    let start = Moment::now();
+    let at = |millis| start.saturating_add(ms(millis));
+    let overtaken = |lease: Lease| {
+        let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), lease);
+        let mut state = LeaseState::new(&Grant::new(claim, start, lease.ttl()), None, false);
+        let _first = state.extend(ms(9_000), at(3_000));
+        let (old, ttl) = state.begin_renewal(at(3_000)).unwrap();
+        assert_eq!(ttl, ms(9_000));
+        state.forget_renewal(at(5_000));
+        let _second = state.extend(ms(60_000), at(5_000));
+        let (new, ttl) = state.begin_renewal(at(5_000)).unwrap();
+        state.end_renewal(new, Ok(Renewal::new(at(5_000), ttl)), at(5_000));
+        assert!(state.deadline() > at(60_000));
+        state.end_renewal(old, Ok(Renewal::new(at(3_000), ms(9_000))), at(6_000));
+        state
+    };
+    assert_eq!(overtaken(Lease::renewed(ms(8_000))).next_due(start), Some(at(6_000)), "it is renewed at once");
+    assert!(overtaken(Lease::fixed(ms(8_000))).deadline() <= at(12_000), "it uses the earlier deadline");
+}

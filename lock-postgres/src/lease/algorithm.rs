@@ -6,7 +6,8 @@
 //!    Write the claim and the end of the lease, and for a new grant a greater token. If there is no row, insert it.
 //! 2. **Wait.** Otherwise enter the queue, and try again after a message or at the end of the holder's lease.
 //! 3. **Renew** (`renew.sql`). If the claim is still in the row and its lease has not ended, write a later end.
-//! 4. **Release** (`release.sql`). If the claim is still in the row, remove it, and send the first waiter a message.
+//! 4. **Release** (`release.sql`). If the claim is still in the row, clear it, and send the first waiter a message.
+//!    The row stays, with its token.
 //!
 //! The holder's transactions lock the row FOR KEY SHARE (`fence.sql`). That excludes step 1, but not steps 3 and 4.
 //!

@@ -44,7 +44,7 @@ fn the_server_reads_a_literal_as_its_value_or_refuses_its_zero_byte() {
 fn similar_keys() -> impl Strategy<Value = BTreeSet<String>> {
     let stem = prop_oneof![9 => text(&[], 2), 1 => Just("ä".repeat(LockKey::MAX_BYTES / 2 - 3))];
     let keys = |(stem, ends): (String, Vec<String>)| {
-        let patterns = ["", "%", "_", "\\"].map(str::to_owned);
+        let patterns = ["", "%", "_", "\\", "$1", "'", "hasp_"].map(str::to_owned);
         ends.iter().chain(&patterns).map(|end| format!("{stem}{end}")).collect()
     };
     (stem, vec(text(&[], 1), 1..3)).prop_map(keys)

@@ -7,7 +7,8 @@
 //!    message, which wakes the waiters.
 //!
 //! We add two things. Each hold has its own field, named after its claim, so a request that is repeated after a lost
-//! reply counts once. And step 1 creates a fencing token, which a re-entry keeps.
+//! reply counts once. And step 1 creates a fencing token, which a re-entry keeps. Unlike in Redisson, a re-entry never
+//! shortens the ttl, and a release that leaves other holds does not change it.
 
 pub(crate) mod layout;
 pub(crate) mod options;

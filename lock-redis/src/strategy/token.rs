@@ -1,4 +1,5 @@
-//! The lock of redis.io's "Distributed Locks with Redis", section "Correct Implementation with a Single Instance":
+//! The lock of redis.io's "Distributed Locks with Redis", sections "Correct Implementation with a Single Instance" and
+//! "Extending the lock":
 //!
 //! 1. **Acquire** with `SET key value NX PX ttl`. The value is unique to the claim. The key expires, so a holder that
 //!    crashes keeps the lock only for the ttl.
@@ -6,9 +7,9 @@
 //! 3. **Release** with a script that deletes the key only if it still has this value (`token/release.lua`). A plain
 //!    `DEL` could remove the lock of the next holder.
 //!
-//! We add three things. Step 1 is a script, too (`token/acquire.lua`), which creates a fencing token with the grant.
-//! That script accepts a key that already has the claim's value, so a request may be repeated after a lost reply. And
-//! step 3 publishes a message, so waiters need not poll.
+//! We add three things. By default step 1 is a script, too (`token/acquire.lua`), which creates a fencing token with
+//! the grant. That script accepts a key that already has the claim's value, so a request may be repeated after a lost
+//! reply. And step 3 publishes a message, so waiters need not poll.
 //!
 //! A lease counts from `sent_at`, which is taken before the request, so it ends before the server expires the key.
 
