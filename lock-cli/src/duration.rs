@@ -50,16 +50,21 @@ pub(crate) fn rounded(duration: Duration) -> humantime::FormattedDuration {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
     use crate::tests::seeded;
 
+    const NUMBER: &str = r"(0|1|366|[0-9]{1,21}|18446744073709551615|1000000000|999999999)(\.[0-9]{0,21})?";
+
     proptest! {
         #![proptest_config(seeded())]
 
         #[test]
-        fn the_parts_of_a_duration_add_up(hours in 0..9_000_u64, minutes in 0..99_u64, millis in 0..9_999_u64, gap in " ?") {
+        fn the_parts_of_a_duration_add_up(
+            hours in 0..9_000_u64, minutes in 0..99_u64, millis in 0..9_999_u64, gap in " ?"
+        ) {
             let sum = Duration::from_secs(hours * 3_600 + minutes * 60) + Duration::from_millis(millis);
             prop_assert_eq!(parse(&format!("{gap}{hours}h{gap}{minutes}m{gap}{millis}ms")), Ok(sum));
         }
@@ -73,9 +78,8 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_a_limit_in_range_or_gets_advice(
-            text in r"((0|1|366|[0-9]{1,21}|18446744073709551615|1000000000|999999999)(\.[0-9]{0,21})?(ns|ms|s|h|d|y|\PC|) ?){0,3}"
-        ) {
+        fn any_text_is_a_limit_in_range_or_gets_advice(parts in vec((NUMBER, r"(ns|ms|s|h|d|y|\PC|) ?"), 0..4)) {
+            let text: String = parts.into_iter().flat_map(<[_; 2]>::from).collect();
             match parse_limit(&text) {
                 Ok(limit) => prop_assert!(!limit.is_zero() && limit <= Lease::MAX_TTL),
                 Err(message) => prop_assert!(message.contains("write "), "{message}"),

@@ -29,8 +29,8 @@ impl Etcd {
             None | Some("escaped") => {}
             Some("raw") => options = options.with_names(Names::Raw),
             Some(_) => {
-                let message = "the URL of the store has an unknown value of `names`; write escaped, or raw to share locks \
-                            whose names contain a `/` with etcdctl";
+                let message = "the URL of the store has an unknown value of `names`; write escaped, or raw to share \
+                               locks whose names contain a `/` with etcdctl";
                 return Err(Failure::usage(message));
             }
         }

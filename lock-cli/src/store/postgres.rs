@@ -39,8 +39,8 @@ impl Postgres {
             None | Some("false") => {}
             Some("true") => options = options.with_pooler(true),
             Some(_) => {
-                let message = "the URL of the store has an unknown value of `pooler`; write true if PgBouncer or another \
-                            pooler is in front of the server, or false";
+                let message = "the URL of the store has an unknown value of `pooler`; write true if PgBouncer or \
+                               another pooler is in front of the server, or false";
                 return Err(Failure::usage(message));
             }
         }

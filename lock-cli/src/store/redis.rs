@@ -118,8 +118,8 @@ pub(super) fn server(url: &Url) -> Result<String, Failure> {
         }
     }
     if url.hosts.len() > 1 {
-        let message = "redis:// is for one server; write redis-cluster://HOST,HOST, redis-sentinel://HOST,HOST/MASTER or \
-                    redlock:URL,URL,URL for several";
+        let message = "redis:// is for one server; write redis-cluster://HOST,HOST, redis-sentinel://HOST,HOST/MASTER \
+                       or redlock:URL,URL,URL for several";
         return Err(Failure::usage(message));
     }
     Ok(url.with_password())

@@ -299,14 +299,14 @@ mod tests {
 
         /// A child process gets the URL as it is written again, and must reach the same store.
         #[test]
-        fn a_damaged_url_is_refused_or_keeps_its_meaning(url in urls(), at: Index, removed in 0..3_usize, added in TEXT) {
+        fn a_damaged_url_is_refused_or_read_again(url in urls(), at: Index, removed in 0..3_usize, added in TEXT) {
             let mut text: Vec<_> = url.with_password().chars().collect();
             let at = at.index(text.len());
             text.splice(at..text.len().min(at + removed), added.chars());
             let text = String::from_iter(text);
             match Url::parse(&text) {
                 Ok(url) => prop_assert!(Url::parse(&url.with_password()).is_ok_and(|again| again == url), "{text}"),
-                Err(failure) => prop_assert!(failure.code == USAGE && failure.message.contains("; "), "{text}: {failure}"),
+                Err(failure) => prop_assert!(failure.code == USAGE && failure.message.contains("; "), "{failure}"),
             }
         }
     }

@@ -31,8 +31,8 @@ impl ZooKeeper {
             None | Some("curator") => {}
             Some("kazoo") => options = options.with_naming(Naming::Kazoo),
             Some(_) => {
-                let message = "the URL of the store has an unknown value of `naming`; write curator or kazoo, after the \
-                            library that uses the same locks";
+                let message = "the URL of the store has an unknown value of `naming`; write curator or kazoo, after \
+                               the library that uses the same locks";
                 return Err(Failure::usage(message));
             }
         }
