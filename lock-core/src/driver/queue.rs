@@ -11,13 +11,10 @@ use super::HeldLease;
 use crate::backend::Stop;
 use crate::{Error, LockKey, Moment};
 
-/// How many mutexes protect the queues, so that threads with different keys rarely wait for each other.
-const PARTS: usize = 16;
-
 /// One queue per key that a task of this process wants or holds. Other keys use no memory.
 #[derive(Debug, Default)]
 pub(crate) struct LocalQueue {
-    parts: [Mutex<HashMap<LockKey, Slot>>; PARTS],
+    slots: Mutex<HashMap<LockKey, Slot>>,
     next_ticket: AtomicU64,
 }
 
@@ -65,7 +62,7 @@ struct WaiterState {
 impl LocalQueue {
     /// Returns an entry with the turn, or a waiter if another entry has the turn.
     pub(super) fn join(self: &Arc<Self>, key: &LockKey) -> Result<QueueEntry, Waiter> {
-        let mut slots = self.slots(key);
+        let mut slots = self.slots();
         let (queue, key) = (Arc::clone(self), key.clone());
         let slot = slots.entry(key.clone()).or_default();
         if !slot.turn_taken {
@@ -81,12 +78,12 @@ impl LocalQueue {
 
     /// Returns what the backend has named as the reason why the tasks that want `key` must wait.
     pub(super) fn blocker(&self, key: &LockKey) -> Option<String> {
-        self.slots(key).get(key)?.crowd.as_ref()?.contender.as_ref()?.blocker()
+        self.slots().get(key)?.crowd.as_ref()?.contender.as_ref()?.blocker()
     }
 
     /// Returns an entry that never waits for a turn.
     pub(super) fn bypass(self: &Arc<Self>, key: &LockKey) -> QueueEntry {
-        let mut slots = self.slots(key);
+        let mut slots = self.slots();
         let slot = slots.entry(key.clone()).or_default();
         slot.entries += 1;
         QueueEntry::new(Arc::clone(self), key.clone(), false, slot.answers)
@@ -95,7 +92,7 @@ impl LocalQueue {
     /// Returns an entry for one attempt, with the turn if it is free. Fails with the holders if this process holds or
     /// is releasing the lock.
     pub(super) fn try_join(self: &Arc<Self>, key: &LockKey) -> Result<QueueEntry, Vec<Arc<HeldLease>>> {
-        let mut slots = self.slots(key);
+        let mut slots = self.slots();
         let slot = slots.entry(key.clone()).or_default();
         if slot.holder.is_some() {
             return Err(slot.holders().filter_map(Weak::upgrade).collect());
@@ -109,7 +106,7 @@ impl LocalQueue {
     /// Records that the store has granted the lock. From now on, attempts in this process know without a request that
     /// it is held.
     pub(super) fn hold(&self, held: &Arc<HeldLease>) {
-        if let Some(slot) = self.slots(&held.grant.claim.key).get_mut(&held.grant.claim.key) {
+        if let Some(slot) = self.slots().get_mut(&held.grant.claim.key) {
             slot.add_holder(held);
             slot.note_answer();
             slot.wake_first();
@@ -118,7 +115,7 @@ impl LocalQueue {
 
     /// Removes an entry, and the lease that it holds.
     pub(super) fn leave(&self, key: &LockKey, has_turn: bool, held: Option<&HeldLease>) {
-        let mut slots = self.slots(key);
+        let mut slots = self.slots();
         let Some(slot) = slots.get_mut(key) else { return };
         slot.entries -= 1;
         if let Some(held) = held {
@@ -134,29 +131,21 @@ impl LocalQueue {
 
     /// Wakes every waiter, to check its state again.
     pub(super) fn wake_all(&self) {
-        for part in &self.parts {
-            lock(part).values().for_each(Slot::wake);
-        }
+        self.slots().values().for_each(Slot::wake);
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.parts.iter().all(|part| lock(part).is_empty())
+        self.slots().is_empty()
     }
 
-    /// The queues of all keys that share a mutex with this one.
-    fn slots(&self, key: &LockKey) -> MutexGuard<'_, HashMap<LockKey, Slot>> {
-        let sum = key.as_str().bytes().fold(0, |sum: usize, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
-        lock(&self.parts[sum % PARTS])
+    fn slots(&self) -> MutexGuard<'_, HashMap<LockKey, Slot>> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn outage(&self, key: &LockKey) -> Option<Outage> {
-        self.slots(key).get(key).and_then(|slot| slot.outage().cloned())
+        self.slots().get(key).and_then(|slot| slot.outage().cloned())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Slot {
@@ -283,7 +272,7 @@ impl Waiter {
 
     /// Returns what is ahead. The first waiter is woken when it changes.
     pub(super) fn ahead(&self) -> Ahead {
-        let slots = self.queue.slots(&self.key);
+        let slots = self.queue.slots();
         let Some(slot) = slots.get(&self.key) else { return Ahead::Waiters };
         if !slot.is_first(self.ticket) {
             return Ahead::Waiters;
@@ -300,7 +289,7 @@ impl Waiter {
     /// arrived.
     pub(super) fn is_contended(&self) -> bool {
         let contended = |slot: &Slot| slot.answered || slot.holder.is_some() || slot.has_answered_since(self.answers);
-        self.queue.slots(&self.key).get(&self.key).is_some_and(contended)
+        self.queue.slots().get(&self.key).is_some_and(contended)
     }
 }
 
@@ -309,7 +298,7 @@ impl Drop for Waiter {
         if let Some(entry) = self.take_entry() {
             drop(entry);
         } else if let Some(waiter) = self.state.take() {
-            let mut slots = self.queue.slots(&self.key);
+            let mut slots = self.queue.slots();
             let Some(slot) = slots.get_mut(&self.key) else { return };
             let was_first = slot.is_first(self.ticket);
             slot.crowd().waiters.remove(&self.ticket);
@@ -352,7 +341,7 @@ impl QueueEntry {
 
     /// Records that the store did not answer, at least since `since`. Returns the outage.
     pub(super) fn note_failure(&self, since: Moment, error: &Error) -> Outage {
-        let mut slots = self.queue.slots(&self.key);
+        let mut slots = self.queue.slots();
         let slot = slots.entry(self.key.clone()).or_default();
         let since = slot.outage().map_or(since, |outage| outage.since.min(since));
         let outage = Outage { since, last_error: error.clone() };
@@ -363,7 +352,7 @@ impl QueueEntry {
 
     /// Records that the store has answered.
     pub(super) fn note_answer(&self) {
-        if let Some(slot) = self.queue.slots(&self.key).get_mut(&self.key) {
+        if let Some(slot) = self.queue.slots().get_mut(&self.key) {
             slot.answered |= self.has_turn;
             slot.note_answer();
         }
@@ -371,7 +360,7 @@ impl QueueEntry {
 
     /// Records that the store has answered, and that the call with these signals waits for its turn there.
     pub(super) fn note_waiting(&self, stop: &Stop) {
-        if let Some(slot) = self.queue.slots(&self.key).get_mut(&self.key) {
+        if let Some(slot) = self.queue.slots().get_mut(&self.key) {
             slot.crowd().contender = Some(stop.clone());
         }
         self.note_answer();
@@ -380,7 +369,7 @@ impl QueueEntry {
     /// Whether the store has answered other tasks since this one arrived. If so, a wait without an answer means
     /// contention.
     pub(super) fn is_contended(&self) -> bool {
-        self.queue.slots(&self.key).get(&self.key).is_some_and(|slot| slot.has_answered_since(self.answers))
+        self.queue.slots().get(&self.key).is_some_and(|slot| slot.has_answered_since(self.answers))
     }
 
     /// Returns the current outage of this key.
