@@ -6,6 +6,7 @@
 readonly DIRECTIONS='
 lock-clock     -
 lock-core      -
+lock-local     lock-core
 lock-memory    lock-core
 lock-naive     lock-core
 lock-redis     lock-core
@@ -14,7 +15,7 @@ lock-etcd      lock-core
 lock-postgres  lock-core
 lock-zookeeper lock-core
 lock-testkit   lock-core
-lock-stores    lock-core lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-testkit
+lock-stores    lock-core lock-local lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-testkit
 lock-lab       lock-core lock-memory lock-redis lock-redlock lock-stores lock-testkit lock-clock
 lock-workloads lock-core lock-memory lock-stores lock-testkit lock-lab
 lock-cli       lock-core lock-redis lock-redlock lock-etcd lock-postgres lock-zookeeper

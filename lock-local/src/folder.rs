@@ -1,0 +1,136 @@
+//! The folder of a store: where a key is, how a key is created, and how old keys are removed.
+//!
+//! The folder has up to 256 *shards*, and each shard has the entries of the keys whose hash begins with its name.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use crate::clock::{Clock, micros};
+use crate::entry::{Entry, unless_occupied};
+use crate::error::{Failure, Result, step};
+use crate::options::Options;
+use crate::record::Record;
+use crate::state::{State, random};
+use crate::system::{self, Rights};
+
+/// The beginning of the name of a folder that is being prepared.
+const DRAFT: &str = ".hasp-new-";
+
+/// How many names a clean-up reads at most.
+const LISTED: usize = 1_024;
+
+/// How many entries a clean-up examines. Each new key starts one, so about a quarter of all entries are overdue.
+pub(crate) const EXAMINED: usize = 4;
+
+#[derive(Debug)]
+pub(crate) struct Folder {
+    pub(crate) path: PathBuf,
+    pub(crate) options: Options,
+    pub(crate) clock: Clock,
+    /// Whether it must belong to this user alone.
+    is_private: bool,
+}
+
+impl Folder {
+    pub(crate) fn open(path: &Path, is_private: bool, options: Options) -> Result<Self> {
+        let clock = Clock::new()?;
+        // The process may change its working directory later.
+        let path = std::path::absolute(path).map_err(|error| Failure::io("find the folder", path, error))?;
+        system::prepare(&path, is_private)?;
+        Ok(Self { path, options, clock, is_private })
+    }
+
+    pub(crate) fn entry(&self, prefix: &str, key: &str) -> Entry {
+        let hash = hmac_sha256::Hash::hash(format!("{prefix}\n{key}").as_bytes());
+        let digits = hash.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+        let hex: String = digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect();
+        Entry(self.path.join(&hex[..2]).join(&hex))
+    }
+
+    pub(crate) fn shards(&self) -> Result<Vec<PathBuf>> {
+        children(&self.path, usize::MAX, |name| is_hex(name, 2))
+    }
+
+    pub(crate) fn entries(shard: &Path) -> Result<Vec<Entry>> {
+        Ok(children(shard, usize::MAX, |name| is_hex(name, 64))?.into_iter().map(Entry).collect())
+    }
+
+    /// Gives a key its first state, unless another process is faster or interferes. The caller reads the state again.
+    ///
+    /// That state is free. A process that is stopped here could otherwise install an old token, after the key was
+    /// created, used and removed by others.
+    pub(crate) fn create(&self, entry: &Entry, key: &str) -> Result<()> {
+        let rights = system::prepare(&self.path, self.is_private)?;
+        let shard = entry.0.parent().unwrap_or(&self.path);
+        if step("examine", shard, || fs::symlink_metadata(shard))?.is_none() {
+            self.clean(&self.path, is_draft);
+            install(shard, &rights, None)?;
+        }
+        self.clean(shard, |name| is_hex(name, 64) || is_draft(name));
+        let state = State::free(self.clock.now()?.date);
+        install(&entry.0, &rights, Some((&state, &Record::new(&self.options.prefix, key, state.token, None))))
+    }
+
+    /// Examines a few entries or drafts in `parent`, from a random position, and removes the old ones. A failure here
+    /// must not keep another key from being created.
+    fn clean(&self, parent: &Path, wanted: fn(&str) -> bool) {
+        let report = |failure: Failure| tracing::debug!(error = %failure.during("clean up"), "an old lock stays");
+        let mut paths = children(parent, LISTED, wanted).map_err(report).unwrap_or_default();
+        let start = (random() as usize).checked_rem(paths.len()).unwrap_or(0);
+        paths.rotate_left(start);
+        for path in paths.into_iter().take(EXAMINED) {
+            self.remove_if_old(&Entry(path)).unwrap_or_else(report);
+        }
+    }
+
+    /// The next token of a removed key is the date, so the date must be far beyond its last token.
+    fn remove_if_old(&self, entry: &Entry) -> Result<()> {
+        let Some(state) = entry.state()? else { return Ok(()) };
+        let now = self.clock.now()?;
+        let is_old = now.date.saturating_sub(state.token) > micros(self.options.retention);
+        if is_old && state.remaining(now).is_none() { entry.remove(&state) } else { Ok(()) }
+    }
+}
+
+/// Prepares a folder under another name and renames it to `target`, so that it appears with its rights and its content.
+/// The rename fails if `target` has content.
+fn install(target: &Path, rights: &Rights, content: Option<(&State, &Record)>) -> Result<()> {
+    let draft = Entry(target.with_file_name(format!("{DRAFT}{:016x}", random())));
+    let attempt = || {
+        step("create", target, || fs::create_dir(&draft.0))?;
+        step("set the rights of", target, || rights.give(&system::open(File::options().read(true), &draft.0)?))?;
+        if let Some((state, record)) = content {
+            step("create the state in", target, || {
+                let mut file = File::create_new(draft.file(state))?;
+                rights.give(&file)?;
+                file.write_all(&record.0)
+            })?;
+        }
+        step("create", target, || unless_occupied(fs::rename(&draft.0, target)))
+    };
+    let installed = attempt();
+    if matches!(installed, Ok(Some(true))) {
+        return Ok(());
+    }
+    let removed = match content {
+        Some((state, _)) => draft.remove(state),
+        None => step("remove", &draft.0, || fs::remove_dir(&draft.0)).map(drop),
+    };
+    installed.and(removed)
+}
+
+/// Returns the paths in `parent` that have a `wanted` name, among its first `limit` names.
+fn children(parent: &Path, limit: usize, wanted: fn(&str) -> bool) -> Result<Vec<PathBuf>> {
+    let list = || fs::read_dir(parent)?.take(limit).map(|child| Ok(child?.file_name())).collect::<io::Result<Vec<_>>>();
+    let names = step("list", parent, list)?.unwrap_or_default();
+    Ok(names.iter().filter(|name| name.to_str().is_some_and(wanted)).map(|name| parent.join(name)).collect())
+}
+
+fn is_hex(name: &str, digits: usize) -> bool {
+    name.len() == digits && name.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+fn is_draft(name: &str) -> bool {
+    name.starts_with(DRAFT)
+}

@@ -1,0 +1,285 @@
+//! The backend, which runs each request of [the protocol](crate::protocol) on a thread that may block.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::backend::wait::{self, Attempt};
+use lock_core::backend::{
+    Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
+    Stop, Undone, WakeUp, async_trait, timeout,
+};
+use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
+
+use crate::error::{self, Failure, NAME};
+use crate::folder::Folder;
+use crate::options::Options;
+use crate::protocol::{self, Holder};
+use crate::state::State;
+use crate::system;
+
+/// Locks in a folder, for the processes of one Linux machine. Cheap to clone.
+///
+/// Processes exclude each other if they open the same folder with the same [prefix](field@Options::prefix). To share
+/// locks between users, create a folder that their group may write to, and pass it to [`open`](Self::open).
+///
+/// All file operations run on tokio's threads for blocking calls.
+#[derive(Clone, Debug)]
+pub struct Local(Arc<Folder>);
+
+impl Local {
+    /// What this strategy promises with the default options.
+    pub const GUARANTEES: Guarantees = Guarantees {
+        exclusion: Exclusion::WhileLeaseHolds,
+        fencing: Fencing::ServerClock,
+        fair: false,
+        reentrant: false,
+        idempotent_acquire: true,
+        release_check: OwnerCheck::Atomic,
+        renew_check: OwnerCheck::Atomic,
+        frees_after_crash: true,
+        trusts_client_clock: false,
+        wake_up: WakeUp::Poll,
+        node_failure: NodeFailure::EndsHolders,
+        expiry: Expiry::Entry,
+        outlives_client: true,
+        min_ttl: Duration::from_millis(10),
+        ttl_step: Duration::from_millis(1),
+        request_limit: Options::REQUEST_LIMIT,
+    };
+
+    /// Opens the [default folder](Self::default_folder) with the default options.
+    ///
+    /// # Errors
+    ///
+    /// As for [`default_folder`](Self::default_folder) and [`open_with`](Self::open_with).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`open_with`](Self::open_with).
+    pub async fn open_default() -> Result<Self> {
+        Self::open_default_with(Options::new()).await
+    }
+
+    /// Opens the [default folder](Self::default_folder).
+    ///
+    /// # Errors
+    ///
+    /// As for [`default_folder`](Self::default_folder) and [`open_with`](Self::open_with). It is also `Rejected` if the
+    /// folder belongs to another user, or if other users can write to it.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`open_with`](Self::open_with).
+    pub async fn open_default_with(options: Options) -> Result<Self> {
+        Self::start(None, options).await
+    }
+
+    /// Opens `folder` with the default options.
+    ///
+    /// # Errors
+    ///
+    /// As for [`open_with`](Self::open_with).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`open_with`](Self::open_with).
+    pub fn open(folder: impl AsRef<Path>) -> impl Future<Output = Result<Self>> + Send {
+        Self::open_with(folder, Options::new())
+    }
+
+    /// Opens `folder`. If it is missing, it is created for this user alone. Choose a folder that nothing cleans, because
+    /// deleting it frees its locks.
+    ///
+    /// # Errors
+    ///
+    /// - `InvalidInput` if an option is out of its range.
+    /// - `Rejected` if this user cannot write to the folder, if it has the sticky bit, or if its file system is not
+    ///   known to be local.
+    /// - `Unsupported` if the system is not Linux, or `/proc` is missing.
+    /// - `Unavailable` if the file system does not answer within ten seconds, or the request limit if that is longer.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: at most the empty folder is left.
+    pub fn open_with(folder: impl AsRef<Path>, options: Options) -> impl Future<Output = Result<Self>> + Send {
+        Self::start(Some(folder.as_ref().to_owned()), options)
+    }
+
+    /// Returns `.local/state/hasp/locks` in the home of the effective user.
+    ///
+    /// The home comes from the user database, so this call may block. No environment variable changes the result,
+    /// because cron, `sudo` and a login would then use different locks.
+    ///
+    /// # Errors
+    ///
+    /// `Rejected` if the user has no entry with a home, as in some containers, and `Unsupported` if the system is not
+    /// Linux.
+    pub fn default_folder() -> Result<PathBuf> {
+        default_folder().map_err(|failure| failure.during("open"))
+    }
+
+    /// Returns the folder of the locks, as an absolute path.
+    #[must_use]
+    pub fn folder(&self) -> &Path {
+        &self.0.path
+    }
+
+    async fn start(folder: Option<PathBuf>, options: Options) -> Result<Self> {
+        options.check().map_err(|failure| failure.during("open"))?;
+        let limit = options.request_limit.max(Duration::from_secs(10));
+        let shown = folder.clone().unwrap_or_else(|| Path::new("~").join(IN_HOME));
+        let open = move || match folder {
+            Some(folder) => Folder::open(&folder, false, options),
+            None => Folder::open(&default_folder()?, true, options),
+        };
+        let opened = unblock(&shown, limit, open).await;
+        opened.map(|folder| Self(Arc::new(folder))).map_err(|failure| failure.during("open"))
+    }
+
+    async fn request<T: Send + 'static>(
+        &self,
+        operation: &'static str,
+        request: impl FnOnce(&Folder) -> error::Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let folder = Arc::clone(&self.0);
+        let answer = unblock(self.folder(), self.0.options.request_limit, move || request(&folder)).await;
+        answer.map_err(|failure| failure.during(operation))
+    }
+
+    async fn free(&self, operation: &'static str, key: &LockKey, of: Holder) -> Result<Release> {
+        let owned = key.clone();
+        let answer = self.request(operation, move |folder| protocol::release(folder, &owned, of)).await;
+        answer.map_err(|error| error.with_key(key))
+    }
+
+    /// Waits until the states of last renewals are on the disk. It is a request of its own, so that a slow disk does
+    /// not fail the other renewals.
+    async fn sync(&self, states: Vec<(LockKey, State)>) -> Result<()> {
+        if states.is_empty() {
+            return Ok(());
+        }
+        let sync = move |folder: &Folder| states.iter().try_for_each(|(key, state)| protocol::sync(folder, key, state));
+        self.request("renew", sync).await
+    }
+}
+
+#[async_trait]
+impl Backend for Local {
+    fn name(&self) -> &str {
+        NAME
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        Guarantees { request_limit: self.0.options.request_limit, ..Self::GUARANTEES }
+    }
+
+    async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        let with_key = |error: Error| error.with_key(&claim.key);
+        let ttl = Self::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(with_key)?;
+        let (sent_at, owned) = (Moment::now(), claim.clone());
+        let token = self.request("acquire", move |folder| protocol::acquire(folder, &owned, ttl)).await;
+        let grant = |token| Grant::new(claim.clone(), sent_at, ttl).with_fencing_token(FencingToken::new(token));
+        Ok(token.map_err(with_key)?.map(grant))
+    }
+
+    async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        wait::poll(stop, self.0.options.poll_interval, || async {
+            Ok(self.try_acquire(claim).await?.map_or(Attempt::Busy { remaining: None }, Attempt::Granted))
+        })
+        .await
+    }
+
+    async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let sent_at = Moment::now();
+        let owned = |one: &Renew<'_>| (one.grant.claim.key.clone(), holder(one.grant), one.ttl, one.last);
+        let requests: Vec<_> = batch.iter().map(owned).collect();
+        let renew_all = move |folder: &Folder| {
+            let answers = requests.into_iter().map(|(key, of, ttl, last)| {
+                let ttl = Self::GUARANTEES.round_ttl(ttl, NAME, "renew")?;
+                let state = protocol::renew(folder, &key, of, ttl, last).map_err(|failure| failure.during("renew"))?;
+                Ok((state.ok_or_else(lost)?, Renewal::new(sent_at, ttl)))
+            });
+            Ok(answers.collect::<Vec<Result<_>>>())
+        };
+        let answers = self.request("renew", renew_all).await.unwrap_or_else(|error| vec![Err(error); batch.len()]);
+
+        let last = batch.iter().zip(&answers).filter(|(one, _)| one.last);
+        let states = last.filter_map(|(one, answer)| Some((one.grant.claim.key.clone(), answer.as_ref().ok()?.0)));
+        let synced = self.sync(states.collect()).await;
+        let answers = batch.iter().zip(answers).map(|(one, answer)| {
+            let synced = if one.last { synced.clone() } else { Ok(()) };
+            answer
+                .and_then(|(_, renewal)| synced.map(|()| renewal))
+                .map_err(|error| error.with_key(&one.grant.claim.key))
+        });
+        answers.collect()
+    }
+
+    async fn release(&self, grant: &Grant) -> Result<Release> {
+        self.free("release", &grant.claim.key, holder(grant)).await
+    }
+
+    async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        self.free("abandon", &claim.key, Holder::Claim(claim.id.bits())).await?;
+        // A request that has passed its limit still runs on its thread.
+        Ok(Undone::MayStillLand)
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
+        let owned = key.clone();
+        let seen = self.request("inspect", move |folder| protocol::inspect(folder, &owned)).await;
+        seen.map_err(|error| error.with_key(key))
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
+        let mut keys = Vec::new();
+        for shard in self.request("list", Folder::shards).await? {
+            let held = self.request("list", move |folder| protocol::list(folder, &shard)).await?;
+            keys.extend(held.into_iter().filter(|key| key.as_str().starts_with(prefix)));
+        }
+        // A key that is removed and created again during the listing may appear twice.
+        keys.sort_unstable();
+        keys.dedup();
+        Ok(keys)
+    }
+
+    async fn force_release(&self, key: &LockKey) -> Result<Release> {
+        self.free("force_release", key, Holder::Any).await
+    }
+
+    async fn close(&self) -> Result<()> {
+        Ok(())
+    }
+}
+
+/// The default folder, relative to the home.
+const IN_HOME: &str = ".local/state/hasp/locks";
+
+fn default_folder() -> error::Result<PathBuf> {
+    Ok(system::home()?.join(IN_HOME))
+}
+
+fn holder(grant: &Grant) -> Holder {
+    Holder::Grant { claim: grant.claim.id.bits(), token: grant.fencing_token.map_or(0, FencingToken::value) }
+}
+
+fn lost() -> Error {
+    let message = "the lease has ended, or the lock was released by force or deleted; stop the work that it guards";
+    Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message)
+}
+
+/// Runs `work` on a thread that may block, and waits for at most `limit`.
+async fn unblock<T: Send + 'static>(
+    folder: &Path,
+    limit: Duration,
+    work: impl FnOnce() -> error::Result<T> + Send + 'static,
+) -> error::Result<T> {
+    let cause = match timeout(limit, tokio::task::spawn_blocking(work)).await {
+        Ok(Ok(answer)) => return answer,
+        Ok(Err(error)) => format!("was interrupted: {error}; keep the runtime alive until `Locks::shutdown` returns"),
+        Err(_) => format!("took longer than {limit:?}; check the load of the disk and of tokio's blocking threads"),
+    };
+    let message = format!("the request to `{}` {cause}", folder.display());
+    Err(Failure::new(ErrorKind::Unavailable, message).with_unknown_effect())
+}

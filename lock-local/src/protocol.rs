@@ -1,0 +1,160 @@
+//! The algorithm: compare-and-swap on the name of a file.
+//!
+//! Each key has a folder with one file, whose name is the state of the lock. Every request takes three steps:
+//!
+//! 1. List the folder, and then read the clock.
+//! 2. Decide on the next state.
+//! 3. Rename the file. If its old name is gone, another process was faster: start again.
+//!
+//! No process holds anything between two steps, so one that is stopped or killed blocks no other. A process may be
+//! stopped between the listing and the clock, while the holder renews. So a lease that seems to have ended counts as
+//! ended only if the name still exists afterwards.
+//!
+//! All functions here block their thread.
+
+use std::path::Path;
+use std::time::Duration;
+
+use lock_core::backend::{Claim, Inspection};
+use lock_core::{FencingToken, LockKey, Release};
+
+use crate::clock::Time;
+use crate::entry::{ATTEMPTS, Entry};
+use crate::error::{Failure, Result};
+use crate::folder::Folder;
+use crate::record::Record;
+use crate::state::State;
+
+/// Returns the token of the grant, or `None` if another claim holds the lock.
+pub(crate) fn acquire(folder: &Folder, claim: &Claim, ttl: Duration) -> Result<Option<u64>> {
+    let (entry, id) = (entry_of(folder, &claim.key), claim.id.bits());
+    settle(folder, &entry, |state, now| {
+        let Some(state) = state else {
+            return folder.create(&entry, claim.key.as_str()).map(|()| Step::Again);
+        };
+        let next = match state.remaining(now) {
+            None => State::held(now.date.max(state.token + 1), id, now.plus(ttl)),
+            Some(remaining) if state.belongs_to(id) => State::held(state.token, id, now.plus(ttl.max(remaining))),
+            Some(_) => return Ok(Step::Done(None)),
+        };
+        if !entry.replace(&state, &next)? {
+            return Ok(Step::Again);
+        }
+        // Also without a label, because a power failure may have emptied the file.
+        let record = Record::new(&folder.options.prefix, claim.key.as_str(), next.token, claim.label.as_deref());
+        entry.write(&next, &record).map_err(Failure::with_unknown_effect)?;
+        Ok(Step::Done(Some(next.token)))
+    })
+}
+
+/// Returns the new state, or `None` if the grant is lost. Only the `last` renewal may shorten the lease, because any
+/// other may be late.
+pub(crate) fn renew(folder: &Folder, key: &LockKey, of: Holder, ttl: Duration, last: bool) -> Result<Option<State>> {
+    let entry = entry_of(folder, key);
+    settle(folder, &entry, |state, now| {
+        let Some((state, hold)) = state.filter(|state| of.has(state)).and_then(|state| Some((state, state.hold?)))
+        else {
+            return Ok(Step::Done(None));
+        };
+        let ttl = state.remaining(now).map(|remaining| if last { ttl } else { ttl.max(remaining) });
+        let renewed = ttl.map(|ttl| State::held(state.token, hold.claim, now.plus(ttl)));
+        let next = renewed.unwrap_or_else(|| State::free(state.token));
+        Ok(if entry.replace(&state, &next)? { Step::Done(renewed) } else { Step::Again })
+    })
+}
+
+/// Frees the lock if it is that `of` this holder. It also replaces a lease that has ended, so that a stopped renewal
+/// cannot revive it.
+pub(crate) fn release(folder: &Folder, key: &LockKey, of: Holder) -> Result<Release> {
+    let entry = entry_of(folder, key);
+    settle(folder, &entry, |state, now| {
+        let Some(state) = state.filter(|state| of.has(state)) else { return Ok(Step::Done(Release::NotHeld)) };
+        let answer = if state.remaining(now).is_some() { Release::Released } else { Release::NotHeld };
+        Ok(if entry.replace(&state, &State::free(state.token))? { Step::Done(answer) } else { Step::Again })
+    })
+}
+
+/// Writes a state to the disk, so that it survives a power failure.
+pub(crate) fn sync(folder: &Folder, key: &LockKey, state: &State) -> Result<()> {
+    entry_of(folder, key).sync(state).map_err(Failure::with_unknown_effect)
+}
+
+pub(crate) fn inspect(folder: &Folder, key: &LockKey) -> Result<Inspection> {
+    let mut seen = Inspection::default();
+    if let Some((state, remaining, record)) = read_held(folder, &entry_of(folder, key))? {
+        seen.held = true;
+        seen.holder = state.hold.map(|hold| format!("{:032x}", hold.claim));
+        seen.label = record.label(state.token);
+        seen.fencing_token = Some(FencingToken::new(state.token));
+        seen.remaining = Some(remaining);
+    }
+    Ok(seen)
+}
+
+/// Returns the held keys of one shard.
+pub(crate) fn list(folder: &Folder, shard: &Path) -> Result<Vec<LockKey>> {
+    let mut keys = Vec::new();
+    for entry in Folder::entries(shard)? {
+        let Some((state, _, record)) = read_held(folder, &entry)? else { continue };
+        let named = record.prefix_and_key().filter(|(prefix, key)| folder.entry(prefix, key) == entry);
+        match named.map(|(prefix, key)| (prefix, LockKey::new(key))) {
+            Some((prefix, Ok(key))) => keys.extend((prefix == folder.options.prefix).then_some(key)),
+            _ => return Err(Failure::foreign(&entry.file(&state))),
+        }
+    }
+    Ok(keys)
+}
+
+/// Whose lock a request may change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Holder {
+    /// One grant. Its claim may be granted again after the lease has ended, but then with another token.
+    Grant {
+        claim: u128,
+        token: u64,
+    },
+    /// Every grant of a claim.
+    Claim(u128),
+    Any,
+}
+
+impl Holder {
+    fn has(self, state: &State) -> bool {
+        match self {
+            Self::Grant { claim, token } => state.belongs_to(claim) && state.token == token,
+            Self::Claim(claim) => state.belongs_to(claim),
+            Self::Any => state.hold.is_some(),
+        }
+    }
+}
+
+enum Step<T> {
+    Done(T),
+    /// The state has changed since it was listed.
+    Again,
+}
+
+/// Passes the state and the time to `attempt`, until it is done.
+fn settle<T>(folder: &Folder, entry: &Entry, attempt: impl Fn(Option<State>, Time) -> Result<Step<T>>) -> Result<T> {
+    for _ in 0..ATTEMPTS {
+        // In this order. A date from before the listing could be below a token that a clean-up has removed since.
+        let state = entry.state()?;
+        if let Step::Done(answer) = attempt(state, folder.clock.now()?)? {
+            return Ok(answer);
+        }
+    }
+    Err(Failure::unsteady(&entry.0))
+}
+
+/// Returns the state of a held lock, with its remaining time and the content of its file.
+fn read_held(folder: &Folder, entry: &Entry) -> Result<Option<(State, Duration, Record)>> {
+    settle(folder, entry, |state, now| {
+        let Some(state) = state.filter(|state| state.hold.is_some()) else { return Ok(Step::Done(None)) };
+        let Some(record) = entry.read(&state)? else { return Ok(Step::Again) };
+        Ok(Step::Done(state.remaining(now).map(|remaining| (state, remaining, record))))
+    })
+}
+
+fn entry_of(folder: &Folder, key: &LockKey) -> Entry {
+    folder.entry(&folder.options.prefix, key.as_str())
+}

@@ -1,0 +1,28 @@
+//! The content of a state's file: what people want to know of a lock. No decision of the protocol depends on it.
+
+/// The prefix and the key, each on a line. If the holder has a label, its token, the label's length in bytes and the
+/// label follow, separated by spaces. Each grant overwrites the file from its start, so older bytes may follow.
+#[derive(Debug)]
+pub(crate) struct Record(pub(crate) Vec<u8>);
+
+impl Record {
+    pub(crate) fn new(prefix: &str, key: &str, token: u64, label: Option<&str>) -> Self {
+        let label = label.map(|label| format!("{token} {} {label}\n", label.len())).unwrap_or_default();
+        Self(format!("{prefix}\n{key}\n{label}").into_bytes())
+    }
+
+    pub(crate) fn prefix_and_key(&self) -> Option<(&str, &str)> {
+        Some((str::from_utf8(self.part(0)?).ok()?, str::from_utf8(self.part(1)?).ok()?))
+    }
+
+    /// Returns the label, if it is that of the grant with `token`.
+    pub(crate) fn label(&self, token: u64) -> Option<String> {
+        let rest = String::from_utf8_lossy(self.part(2)?);
+        let (length, label) = rest.strip_prefix(&format!("{token} "))?.split_once(' ')?;
+        Some(label.get(..length.parse().ok()?)?.to_owned())
+    }
+
+    fn part(&self, index: usize) -> Option<&[u8]> {
+        self.0.splitn(3, |byte| *byte == b'\n').nth(index)
+    }
+}

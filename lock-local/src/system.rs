@@ -1,0 +1,134 @@
+//! What the store needs of Linux: its clock, the user's home, and the rights and the file system of a folder.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use lock_core::ErrorKind;
+use nix::fcntl::OFlag;
+use nix::sys::statfs::statfs;
+use nix::time::ClockId;
+use nix::unistd::{AccessFlags, User, eaccess, geteuid};
+
+use crate::error::{Failure, Result, step};
+
+/// The file systems that only one kernel uses, and whose `rename` is atomic, with their numbers in `statfs`. A list of
+/// the unsafe ones would miss the next network file system.
+const FILE_SYSTEMS: [(&str, u32); 8] = [
+    ("ext4", 0xef53),
+    ("XFS", 0x5846_5342),
+    ("Btrfs", 0x9123_683e),
+    ("ZFS", 0x2fc1_2fc1),
+    ("F2FS", 0xf2f5_2010),
+    ("bcachefs", 0xca45_1a4e),
+    ("tmpfs", 0x0102_1994),
+    ("overlayfs", 0x794c_7630),
+];
+
+pub(crate) fn boot_id() -> Result<u128> {
+    let path = Path::new("/proc/sys/kernel/random/boot_id");
+    let text = step("read", path, || fs::read_to_string(path))?;
+    text.and_then(|text| u128::from_str_radix(&text.trim().replace('-', ""), 16).ok()).ok_or_else(|| {
+        Failure::new(ErrorKind::Unsupported, format!("`{}` has no boot id; mount `/proc`", path.display()))
+    })
+}
+
+/// The time since the boot, as the time namespace of this process shows it.
+pub(crate) fn uptime() -> Result<Duration> {
+    let unsupported = |error| Failure::new(ErrorKind::Unsupported, format!("cannot read CLOCK_BOOTTIME: {error}"));
+    ClockId::CLOCK_BOOTTIME.now().map(Duration::from).map_err(unsupported)
+}
+
+/// By how many microseconds the time namespace of this process shifts [`uptime`].
+pub(crate) fn uptime_offset() -> Result<i64> {
+    let path = Path::new("/proc/self/timens_offsets");
+    // A kernel without time namespaces has no such file.
+    let Some(text) = step("read", path, || fs::read_to_string(path))? else { return Ok(0) };
+    let offset = text.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        ["boottime" | "7", seconds, nanos] => {
+            Some(seconds.parse::<i64>().ok()? * 1_000_000 + nanos.parse::<i64>().ok()? / 1_000)
+        }
+        _ => None,
+    });
+    // The file describes the namespace of the children, which differs after `unshare`.
+    let namespace = |link: &str| step("read", Path::new(link), || fs::read_link(link));
+    let is_ours = namespace("/proc/self/ns/time")? == namespace("/proc/self/ns/time_for_children")?;
+    offset.filter(|_| is_ours).ok_or_else(|| {
+        let message = format!("`{}` does not describe this process; open the locks before `unshare`", path.display());
+        Failure::new(ErrorKind::Unsupported, message)
+    })
+}
+
+/// The home of the effective user, from the user database. `HOME` differs between `sudo`, cron and a login.
+pub(crate) fn home() -> Result<PathBuf> {
+    let user = geteuid();
+    let cause = match User::from_uid(user) {
+        Ok(Some(found)) if found.dir.is_absolute() => return Ok(found.dir),
+        Ok(_) => "the user database has no home for it".to_owned(),
+        Err(error) => format!("the user database cannot be read: {error}"),
+    };
+    let message = format!("user {user} has no default folder for locks, because {cause}; name a folder instead");
+    Err(Failure::new(ErrorKind::Rejected, message))
+}
+
+/// Opens a file, but not through a symbolic link.
+pub(crate) fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
+    options.custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits()).open(path)
+}
+
+/// Creates the folder of a store if it is missing, and checks that it can keep locks.
+pub(crate) fn prepare(folder: &Path, is_private: bool) -> Result<Rights> {
+    let failed = |action, error| Failure::io(action, folder, error);
+    let refused = |reason| Err(Failure::new(ErrorKind::Rejected, format!("`{}` {reason}", folder.display())));
+    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| failed("create the folder", error))?;
+
+    let number = statfs(folder).map_err(|error| failed("examine", error.into()))?.filesystem_type().0 as u32;
+    if FILE_SYSTEMS.iter().all(|(_, known)| *known != number) {
+        return refused(format!(
+            "is on a network, FUSE or unknown file system (type {number:#x}), where a lock could have two holders; use \
+             a folder on one of {}, or a store with a server",
+            FILE_SYSTEMS.map(|(name, _)| name).join(", ")
+        ));
+    }
+    let found = fs::metadata(folder).map_err(|error| failed("examine", error))?;
+    if is_private && found.uid() != geteuid().as_raw() {
+        return refused(format!("belongs to user {}, not to this user; change its owner with `chown`", found.uid()));
+    }
+    if is_private && found.mode() & 0o022 != 0 {
+        return refused("can be changed by other users; make it private with `chmod 700`".to_owned());
+    }
+    if found.mode() & 0o1000 != 0 {
+        return refused("has the sticky bit, as a folder for temporary files does; use a folder of its own".to_owned());
+    }
+    let all = AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK;
+    eaccess(folder, all).map_err(|error| failed("write to the folder", error.into()))?;
+    Ok(Rights { user: found.uid(), group: found.gid(), mode: found.mode() & 0o2777 })
+}
+
+/// The owner and the mode of a store's folder. Everything in it gets the same, so that every user of the folder can
+/// change every lock, whatever the umask of its creator.
+#[derive(Debug)]
+pub(crate) struct Rights {
+    user: u32,
+    group: u32,
+    mode: u32,
+}
+
+impl Rights {
+    pub(crate) fn give(&self, file: &File) -> io::Result<()> {
+        let mut mode = if file.metadata()?.is_dir() { self.mode } else { self.mode & 0o666 };
+        match fchown(file, geteuid().is_root().then_some(self.user), Some(self.group)) {
+            Ok(()) => {}
+            // This process is not in the group, or its user namespace lacks it. The file keeps the group of the
+            // process, which gets only what all other users get.
+            Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput) => {
+                let is_inherited = file.metadata()?.gid() == self.group;
+                mode = if is_inherited { mode } else { mode & 0o707 | (mode & 0o007) << 3 };
+            }
+            Err(error) => return Err(error),
+        }
+        file.set_permissions(Permissions::from_mode(mode))
+    }
+}

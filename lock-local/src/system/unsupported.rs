@@ -1,0 +1,48 @@
+//! Takes the place of `system.rs` on every system except Linux, where each constructor fails.
+
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use lock_core::ErrorKind;
+
+use crate::error::{Failure, Result};
+
+pub(crate) fn boot_id() -> Result<u128> {
+    unsupported()
+}
+
+pub(crate) fn uptime() -> Result<Duration> {
+    unsupported()
+}
+
+pub(crate) fn uptime_offset() -> Result<i64> {
+    unsupported()
+}
+
+pub(crate) fn home() -> Result<PathBuf> {
+    unsupported()
+}
+
+pub(crate) fn open(_: &mut OpenOptions, _: &Path) -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+pub(crate) fn prepare(_: &Path, _is_private: bool) -> Result<Rights> {
+    unsupported()
+}
+
+#[derive(Debug)]
+pub(crate) enum Rights {}
+
+impl Rights {
+    pub(crate) fn give(&self, _: &File) -> io::Result<()> {
+        match *self {}
+    }
+}
+
+fn unsupported<T>() -> Result<T> {
+    let message = format!("local locks need Linux, but this is {}; use a store with a server", std::env::consts::OS);
+    Err(Failure::new(ErrorKind::Unsupported, message))
+}

@@ -1,0 +1,42 @@
+//! Runs the conformance suite on a disk and in memory, because file systems list a folder in different ways.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use lock_core::backend::{Backend, Guarantees, async_trait};
+use lock_local::Local;
+use lock_testkit::suite::{self, Clock, Fixture};
+
+struct LocalFixture {
+    name: &'static str,
+    folder: PathBuf,
+}
+
+#[async_trait]
+impl Fixture for LocalFixture {
+    fn name(&self) -> &str {
+        self.name
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        Local::GUARANTEES
+    }
+
+    fn clock(&self) -> Clock {
+        Clock::Real
+    }
+
+    async fn connect(&self) -> Arc<dyn Backend> {
+        Arc::new(Local::open(&self.folder).await.expect("the folder can keep locks"))
+    }
+}
+
+fn main() {
+    let folders = [("local", std::env::temp_dir()), ("local on tmpfs", "/dev/shm".into())]
+        .map(|(name, parent)| (name, tempfile::tempdir_in(parent).expect("a temporary folder can be created")));
+    let conclusion = suite::run(folders.iter().map(|(name, folder)| -> Arc<dyn Fixture> {
+        Arc::new(LocalFixture { name, folder: folder.path().to_owned() })
+    }));
+    drop(folders);
+    conclusion.exit();
+}
