@@ -9,7 +9,7 @@ use crate::system;
 pub(crate) struct Clock {
     boot: u128,
     /// By how many microseconds the time namespace of this process shifts the time since the boot.
-    offset: i64,
+    pub(crate) offset: i64,
 }
 
 impl Clock {

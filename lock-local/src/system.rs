@@ -46,18 +46,22 @@ pub(crate) fn uptime_offset() -> Result<i64> {
     let path = Path::new("/proc/self/timens_offsets");
     // A kernel without time namespaces has no such file.
     let Some(text) = step("read", path, || fs::read_to_string(path))? else { return Ok(0) };
-    let offset = text.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+    // The file describes the namespace of the children, which differs after `unshare`.
+    let namespace = |link: &str| step("read", Path::new(link), || fs::read_link(link));
+    let is_ours = namespace("/proc/self/ns/time")? == namespace("/proc/self/ns/time_for_children")?;
+    offset_in(&text).filter(|_| is_ours).ok_or_else(|| {
+        let message = format!("`{}` does not describe this process; open the locks before `unshare`", path.display());
+        Failure::new(ErrorKind::Unsupported, message)
+    })
+}
+
+/// Reads the text of `timens_offsets`. Linux 5.6 writes the number of the clock instead of its name.
+pub(crate) fn offset_in(text: &str) -> Option<i64> {
+    text.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
         ["boottime" | "7", seconds, nanos] => {
             Some(seconds.parse::<i64>().ok()? * 1_000_000 + nanos.parse::<i64>().ok()? / 1_000)
         }
         _ => None,
-    });
-    // The file describes the namespace of the children, which differs after `unshare`.
-    let namespace = |link: &str| step("read", Path::new(link), || fs::read_link(link));
-    let is_ours = namespace("/proc/self/ns/time")? == namespace("/proc/self/ns/time_for_children")?;
-    offset.filter(|_| is_ours).ok_or_else(|| {
-        let message = format!("`{}` does not describe this process; open the locks before `unshare`", path.display());
-        Failure::new(ErrorKind::Unsupported, message)
     })
 }
 

@@ -1,0 +1,73 @@
+//! Old states are removed.
+
+use std::rc::Rc;
+
+use super::*;
+use crate::folder::EXAMINED;
+
+#[test]
+fn a_new_key_removes_old_states_but_no_recent_or_held_one() {
+    let store = Store::new();
+    let keys: Vec<_> = store.neighbours("key").take(5).collect();
+    let [free, ended, held, recent, new] = &keys[..] else { unreachable!() };
+    let old = store.hold(free);
+    store.release(&old);
+    store.hold(ended);
+    assert!(store.renew(&store.hold(held), DAY * 7));
+    pass(DAY);
+    store.release(&store.hold(recent));
+    pass(DAY / 2);
+    store.hold(new);
+    assert_eq!([free, ended, held, recent].map(|key| store.entry(key).0.exists()), [false, false, true, true]);
+    assert!(store.hold(free).token > old.token);
+}
+
+#[test]
+fn a_state_stays_while_its_token_is_ahead_of_the_date() {
+    let store = Store::new();
+    TIME.set(Some(START.plus(DAY * 30)));
+    let first = store.hold("key");
+    store.release(&first);
+    TIME.set(Some(Time { date: START.date, ..now().plus(DAY * 2) }));
+    store.hold(&store.neighbours("key").next().unwrap());
+    assert_eq!(store.hold("key").token, first.token + 1);
+}
+
+#[test]
+fn one_new_key_removes_only_a_few_and_several_remove_all() {
+    let store = Store::new();
+    let keys: Vec<_> = store.neighbours("key").take(100).collect();
+    let (old, new) = keys.split_at(12);
+    for key in old {
+        store.hold(key);
+    }
+    pass(DAY * 2);
+    let left = || old.iter().filter(|key| store.entry(key).0.exists()).count();
+    store.hold(&new[0]);
+    assert_eq!(left(), old.len() - EXAMINED);
+    for key in &new[1..] {
+        store.hold(key);
+        store.entry(key).remove(&store.state(key).unwrap()).unwrap();
+    }
+    assert_eq!(left(), 0);
+}
+
+#[test]
+fn the_draft_of_a_stopped_creator_is_removed_and_the_creator_starts_again() {
+    let store = Rc::new(Store::new());
+    let neighbours: Vec<_> = store.neighbours("key").take(2).collect();
+    store.hold(&neighbours[0]);
+    let (other, mut has_state) = (Rc::clone(&store), Some(false));
+    let hook = move |action: &str| {
+        if has_state.take_if(|has_state| *has_state).is_some() {
+            let drafts = || tree(&other.folder.path).iter().any(|path| path.to_str().unwrap().contains(".hasp-new-"));
+            assert!(drafts());
+            pass(DAY * 2);
+            other.hold(&neighbours[1]);
+            assert!(!drafts());
+        }
+        has_state = has_state.map(|_| action == "create the state in");
+        Ok(())
+    };
+    assert!(with_hook(hook, || store.hold("key")).token >= START.plus(DAY * 2).date);
+}

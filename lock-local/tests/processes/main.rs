@@ -1,0 +1,117 @@
+//! Tests with real processes. Each of them is this program, started with a role.
+
+mod contender;
+mod history;
+
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use std::{env, thread};
+
+use libtest_mimic::{Arguments, Trial};
+use lock_core::Locks;
+use lock_core::backend::Backend;
+use lock_local::Local;
+use lock_testkit::support::{TEST_LIMIT, acquire, block_until, fixed_claim};
+use nix::sys::signal::{Signal, raise};
+
+use self::contender::{Contender, KEYS};
+use self::history::{History, uptime};
+
+fn main() {
+    let arguments: Vec<_> = env::args().collect();
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[1..] {
+        ["--contend", folder] => block_on(contender::contend(Path::new(folder))),
+        ["--release-later", folder] => block_on(release_later(folder)),
+        ["--default-folder"] => print!("{:?}", Local::default_folder()),
+        _ => libtest_mimic::run(&Arguments::from_args(), trials()).exit(),
+    }
+}
+
+fn trials() -> Vec<Trial> {
+    let tests: [(&str, fn()); 3] = [
+        ("eight_processes_that_are_stopped_and_killed_exclude_each_other", stops_and_kills),
+        ("a_lock_that_is_released_with_a_delay_outlives_its_process", delayed_release),
+        ("the_default_folder_does_not_depend_on_the_environment", default_folder),
+    ];
+    let trial = |(name, test): (&str, fn())| {
+        Trial::test(name, move || {
+            test();
+            Ok(())
+        })
+    };
+    tests.into_iter().map(trial).collect()
+}
+
+/// `HASP_GRANTS` sets the number of grants.
+fn stops_and_kills() {
+    let grants = env::var("HASP_GRANTS").map_or(20_000, |grants| grants.parse().expect("HASP_GRANTS is a number"));
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
+    let local = block_on(Local::open(folder.path())).expect("the folder can keep locks");
+    let history = Arc::new(Mutex::new(History::default()));
+    let seen = || history.lock().expect("no thread panics with the history");
+    let mut contenders: Vec<_> = (0..8).map(|_| Contender::start(folder.path(), &history)).collect();
+    let (mut stops, mut kills) = (0, 0);
+    while seen().grants() < grants {
+        let victim = &mut contenders[fastrand::usize(..8)];
+        thread::sleep(Duration::from_micros(fastrand::u64(..2_000)));
+        if fastrand::u8(..5) == 0 {
+            victim.kill();
+            *victim = Contender::start(folder.path(), &history);
+            kills += 1;
+            continue;
+        }
+        victim.stop();
+        let stopped_at = uptime();
+        // Another key is granted at the first attempt, and the contended ones at the latest after their ttl.
+        block_on(acquire(&local, &fixed_claim(&format!("other/{stops}"), TEST_LIMIT)));
+        block_until("each key is granted while a process is stopped", || {
+            (0..KEYS).all(|key| seen().was_granted_since(key, stopped_at))
+        });
+        victim.resume();
+        stops += 1;
+    }
+    contenders.iter_mut().for_each(Contender::kill);
+    let expired = seen().check();
+    println!("{} grants, {stops} stops, {kills} kills, {expired} leases that ended by their ttl", seen().grants());
+    assert!(stops > 0 && kills > 0 && expired > 0, "the run was too short to show anything");
+}
+
+fn delayed_release() {
+    let folder = tempfile::tempdir().expect("a temporary folder can be created");
+    let status = this_program().arg("--release-later").arg(folder.path()).status().expect("the process starts");
+    assert_eq!(status.signal(), Some(Signal::SIGKILL as i32));
+    let inspect = async { Local::open(folder.path()).await?.inspect(&"job".parse()?).await };
+    let seen = block_on(inspect).expect("the lock can be inspected");
+    assert!(seen.remaining > Some(TEST_LIMIT * 30), "{seen:?}");
+    assert_eq!(seen.label.as_deref(), Some("the nightly job"));
+}
+
+async fn release_later(folder: &str) {
+    let hold = async {
+        let options = lock_core::Options::new().with_label("the nightly job");
+        let locks = Locks::with_options(Local::open(folder).await?, options);
+        locks.lock("job")?.acquire().await?.release_after(TEST_LIMIT * 60).await
+    };
+    hold.await.expect("the lock is free");
+    raise(Signal::SIGKILL).expect("a process can end itself");
+}
+
+fn default_folder() {
+    let elsewhere = ["HOME", "TMPDIR", "XDG_RUNTIME_DIR", "XDG_STATE_HOME", "USER"].map(|name| (name, "/elsewhere"));
+    for variables in [&elsewhere[..], &[]] {
+        let output = this_program().arg("--default-folder").env_clear().envs(variables.iter().copied()).output();
+        let printed = output.expect("the process starts").stdout;
+        assert_eq!(String::from_utf8_lossy(&printed), format!("{:?}", Local::default_folder()));
+    }
+}
+
+fn this_program() -> Command {
+    Command::new(env::current_exe().expect("this program has a path"))
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime starts").block_on(future)
+}
