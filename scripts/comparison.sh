@@ -54,7 +54,7 @@ prepare_stores() {
         mapfile -t needs < <(needs_in_run "$store" "$own" "$@")
         problem=$(problem_with "${needs[@]}")
         if [ -z "$problem" ]; then
-            is_among "$store" memory redis || features+=("$store")
+            is_among "$store" memory local redis || features+=("$store")
         elif [ "$1" = compare ] && [[ $own != *$store* ]]; then
             echo "Going on without a private $store server."
             missing+=(--missing "$store=$store, because $problem")

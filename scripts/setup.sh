@@ -42,7 +42,7 @@ find_missing() {
             linker) has cc || lacks "a C compiler and linker" gcc libc6-dev ;;
             # It ends the private servers and the contenders with their owner.
             setpriv) has setpriv || lacks setpriv util-linux ;;
-            memory) ;;
+            memory | local) ;;
             redis) is_named HASP_REDIS_SERVER || has redis-server || lacks redis-server redis-server ;;
             etcd) is_named HASP_ETCD || has etcd || lacks etcd etcd-server ;;
             protoc) has_protoc || lacks "protoc with its include files" protobuf-compiler libprotobuf-dev ;;

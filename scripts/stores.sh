@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Which stores a command line uses, and what each of them needs.
 
-readonly STORES=(memory redis etcd zookeeper postgres)
+readonly STORES=(memory local redis etcd zookeeper postgres)
 
 # Prints the stores of the options --strategy or --stores among these arguments; all stores if there are none.
 chosen_stores() {
@@ -33,7 +33,7 @@ values_of() {
 # The store of a strategy or a mutant. A test checks this for each of them.
 store_of() {
     case $1 in
-        memory) echo memory ;;
+        memory | local) echo "$1" ;;
         etcd | mutant-etcd-*) echo etcd ;;
         zookeeper | mutant-zookeeper-*) echo zookeeper ;;
         postgres-* | mutant-lease-*) echo postgres ;;

@@ -44,6 +44,7 @@ enum Bound {
 /// The limits, in the order of the workloads.
 const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "memory", Figure("p50_us"), AtMost(2.0)),
+    limit(Uncontended, None, "local", RatioTo("raw-set-nx"), AtMost(2.0)),
     limit(Uncontended, None, "redis-token", RatioTo("raw-set-nx"), AtMost(1.05)),
     limit(Uncontended, None, "redlock", RatioTo("raw-quorum"), AtMost(1.0)),
     limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.05)),

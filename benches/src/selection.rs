@@ -52,6 +52,7 @@ pub(crate) fn built(strategies: Vec<Strategy>) -> Result<Vec<Strategy>, Failure>
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum StoreName {
     Memory,
+    Local,
     Redis,
     Etcd,
     Zookeeper,
@@ -62,6 +63,7 @@ impl From<Store> for StoreName {
     fn from(store: Store) -> Self {
         match store {
             Store::Process => Self::Memory,
+            Store::Folder => Self::Local,
             Store::Redis | Store::Nodes => Self::Redis,
             Store::Etcd => Self::Etcd,
             Store::ZooKeeper => Self::Zookeeper,

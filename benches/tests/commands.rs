@@ -230,6 +230,8 @@ fn a_wrong_command_line_exits_with_64_and_lists_the_valid_names() {
         (&["soak", "--strategy", "memory"], "memory cannot be soaked: its holders and its store are one process"),
         (&["soak", "--strategy", "naive-getset", "--runtimes", "2"], "it promises no exclusion"),
         (&["sweep", "--strategy", "memory"], "memory cannot be swept"),
+        (&["soak", "--strategy", "local"], "local cannot be soaked: it has no network and no server"),
+        (&["sweep", "--strategy", "local"], "local cannot be swept"),
         (&["sweep", "--strategy", "etcd", "--via", "pool"], "there is no way `pool` here; choose one of direct"),
         (&["sweep", "--strategy", "etcd", "--case", "fre"], "there is no plot `fre`; choose one of free,"),
         (&["soak", "--seconds", "1"], "--strategy"),

@@ -91,7 +91,9 @@ fn the_first_command_of_the_readme_needs_only_redis_and_works_without_it() {
     assert_eq!((run.code, run.packages(), run.features()), (0, "redis-server", ""), "{}", run.stderr);
     let left_out = "redis, because this machine lacks redis-server; run as root: apt-get install redis-server";
     assert!(run.stdout.starts_with(&format!("Left out: {left_out}\n")), "{}", run.stdout);
-    assert!(run.stdout.lines().any(|line| line.starts_with("memory ") && line.contains(" µs")), "{}", run.stdout);
+    for name in ["memory ", "local "] {
+        assert!(run.stdout.lines().any(|line| line.starts_with(name) && line.contains(" µs")), "{}", run.stdout);
+    }
     assert!(run.stdout.ends_with("\nTo compare all stores, run: ./x compare\n"), "{}", run.stdout);
     for (kind, first_result) in [("md", "## Verdict"), ("html", "id=\"overview\"")] {
         let report = fs::read_to_string(machine.file("target/hasp/compare-1").with_extension(kind)).unwrap();

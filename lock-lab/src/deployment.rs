@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 
 use lock_testkit::fault::Proxy;
 use lock_testkit::{EtcdCluster, EtcdMember, PgBouncer, PostgresServer, RedisServer, ZooKeeperEnsemble};
@@ -15,6 +16,8 @@ use crate::strategy::kind::Store;
 pub struct Deployment {
     store: Store,
     servers: Vec<Server>,
+    /// The folder of a store that has no servers.
+    folder: Option<String>,
     is_existing: bool,
 }
 
@@ -33,7 +36,13 @@ impl Deployment {
     /// For strategies without a store outside of the process.
     #[must_use]
     pub const fn process() -> Self {
-        Self { store: Store::Process, servers: Vec::new(), is_existing: false }
+        Self { store: Store::Process, servers: Vec::new(), folder: None, is_existing: false }
+    }
+
+    /// For strategies that keep their locks in this folder.
+    #[must_use]
+    pub fn folder(folder: &Path) -> Self {
+        Self { store: Store::Folder, folder: Some(folder.display().to_string()), ..Self::process() }
     }
 
     /// For strategies that use one Redis server.
@@ -76,7 +85,7 @@ impl Deployment {
     /// Servers that existed before the run, each with its URL and its address.
     pub(crate) fn existing(store: Store, servers: impl Iterator<Item = (String, SocketAddr)>) -> Self {
         let servers = servers.map(|(url, addr)| Server { url, addr }).collect();
-        Self { store, servers, is_existing: true }
+        Self { store, servers, folder: None, is_existing: true }
     }
 
     /// Whether the servers existed before the run.
@@ -86,7 +95,7 @@ impl Deployment {
 
     /// Only this server.
     pub(crate) fn only(&self, server: usize) -> Self {
-        Self { servers: vec![self.servers[server].clone()], ..*self }
+        Self { servers: vec![self.servers[server].clone()], ..self.clone() }
     }
 
     /// All servers except this one.
@@ -102,7 +111,7 @@ impl Deployment {
     /// If no port is free.
     pub fn proxies(&self) -> io::Result<Vec<Proxy>> {
         let start = match self.store {
-            Store::Process => return Ok(Vec::new()),
+            Store::Process | Store::Folder => return Ok(Vec::new()),
             Store::Redis | Store::Nodes => Proxy::start,
             Store::Etcd => Proxy::start_etcd,
             Store::ZooKeeper => Proxy::start_zookeeper,
@@ -114,7 +123,7 @@ impl Deployment {
     /// The URLs of the servers, in the form that [`Endpoint`](crate::strategy::endpoint::Endpoint) expects.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        self.servers.iter().map(|server| server.url.clone()).collect()
+        self.servers.iter().map(|server| server.url.clone()).chain(self.folder.clone()).collect()
     }
 
     /// The same URLs with the addresses of these proxies, one for each server.
@@ -125,7 +134,7 @@ impl Deployment {
             url.replace_range(host_in(&url), &proxy.addr().to_string());
             url
         };
-        self.servers.iter().zip(proxies).map(through).collect()
+        self.servers.iter().zip(proxies).map(through).chain(self.folder.clone()).collect()
     }
 }
 

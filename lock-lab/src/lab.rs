@@ -157,6 +157,7 @@ impl Lab {
         }
         Ok(match store {
             Store::Process => Deployment::process(),
+            Store::Folder => Deployment::folder(&self.folder().join("locks")),
             Store::Redis => Deployment::redis(&[&self.redis()?.server]),
             Store::Nodes => Deployment::nodes(&self.nodes()?.iter().map(|node| &node.server).collect::<Vec<_>>()),
             Store::Etcd => Deployment::etcd(self.etcd()?),

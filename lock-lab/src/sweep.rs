@@ -39,7 +39,7 @@ impl Subject {
     #[must_use]
     pub fn of(strategy: Strategy) -> Vec<Self> {
         let ways: &[(&str, Start)] = match (strategy.kind(), strategy.kind().store()) {
-            (_, Store::Process) => &[],
+            (_, Store::Process | Store::Folder) => &[],
             (Kind::Token | Kind::Reentrant | Kind::Fair, _) => redis::WAYS,
             // WATCH needs a pool, which has one fixed address.
             (Kind::TokenWatch, _) => &redis::WAYS[..2],

@@ -11,7 +11,7 @@ use lock_memory::Memory;
 #[allow(clippy::exhaustive_structs, reason = "the caller decides every field")]
 pub struct Endpoint {
     /// The addresses of the store's servers, or of proxies in front of them. One of etcd is
-    /// `http://user:password@host:port/prefix`, and one of ZooKeeper `host:port/path`.
+    /// `http://user:password@host:port/prefix`, and one of ZooKeeper `host:port/path`. For `local` it is the folder.
     pub urls: Vec<String>,
     /// The table of `memory`. Clients with the same table share their locks.
     pub memory: Memory,

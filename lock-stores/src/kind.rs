@@ -9,6 +9,8 @@ use lock_core::backend::{Exclusion, Fencing, Guarantees, OwnerCheck, WakeUp};
 pub enum Kind {
     /// A table in the process's memory.
     Memory,
+    /// The name of a file, changed by `rename`.
+    Local,
     /// SETNX, then EXPIRE.
     SetnxExpire,
     /// SETNX of an expiry time, GETSET of an expired one.
@@ -45,6 +47,10 @@ impl Kind {
     pub const ANY: Group = |_| true;
     /// All holders and the store are in one process.
     pub const IN_PROCESS: Group = |kind| kind.store() == Store::Process;
+    /// In a folder that the processes of one machine share.
+    pub const LOCAL: Group = |kind| kind.store() == Store::Folder;
+    /// Without a server, and so without a network.
+    pub const NO_SERVER: Group = |kind| Self::IN_PROCESS(kind) || Self::LOCAL(kind);
     /// On one Redis server.
     pub const ONE_REDIS: Group = |kind| kind.store() == Store::Redis;
     /// On a majority of several Redis servers.
@@ -86,6 +92,7 @@ impl Kind {
     pub const fn store(self) -> Store {
         match self {
             Self::Memory => Store::Process,
+            Self::Local => Store::Folder,
             Self::SetnxExpire | Self::GetSet | Self::BlindDelete => Store::Redis,
             Self::Token | Self::TokenWatch | Self::Reentrant | Self::Fair => Store::Redis,
             Self::Redlock | Self::RedlockFenced => Store::Nodes,
@@ -112,6 +119,8 @@ impl Kind {
 pub enum Store {
     /// In the process's memory.
     Process,
+    /// In a folder of this machine.
+    Folder,
     /// On one Redis server.
     Redis,
     /// On [`NODES`] independent Redis servers.
@@ -130,6 +139,7 @@ impl Store {
     pub const fn name(self) -> &'static str {
         match self {
             Self::Process => "memory",
+            Self::Folder => "local",
             Self::Redis => "redis",
             Self::Nodes => "redlock",
             Self::Etcd => "etcd",

@@ -17,6 +17,7 @@ pub mod yardstick;
 
 #[cfg(feature = "etcd")]
 mod etcd;
+mod local;
 mod memory;
 #[cfg(feature = "postgres")]
 mod postgres;
@@ -34,6 +35,7 @@ pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 const CLIENTS: &[(Store, &dyn Client)] = &[
     (Store::Process, &memory::MemoryClient),
+    (Store::Folder, &local::LocalClient),
     (Store::Redis, &redis::RedisClient),
     (Store::Nodes, &redis::RedisClient),
     #[cfg(feature = "etcd")]

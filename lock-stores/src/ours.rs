@@ -17,6 +17,9 @@ use crate::strategy::Strategy;
 pub fn all() -> Vec<Strategy> {
     vec![
         Strategy::new("memory", "hasp-Memory", "a table in the process", Kind::Memory, |at| of(Kind::Memory, at)),
+        Strategy::new("local", "hasp-Local", "the name of a file in a folder, changed by rename", Kind::Local, |at| {
+            of(Kind::Local, at)
+        }),
         Strategy::new(
             "naive-setnx-expire",
             "hasp-SetnxExpire",

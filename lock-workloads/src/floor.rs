@@ -44,7 +44,7 @@ impl FloorKind {
     #[must_use]
     pub(crate) const fn of_store(store: Store) -> &'static [Self] {
         match store {
-            Store::Process | Store::Redis => &[Self::SetNx],
+            Store::Process | Store::Folder | Store::Redis => &[Self::SetNx],
             Store::Nodes => &[Self::Quorum, Self::SetNx],
             Store::Etcd => &[Self::EtcdTxns, Self::SetNx],
             Store::ZooKeeper => &[Self::ZooKeeperNodes, Self::SetNx],

@@ -14,7 +14,7 @@ use lock_lab::strategy::kind::{NODES, Store};
 use lock_memory::Memory;
 use lock_stores::client;
 use lock_testkit::fault::{Direction, Proxy};
-use lock_testkit::{EtcdCluster, PostgresServer, RedisNodes, RedisServer, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, PostgresServer, RedisNodes, RedisServer, TempFolder, ZooKeeperEnsemble};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use crate::data::{Durability, StoreInfo};
@@ -27,6 +27,7 @@ pub struct Stores(Arc<Inner>);
 struct Inner {
     existing: ExistingServers,
     has_redis: bool,
+    folder: OnceLock<TempFolder>,
     redis: OnceLock<RedisServer>,
     nodes: OnceLock<RedisNodes>,
     etcd: OnceLock<EtcdCluster>,
@@ -45,13 +46,18 @@ pub(crate) struct Proxied {
 impl Stores {
     /// Uses these servers, and private ones for all other stores. Without `has_redis`, nothing is measured on Redis.
     pub fn new(existing: ExistingServers, has_redis: bool) -> Self {
-        let (redis, nodes, etcd, zookeeper, postgres) = Default::default();
-        Self(Arc::new(Inner { existing, has_redis, redis, nodes, etcd, zookeeper, postgres }))
+        let (folder, redis, nodes, etcd, zookeeper, postgres) = Default::default();
+        Self(Arc::new(Inner { existing, has_redis, folder, redis, nodes, etcd, zookeeper, postgres }))
     }
 
     /// Whether the run can use this store.
     pub(crate) fn has(&self, store: Store) -> bool {
         store != Store::Redis || self.0.has_redis
+    }
+
+    /// A private folder for locks.
+    fn folder(&self) -> io::Result<&TempFolder> {
+        started(&self.0.folder, || TempFolder::new("hasp-locks-"))
     }
 
     /// One private Redis server.
@@ -93,6 +99,7 @@ impl Stores {
         }
         Ok(match store {
             Store::Process => Deployment::process(),
+            Store::Folder => Deployment::folder(self.folder()?.path()),
             Store::Redis => Deployment::redis(&[self.redis()?]),
             Store::Nodes => Deployment::nodes(&self.nodes()?.iter().collect::<Vec<_>>()),
             Store::Etcd => Deployment::etcd(self.etcd()?),
@@ -175,7 +182,7 @@ impl Stores {
             return None;
         }
         match store {
-            Store::Process => None,
+            Store::Process | Store::Folder => None,
             Store::Redis => reads(self.redis().ok()?),
             Store::Nodes => self.nodes().ok()?.iter().map(reads).sum(),
             Store::Etcd => Some(self.etcd().ok()?.member(0).metric("grpc_server_msg_received_total").ok()? as u64),

@@ -152,7 +152,10 @@ impl Workload {
             Self::Throughput if at > Some(256) => matches!(strategy.kind().store(), Store::Process | Store::Redis),
             // All strategies use the same keeper.
             Self::Leases => ["lock-core", "redis-token"].contains(&strategy.name()),
-            Self::Loss | Self::Takeover | Self::SlowNetwork => strategy.kind().store() != Store::Process,
+            // `local` renews on threads for blocking calls, whose processor time the workload does not see.
+            Self::Renewal => !Kind::LOCAL(strategy.kind()),
+            Self::Loss | Self::SlowNetwork => !Kind::NO_SERVER(strategy.kind()),
+            Self::Takeover => !Kind::IN_PROCESS(strategy.kind()),
             Self::FarNode => strategy.kind().store() == Store::Nodes,
             _ => true,
         };

@@ -113,7 +113,7 @@ impl Compare {
         let is_there = |store| !self.missing.iter().any(|missing| missing.rules_out(store, &existing));
         let mut strategies = built(wanted.iter().copied().filter(|one| is_there(one.kind().store())).collect())?;
         if strategies.is_empty() {
-            strategies.push(named::one("memory")?);
+            strategies = vec![named::one("memory")?, named::one("local")?];
         }
         let used = || wanted.iter().map(|strategy| strategy.kind().store()).chain([Store::Redis]);
         let missed = self.missing.iter().filter(|missing| used().any(|store| missing.rules_out(store, &existing)));

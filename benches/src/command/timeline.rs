@@ -98,6 +98,7 @@ fn draw(path: &Path, scenario: &Scenario, strategy: &Strategy, played: &timeline
     let title = format!("{} with {}: {}", scenario.id, strategy.name(), scenario.title);
     let store = match strategy.kind().store() {
         Store::Process => "process",
+        Store::Folder => "folder",
         Store::Redis => "Redis",
         Store::Nodes => "majority",
         Store::Etcd => "etcd",

@@ -26,7 +26,7 @@ pub(crate) enum Piece {
 }
 
 /// When to use each strategy.
-const USE_WHEN: [(&str, &str); 14] = [
+const USE_WHEN: [(&str, &str); 15] = [
     ("redis-token", "several processes share one Redis; the usual choice"),
     ("redis-token-watch", "the server forbids scripts for a release"),
     ("redis-reentrant", "an owner acquires a lock that it holds, or Java programs use Redisson's RLock"),
@@ -37,6 +37,7 @@ const USE_WHEN: [(&str, &str); 14] = [
     ("zookeeper", "as etcd, or Curator and kazoo use the same locks"),
     ("postgres-lease", "the data is in PostgreSQL, and a paused holder must not write to it"),
     ("postgres-advisory", "there may be no table for locks, and two holders at once only waste work"),
+    ("local", "all holders are on one Linux machine, and there is no server"),
     ("memory", "all holders are in one process, and in tests"),
     ("naive-setnx-expire", NEVER),
     ("naive-getset", NEVER),

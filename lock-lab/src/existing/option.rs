@@ -79,7 +79,7 @@ fn repeat_path(urls: &mut [String]) {
 fn check(store: Store, urls: &[String]) -> Result<(), ParseError> {
     let refuse = |message: String| Err(ParseError(message));
     match store {
-        Store::Process => {}
+        Store::Process | Store::Folder => {}
         Store::Redis if urls.len() > 1 => {
             return refuse(
                 "--servers has several URLs after `redis=`; give one, write commas in it as `%2C`, and name the \

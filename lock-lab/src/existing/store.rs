@@ -35,7 +35,7 @@ impl ExistingStore {
         let prefixed = |url: &String| match self.store {
             Store::Etcd | Store::ZooKeeper => format!("{}/{run}", url.trim_end_matches('/')),
             Store::Postgres => with_setting(url, "search_path", &format!("\"{run}\"")),
-            Store::Process | Store::Redis | Store::Nodes => url.clone(),
+            Store::Process | Store::Folder | Store::Redis | Store::Nodes => url.clone(),
         };
         Deployment::existing(self.store, self.urls.iter().map(prefixed).zip(self.addrs.iter().copied()))
     }
@@ -51,7 +51,7 @@ impl ExistingStore {
         client(self.store)?.prepare(&self.urls, run).await?;
         let urls = || self.deployment(run).urls();
         match self.store {
-            Store::Process => {}
+            Store::Process | Store::Folder => {}
             Store::Redis | Store::Nodes => {
                 for url in &self.urls {
                     try_lock(Kind::Token, vec![url.clone()], key).await?;
@@ -119,7 +119,7 @@ fn host_with_port(store: Store, url: &str) -> String {
         return host.to_owned();
     }
     let port = match store {
-        Store::Process | Store::Redis | Store::Nodes => 6_379,
+        Store::Process | Store::Folder | Store::Redis | Store::Nodes => 6_379,
         // The client library uses the port of http.
         Store::Etcd => 80,
         Store::ZooKeeper => 2_181,

@@ -7,7 +7,7 @@ use crate::strategy::kind::Store;
 /// Describes a store's reply to this command.
 pub(super) fn describe(store: Store, key: &str, command: &str, reply: &Bytes) -> String {
     let text = match store {
-        Store::Process | Store::Redis | Store::Nodes => Some(redis(key, reply)),
+        Store::Process | Store::Folder | Store::Redis | Store::Nodes => Some(redis(key, reply)),
         Store::Etcd => etcd(command, reply),
         Store::ZooKeeper => zookeeper(command, reply.clone()),
         Store::Postgres => postgres(key, reply.clone()),

@@ -161,7 +161,7 @@ impl Case<'_> {
     pub(crate) fn short_ttl(&self) -> Duration {
         // Other stores count in seconds, use their own timer to end expired entries, or have nodes that take up to half
         // a second.
-        let is_quick = matches!(self.store(), Store::Process | Store::Redis | Store::Postgres)
+        let is_quick = matches!(self.store(), Store::Process | Store::Folder | Store::Redis | Store::Postgres)
             && self.guarantees().ttl_step < SECOND
             && self.guarantees().expiry == Expiry::Entry;
         if is_quick { Duration::from_millis(400) } else { SECOND }
@@ -226,7 +226,7 @@ impl Case<'_> {
 
     /// Whether the lab can set the store's clock.
     pub(crate) fn clock_can_be_set(&self) -> bool {
-        matches!(self.store(), Store::Process | Store::Redis | Store::Nodes | Store::Postgres)
+        matches!(self.store(), Store::Process | Store::Folder | Store::Redis | Store::Nodes | Store::Postgres)
             && !self.lab.existing().contains(self.store())
     }
 

@@ -85,7 +85,7 @@ const LATE_MAJORITY: Scenario = Scenario {
             Kind::REDLOCKS,
             Holds("the lease counts from the first request, so it has already ended when the replies arrive"),
         ),
-        (Kind::IN_PROCESS, CannotApply("a function call has no reply that could be late")),
+        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be late")),
         (Kind::ANY, CannotApply("this strategy does not use a majority; S06 delays its single reply")),
     ],
     play: |case| late_majority(case).boxed(),

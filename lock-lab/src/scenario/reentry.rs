@@ -32,7 +32,7 @@ const COUNTED_TWICE: Scenario = Scenario {
     breaks_by: &[Anomaly::CountCorruption, Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call has no reply that could be lost")),
+        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be lost")),
         (
             Kind::REENTRANT,
             Holds("the store also keeps the set of the claims that it has counted, and counts each claim once"),

@@ -104,7 +104,7 @@ pub(super) fn is_notified(case: &Case<'_>) -> bool {
 /// subscribed to them.
 pub(super) async fn until_waiting(case: &Case<'_>, proxies: &[Proxy]) -> Result<(), Failure> {
     let (request, times) = begins_to_wait(case);
-    // Locks in the process have no proxies, and their waiters wait at once.
+    // Locks without a server have no proxies, and their waiters wait at once.
     case.until("the waiter was waiting", || Ok(proxies.is_empty() || count(proxies, &request) >= times)).await
 }
 

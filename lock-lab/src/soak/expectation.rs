@@ -73,6 +73,9 @@ pub(super) fn expectation(strategy: &Strategy) -> Expectation {
         kind if kind.store() == Store::Process => {
             Expectation::NotSoakable("its holders and its store are one process: no network, server or clock can fail")
         }
+        Kind::Local => Expectation::NotSoakable(
+            "it has no network and no server; `cargo test -p lock-local --test processes` stops and kills its holders",
+        ),
         _ => Expectation::Sound,
     }
 }
@@ -128,7 +131,7 @@ pub(super) fn faults(kind: Kind) -> Vec<FaultKind> {
         RestartServer,
     ];
     let (common, of_this_store): (_, &[_]) = match kind.store() {
-        Store::Process => (&[][..], &[]),
+        Store::Process | Store::Folder => (&[][..], &[]),
         Store::Redis => (COMMON, &[KillClients, FlushScripts, PassTime, JumpWall, JumpWall]),
         Store::Nodes => (COMMON, &[KillClients, FlushScripts, PassTime, JumpWall, Partition, Partition, Partition]),
         // The lab cannot set the clocks of these servers.
@@ -166,7 +169,7 @@ pub(super) const fn commands(kind: Kind) -> &'static [(&'static str, Step)] {
             &[("EVALSHA", Acquires), ("EVALSHA", Holds), ("WATCH", Releases), ("EXEC", Releases), ("EXEC", Releases)]
         }
         (Kind::Redlock, _) => &[("SET", Acquires), ("EVALSHA", Acquires), ("EVALSHA", Holds), ("EVALSHA", Releases)],
-        (_, Store::Process) => &[],
+        (_, Store::Process | Store::Folder) => &[],
         (_, Store::Redis | Store::Nodes) => {
             &[("EVALSHA", Acquires), ("EVALSHA", Acquires), ("EVALSHA", Holds), ("EVALSHA", Releases)]
         }

@@ -90,7 +90,7 @@ impl Servers {
         // On a busy machine a JVM takes seconds to start. The other tasks of this thread must not wait for it.
         block_in_place(|| {
             match self.store {
-                Store::Process => Ok(()),
+                Store::Process | Store::Folder => Ok(()),
                 Store::Redis | Store::Nodes => {
                     let redis = self.redis(server)?;
                     match action {

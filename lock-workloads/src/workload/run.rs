@@ -58,7 +58,7 @@ impl Effort {
         let own = match store {
             Store::Redis | Store::Postgres => 1,
             Store::Nodes => NODES as u64,
-            Store::Process | Store::Etcd | Store::ZooKeeper => 0,
+            Store::Process | Store::Folder | Store::Etcd | Store::ZooKeeper => 0,
         };
         let requests = before.zip(stores.requests(store)).map(|(before, after)| after.saturating_sub(before + own));
         Ok((value, Self { wall, requests }))

@@ -94,6 +94,8 @@ pub(crate) enum StrategyGroup {
     Consensus,
     /// In PostgreSQL.
     Postgres,
+    /// In a folder of one machine.
+    Local,
     /// In one process.
     Memory,
     /// Wrong on purpose.
@@ -114,6 +116,7 @@ impl StrategyGroup {
     const fn of_store(store: Store) -> Self {
         match store {
             Store::Process => Self::Memory,
+            Store::Folder => Self::Local,
             Store::Redis => Self::Redis,
             Store::Nodes => Self::Redlock,
             Store::Etcd | Store::ZooKeeper => Self::Consensus,

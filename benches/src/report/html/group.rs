@@ -26,9 +26,9 @@ pub(super) fn groups<'a>(findings: &Findings<'a>, measured: &[&'a Measurement]) 
     let mut groups: Vec<Group<'a>> = Vec::new();
     for (name, group, kind) in strategies(ours, "ours").chain(peers).chain(strategies(naive, "naive")) {
         let Some(entry) = measured.iter().find(|entry| entry.subject == *name) else { continue };
-        // A lock in a process has no store, so the only ratio that it may have is to a floor of another one.
-        let has_store = group != StrategyGroup::Memory;
-        let floor = entry.ratios.first().filter(|_| has_store).map(|ratio| &*ratio.to);
+        // A lock without a server has no floor, so the only ratio that it may have is to that of another store.
+        let has_server = !matches!(group, StrategyGroup::Local | StrategyGroup::Memory);
+        let floor = entry.ratios.first().filter(|_| has_server).map(|ratio| &*ratio.to);
         let subject = Subject { name, kind };
         match groups.iter_mut().find(|group| group.floor == floor) {
             Some(group) => group.subjects.push(subject),

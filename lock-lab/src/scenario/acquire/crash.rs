@@ -25,6 +25,7 @@ pub(super) const CRASH: Scenario = Scenario {
     tolerated: &[],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("the lock table is in the memory of the process, so it ends with its holders")),
+        (Kind::LOCAL, Holds("one rename sets both the holder and the end of its lease")),
         (Kind::STUCK_BY_A_CRASH, Breaks("only the second command sets a ttl, and the dead client never sends it")),
         (|kind| kind == Kind::GetSet, Holds("the entry contains its expiry time, and the next client reads it")),
         (Kind::ETCD, Holds("the key is created under a lease, and ends with it")),
@@ -39,8 +40,10 @@ async fn crash(case: &Case<'_>) -> Result<(), Failure> {
     let a = case.with_short_session("a").await?;
     warm_up(case, &a).await?;
     let applied: Vec<_> = a.proxies().iter().map(|proxy| proxy.when(takes_the_lock(case)).hold_reply()).collect();
-    let _acquiring = a.trying(case.short())?;
+    let acquiring = a.trying(case.short())?;
     all_seen(&applied).await;
+    // Without a network there is no reply to delay, so A dies just after its request.
+    let _outcome = if applied.is_empty() { Some(acquiring.outcome().await?) } else { None };
     a.kill()?;
     case.probe_long_after().await
 }
@@ -58,7 +61,7 @@ pub(super) const LOST_EXPIRE: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call cannot be lost")),
+        (Kind::NO_SERVER, CannotApply("a function call cannot be lost")),
         (
             Kind::STUCK_BY_A_CRASH,
             Breaks("the SETNX was applied, the EXPIRE was lost, and A died before its driver could undo the SETNX"),

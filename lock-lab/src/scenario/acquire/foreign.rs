@@ -82,6 +82,12 @@ pub(super) const FOREIGN_VALUE: Scenario = Scenario {
     expected: &[
         (Kind::IN_PROCESS, CannotApply("only the lock itself can write to its table")),
         (
+            Kind::LOCAL,
+            CannotApply(
+                "the state is the name of a file, which has no value; the tests of lock-local add foreign files",
+            ),
+        ),
+        (
             Kind::REDIS,
             Holds("a key of another type gives an error that names the key; an unknown text counts as another holder"),
         ),
@@ -107,7 +113,7 @@ async fn foreign_value(case: &Case<'_>) -> Result<(), Failure> {
 /// Overwrites every entry of the lock in the store with `value`.
 async fn overwrite(case: &Case<'_>, value: &str) -> Result<(), Failure> {
     let overwritten = match case.store() {
-        Store::Process => 0,
+        Store::Process | Store::Folder => 0,
         Store::Redis => overwrite_redis(&case.lab.redis()?.server, &case.key, value)?,
         Store::Nodes => {
             let mut overwritten = 0;

@@ -28,7 +28,7 @@ pub(super) const LATE_ACQUIRE: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call cannot arrive late")),
+        (Kind::NO_SERVER, CannotApply("a function call cannot arrive late")),
         (Kind::STUCK_BY_A_CRASH, Breaks("the late SETNX creates an entry, and no client sends its EXPIRE")),
         (|kind| kind == Kind::GetSet, Holds("the late entry contains its expiry time, and ends then")),
         (

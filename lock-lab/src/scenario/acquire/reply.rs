@@ -28,7 +28,7 @@ pub(super) const LOST_REPLY: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call has no reply that could be lost")),
+        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be lost")),
         (Kind::ADVISORY, CannotApply("a lock whose reply is lost with its connection ends with this connection")),
         (
             |kind| !kind.guarantees().idempotent_acquire,
@@ -76,7 +76,7 @@ pub(super) const SLOW_REPLY: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call has no reply that could be slow")),
+        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be slow")),
         (
             |kind| Kind::ZOOKEEPER(kind) || Kind::ADVISORY(kind),
             Holds("the session outlives the lease, and A's deadline counts from before A sent the request"),

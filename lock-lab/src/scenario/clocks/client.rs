@@ -28,6 +28,7 @@ pub(super) const FAST_CLIENT: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("all clients are in one process, which has one clock")),
+        (Kind::LOCAL, Holds("a lease ends by the time since the boot, which setting the date does not change")),
         (
             Kind::CLIENT_CLOCK,
             Breaks("B compares A's expiry time with its own wall clock, and takes the lock with GETSET"),
@@ -59,6 +60,7 @@ pub(super) const SLOW_WAITER: Scenario = Scenario {
     tolerated: &[],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("all clients are in one process, which has one clock")),
+        (Kind::LOCAL, Holds("a waiter stores nothing, and a lease ends by the time since the boot")),
         (Kind::POSTGRES, Holds("the store uses only its own clock")),
         (Kind::UNORDERED, Holds("a free lock has no entry, so there is no time to compare")),
         (Kind::ANY, Holds("the store decides by its own clock whether a waiter is alive")),
@@ -98,6 +100,10 @@ pub(super) const LOSERS_STAMP: Scenario = Scenario {
     tolerated: &[],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("the lock table is in the memory of the process, so it ends with its holders")),
+        (
+            Kind::LOCAL,
+            CannotApply("no network can delay a request; the tests of lock-local stop a client before its rename"),
+        ),
         (
             Kind::CLIENT_CLOCK,
             Breaks("D's GETSET replaces C's expiry time, so C's release does not find its own entry, which stays"),

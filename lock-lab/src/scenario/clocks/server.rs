@@ -36,7 +36,7 @@ pub(super) const FORWARD: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server")),
+        (Kind::NO_SERVER, CannotApply("there is no server")),
         (
             |kind| kind == Kind::GetSet,
             Holds("the key has no ttl, and clients compare its expiry time with their own clocks"),
@@ -85,7 +85,7 @@ pub(super) const BACK: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server")),
+        (Kind::NO_SERVER, CannotApply("there is no server")),
         (
             |kind| kind == Kind::GetSet,
             Holds("the key has no ttl, and clients compare its expiry time with their own clocks"),

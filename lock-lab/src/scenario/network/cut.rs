@@ -26,7 +26,7 @@ pub(super) const IN_FLIGHT: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck, Anomaly::DishonestOutcome],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call has no connection")),
+        (Kind::NO_SERVER, CannotApply("a function call has no connection")),
         (
             Kind::NAIVE,
             Holds("the acquire's effect is unknown, so it is undone; the release is repeated, which changes nothing"),

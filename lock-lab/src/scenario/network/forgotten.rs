@@ -25,7 +25,7 @@ pub(super) const FORGOTTEN: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call has no connection")),
+        (Kind::NO_SERVER, CannotApply("a function call has no connection")),
         (Kind::ETCD, Holds("if a request gets no answer within its limit, the client that sent it is replaced")),
         (Kind::ZOOKEEPER, Holds("a connection that does not answer a ping is replaced, and the session continues")),
         (Kind::ANY, Holds("if a request gets no answer within its limit, its connection is replaced")),

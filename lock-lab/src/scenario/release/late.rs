@@ -60,7 +60,7 @@ pub(super) const GET_THEN_DEL: Scenario = Scenario {
     breaks_by: &[Anomaly::Stolen, Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap, Anomaly::DishonestOutcome],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call has no request that could be late")),
+        (Kind::NO_SERVER, CannotApply("a function call has no request that could be late")),
         (Kind::BLIND_RELEASE, Breaks("the release deletes the entry without checking that it is still A's")),
         (
             |kind| kind.guarantees().release_check == OwnerCheck::Racy,

@@ -36,7 +36,7 @@ pub(super) const FULL: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server")),
+        (Kind::NO_SERVER, CannotApply("there is no server")),
         (Kind::NAIVE, Holds("GET and DEL need no memory, so the server accepts them")),
         (
             |kind| kind == Kind::Reentrant,
@@ -106,7 +106,7 @@ pub(super) const CANNOT_SAVE: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server")),
+        (Kind::NO_SERVER, CannotApply("there is no server")),
         (Kind::REDIS, Holds(LOSS_REPORTED)),
         (
             Kind::CONSENSUS,
@@ -181,7 +181,7 @@ pub(super) const NO_MASTER: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server")),
+        (Kind::NO_SERVER, CannotApply("there is no server")),
         (Kind::REDIS, Holds(LOSS_REPORTED)),
         (Kind::CONSENSUS, CannotApply("the leader decides, whichever member a client asks")),
         (Kind::POSTGRES, CannotApply("a server must restart to become a replica, and closes its connections")),
@@ -225,7 +225,7 @@ pub(super) const NO_PUBLISH: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server")),
+        (Kind::NO_SERVER, CannotApply("there is no server")),
         (Kind::POSTGRES, CannotApply("every user of PostgreSQL may send notifications")),
         (Kind::POLLING, CannotApply("this strategy's waiters poll, so a release sends no notification")),
         (Kind::CONSENSUS, CannotApply("the store itself notifies the waiters, which needs no such right")),

@@ -30,7 +30,7 @@ pub(super) const LOST_REPLY: Scenario = Scenario {
     breaks_by: &[Anomaly::Stolen, Anomaly::InLeaseOverlap, Anomaly::CountCorruption],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call has no reply that could be lost")),
+        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be lost")),
         (Kind::BLIND_RELEASE, Breaks("the second DEL deletes B's entry")),
         (Kind::ADVISORY, CannotApply("the lock ends with the connection that lost the reply, so there is no retry")),
         (

@@ -33,7 +33,7 @@ pub(super) const LATE_REPLY: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("a function call has no reply that could be late or lost")),
+        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be late or lost")),
         (Kind::ADVISORY, CannotApply("a renewal sends no request: the lock lasts as long as its connection")),
         (
             Kind::ANY,

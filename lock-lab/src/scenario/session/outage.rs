@@ -28,7 +28,7 @@ pub(super) const OUTAGE: Scenario = Scenario {
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server")),
+        (Kind::NO_SERVER, CannotApply("there is no server")),
         (Kind::CONSENSUS, Holds("the driver repeats the release until the store answers, even after the ttl")),
         (Kind::ADVISORY, CannotApply("the lock ends with its connection, and nothing restores it; see S36")),
         (

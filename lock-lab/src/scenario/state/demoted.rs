@@ -34,7 +34,7 @@ pub(super) const DEMOTED: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server")),
+        (Kind::NO_SERVER, CannotApply("there is no server")),
         (
             Kind::ONE_REDIS,
             Holds("the client leaves a server that refuses writes, and connects to the same address again"),

@@ -23,7 +23,7 @@ use crate::scenario::case::Case;
 use crate::scenario::steps::new_client_tries;
 use crate::strategy::kind::{Kind, Store};
 
-const IN_PROCESS: &str = "there is no server";
+const NO_SERVER: &str = "there is no server";
 const ASKS_NO_REPLICA: &str = "this strategy does not check that replicas have the lock; see S33";
 const NO_REPLICAS: &str = "Redlock's servers have no replicas; each one votes for itself";
 const BY_MAJORITY: &str = "every write waits for a majority anyway";
@@ -45,7 +45,7 @@ pub(super) const FAILOVER: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
         (Kind::ONE_REDIS, Breaks("the master answers before its replica has the lock")),
         (Kind::ADVISORY, Breaks("session locks are not replicated at all")),
         (Kind::POSTGRES, Breaks("the replica is asynchronous, so the server answers before its replica has the lock")),
@@ -105,7 +105,7 @@ pub(super) const WAIT_UNREPLICATED: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
         (|kind| Kind::NAIVE(kind) || kind == Kind::Fair, CannotApply(ASKS_NO_REPLICA)),
         (
             Kind::ONE_REDIS,
@@ -132,7 +132,7 @@ pub(super) const WAIT_FOR_ONE_OF_TWO: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
         (|kind| Kind::NAIVE(kind) || kind == Kind::Fair, CannotApply(ASKS_NO_REPLICA)),
         (
             Kind::ONE_REDIS,
@@ -191,7 +191,7 @@ pub(super) const SPLIT_BRAIN: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
         (
             |kind| Kind::ONE_REDIS(kind) || Kind::POSTGRES(kind),
             Breaks("until it is reconfigured, the old master still acts as the master, and grants the lock to A"),
@@ -214,7 +214,7 @@ pub(super) const SPLIT_BRAIN_FENCED: Scenario = Scenario {
     breaks_by: &[Anomaly::LostUpdate, Anomaly::StaleWriteAccepted],
     tolerated: &[Anomaly::RawOverlap, Anomaly::InLeaseOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
         (Kind::UNFENCED, CannotApply("this strategy has no fencing token that the resource could check")),
         (
             |kind| Kind::ONE_REDIS(kind) || Kind::POSTGRES(kind),

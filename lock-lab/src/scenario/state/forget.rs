@@ -32,6 +32,7 @@ pub(super) const EVICT_VOLATILE: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("the table in the process evicts nothing")),
+        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (|kind| kind == Kind::GetSet, Holds("the entry has no ttl, so this policy never evicts it")),
         (Kind::ONE_REDIS, Breaks("a lock is a key with a ttl, and this policy evicts such keys first")),
         (Kind::REDLOCKS, Breaks("the one server that both majorities share has evicted A's lock")),
@@ -55,6 +56,7 @@ pub(super) const EVICT_ANY: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("the table in the process evicts nothing")),
+        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Breaks("the server treats the lock like a cached value that can be computed again")),
         (Kind::REDLOCKS, Breaks("the one server that both majorities share has evicted A's lock")),
         (Kind::CONSENSUS, CannotApply(NO_EVICTION)),
@@ -112,6 +114,7 @@ pub(super) const FLUSH: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("an administrator cannot delete data inside the process")),
+        (Kind::LOCAL, Breaks("the folder no longer has A's lock, and A would learn this only from a renewal")),
         (Kind::ONE_REDIS, Breaks("the server no longer knows A's lock, and A would learn this only from a renewal")),
         (Kind::REDLOCKS, Breaks("a majority does not help if every server has lost the lock")),
         (Kind::CONSENSUS, Breaks("the members agree on a deletion as on every other write")),
@@ -128,7 +131,7 @@ async fn flush(case: &Case<'_>) -> Result<(), Failure> {
         Store::Process => {}
         Store::Redis => case.lab.redis()?.server.command::<()>(&["FLUSHALL"])?,
         Store::Nodes => case.lab.nodes()?.iter().try_for_each(|node| node.server.command::<()>(&["FLUSHALL"]))?,
-        Store::Etcd | Store::ZooKeeper | Store::Postgres => match b.force_release().await? {
+        Store::Folder | Store::Etcd | Store::ZooKeeper | Store::Postgres => match b.force_release().await? {
             Answer::Released => {}
             other => return Err(format!("an administrator deleted the lock, and got the answer {other:?}").into()),
         },

@@ -68,7 +68,7 @@ pub(super) const SILENT: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server that could be silent")),
+        (Kind::NO_SERVER, CannotApply("there is no server that could be silent")),
         (Kind::ONE_REDIS, Holds("A's deadline needs no answer, every call has a limit, and the ttl runs on in Redis")),
         (Kind::REDLOCKS, Holds("as with one Redis, A's deadline needs no answer, and every call has a limit")),
         (Kind::ADVISORY, Breaks("a renewal sends no request, so A does not notice that the server is silent")),
@@ -103,7 +103,7 @@ pub(super) const BUSY: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("there is no server")),
+        (Kind::NO_SERVER, CannotApply("there is no server")),
         (
             Kind::ONE_REDIS,
             Holds("BUSY says nothing about the lock, so A retries the renewal until its deadline, and no longer"),
@@ -167,7 +167,7 @@ impl<'a> StoppedServers<'a> {
         // Created first, so that its drop resumes the servers after an error too.
         let stopped = Self(case);
         match case.store() {
-            Store::Process => {}
+            Store::Process | Store::Folder => {}
             Store::Redis | Store::Nodes => each_redis(case, |server| Ok(server.stop()?))?,
             Store::Etcd => case.lab.etcd()?.member(0).stop()?,
             Store::ZooKeeper => case.lab.zookeeper()?.stop(0)?,
@@ -179,7 +179,7 @@ impl<'a> StoppedServers<'a> {
     fn resume(&self) -> Result<(), Failure> {
         let Self(case) = self;
         match case.store() {
-            Store::Process => {}
+            Store::Process | Store::Folder => {}
             Store::Redis | Store::Nodes => each_redis(case, |server| Ok(server.cont()?))?,
             Store::Etcd => case.lab.etcd()?.member(0).cont()?,
             Store::ZooKeeper => case.lab.zookeeper()?.cont(0)?,

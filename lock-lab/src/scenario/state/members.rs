@@ -20,7 +20,7 @@ impl Members {
             Store::ZooKeeper => Self::ZooKeeper(
                 ZooKeeperEnsemble::builder(3).config("maxSessionTimeout", "60000").config("syncLimit", "8").start()?,
             ),
-            Store::Process | Store::Redis | Store::Nodes | Store::Postgres => {
+            Store::Process | Store::Folder | Store::Redis | Store::Nodes | Store::Postgres => {
                 return Err("this store has no members".into());
             }
         })

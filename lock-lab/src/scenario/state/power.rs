@@ -32,6 +32,7 @@ pub(super) const KILL: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (
             Kind::ONE_REDIS,
             Holds(
@@ -60,6 +61,7 @@ pub(super) const CUT_EVERYSEC: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Breaks("A got its answer up to a second before its lock was on the disk")),
         (Kind::REDLOCKS, Breaks("the server that both majorities share has lost A's lock, as in S36")),
         (Kind::ADVISORY, CannotApply(IN_MEMORY)),
@@ -81,6 +83,7 @@ pub(super) const CUT_ALWAYS: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Holds("the lock was on the disk before A got its answer, which makes every grant slower")),
         (Kind::REDLOCKS, Holds("the lock was on the disk before A got its answer")),
         (Kind::ADVISORY, CannotApply(IN_MEMORY)),

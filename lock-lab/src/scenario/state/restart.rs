@@ -29,6 +29,7 @@ pub(super) const RESTART: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("the lock and its holders are in one process, which ends as a whole")),
+        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Breaks("Redis wrote nothing to the disk, so the server no longer knows A's lock")),
         (
             Kind::REDLOCKS,
@@ -62,7 +63,7 @@ async fn restart(case: &Case<'_>) -> Result<(), Failure> {
             postgres.restart()?;
             new_client_tries(case, &Deployment::postgres(postgres)).await
         }
-        Store::Process | Store::Redis | Store::Nodes => {
+        Store::Process | Store::Folder | Store::Redis | Store::Nodes => {
             let servers = Servers::start(case, &[])?;
             let _a = servers.holder(case).await?;
             servers.faulty.server.restart()?;
@@ -92,6 +93,7 @@ pub(super) const DELAYED_RESTART: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("the lock and its holders are in one process, which ends as a whole")),
+        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Holds("the lease that the server lost had already ended, and A knows this by its own clock")),
         (
             Kind::REDLOCKS,

@@ -33,6 +33,7 @@ pub(super) const DATA_LOST: Scenario = Scenario {
     tolerated: &[],
     expected: &[
         (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::LOCAL, CannotApply("there is no server that could be replaced")),
         (Kind::UNFENCED, CannotApply(NO_TOKEN)),
         (
             |kind| Kind::REDIS(kind) || Kind::POSTGRES(kind),
@@ -65,6 +66,7 @@ pub(super) const CLOCK_BACK: Scenario = Scenario {
     tolerated: &[],
     expected: &[
         (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::LOCAL, CannotApply("there is no server that could be replaced")),
         (Kind::UNFENCED, CannotApply(NO_TOKEN)),
         (
             |kind| Kind::REDIS(kind) || Kind::POSTGRES(kind),
@@ -89,6 +91,7 @@ pub(super) const BOTH_RESET: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap, Anomaly::InLeaseOverlap, Anomaly::TokenRegression],
     expected: &[
         (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
+        (Kind::LOCAL, CannotApply("there is no server that could be replaced")),
         (Kind::UNFENCED, CannotApply(NO_TOKEN)),
         (
             Kind::ANY,
@@ -154,7 +157,7 @@ impl Stores {
     /// Starts both. The replacement does not get any later change of the first store.
     fn start(case: &Case<'_>, behind: Duration) -> Result<Self, Failure> {
         match case.store() {
-            Store::Process => Err("the lock table of a process cannot be replaced".into()),
+            Store::Process | Store::Folder => Err("there is no server that could be replaced".into()),
             Store::Redis | Store::Nodes => {
                 let (before, after) = (Servers::start(case, &[])?, Servers::start(case, &[])?);
                 after.all().try_for_each(|server| server.clock.step_wall_back(behind))?;

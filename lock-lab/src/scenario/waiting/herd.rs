@@ -39,6 +39,7 @@ pub(super) const HERD: Scenario = Scenario {
     tolerated: &[],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("the waiters send no requests; the table wakes the first one in its queue")),
+        (Kind::LOCAL, CannotApply("the waiters poll, and the lab cannot count their requests to a folder")),
         (Kind::POLLING, Breaks("every waiter asks ten times a second, whatever happens")),
         (Kind::PUSHED, Breaks("a message to a channel wakes every waiter: all of them try, and one gets the lock")),
         (

@@ -35,6 +35,7 @@ pub(super) const BEFORE_SUBSCRIBE: Scenario = Scenario {
             Kind::IN_PROCESS,
             CannotApply("a waiter is in the table's own queue, so there is no message that it could miss"),
         ),
+        (Kind::LOCAL, CannotApply("the waiter polls, so there is no message that it could miss")),
         (Kind::POLLING, Holds("the waiter relies on no message: it tries again ten times a second")),
         (Kind::ETCD, Holds("a watch that starts after a change makes the waiter check the queue again")),
         (
@@ -82,6 +83,7 @@ pub(super) const LATE: Scenario = Scenario {
     tolerated: &[],
     expected: &[
         (Kind::IN_PROCESS, CannotApply("no network delays a notification within the process")),
+        (Kind::LOCAL, CannotApply("the waiter polls, so it gets no notification")),
         (Kind::POLLING, CannotApply("this strategy's waiters receive no notifications")),
         (Kind::CONSENSUS, Holds("B's entry is first in the queue for as long as B's session lasts, so C waits")),
         (Kind::ANY, Holds("a message only makes the waiter try again")),

@@ -92,6 +92,10 @@ async fn killed(case: &Case<'_>) -> Result<(), Failure> {
     until_waiting(case, b.proxies()).await?;
     let waiting = c.acquiring(case.long(), STEP_LIMIT)?;
     until_waiting(case, c.proxies()).await?;
+    if b.proxies().is_empty() {
+        // No proxy shows that B waits, but B starts its commands in their order.
+        b.inspect().await?;
+    }
     b.kill()?;
     if case.kind() == Kind::Fair {
         until_unsubscribed(case, b.proxies()).await?;
