@@ -42,6 +42,9 @@ mod migrating {}
 #[doc = include_str!("strategies/memory.md")]
 mod memory {}
 
+#[doc = include_str!("strategies/local.md")]
+mod local {}
+
 #[doc = include_str!("strategies/naive.md")]
 mod naive {}
 
@@ -74,6 +77,9 @@ mod lock_core {}
 
 #[doc = include_str!("../lock-etcd/README.md")]
 mod lock_etcd {}
+
+#[doc = include_str!("../lock-local/README.md")]
+mod lock_local {}
 
 #[doc = include_str!("../lock-memory/README.md")]
 mod lock_memory {}

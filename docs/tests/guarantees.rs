@@ -9,6 +9,7 @@ use lock_core::backend::{Fencing, NodeFailure, WakeUp};
 
 const STRATEGIES: &[(&str, Guarantees)] = &[
     ("memory::Memory", lock_memory::Memory::GUARANTEES),
+    ("local::Local", lock_local::Local::GUARANTEES),
     ("redis::Token", lock_redis::Token::GUARANTEES),
     ("redis::Reentrant", lock_redis::Reentrant::GUARANTEES),
     ("redis::Fair", lock_redis::Fair::GUARANTEES),

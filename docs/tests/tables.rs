@@ -12,6 +12,7 @@ use std::path::Path;
 fn each_page_has_all_options_of_its_strategy_with_their_defaults() {
     check_options("safety.md", "lock_core::Options", &lock_core::Options::new());
     check_options("redis-connections.md", "lock_redis::ConnectionOptions", &lock_redis::ConnectionOptions::new());
+    check_options("strategies/local.md", "lock_local::Options", &lock_local::Options::new());
     check_options("strategies/naive.md", "lock_naive::NaiveOptions", &lock_naive::NaiveOptions::new());
     check_options("strategies/redis-token.md", "lock_redis::TokenOptions", &lock_redis::TokenOptions::new());
     check_options(

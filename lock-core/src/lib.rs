@@ -37,6 +37,7 @@
 //! | crate | keeps locks in | use it when |
 //! | --- | --- | --- |
 //! | `lock-memory` | this process | all holders live in one process; tests |
+//! | `lock-local` | a folder | all holders live on one Linux machine |
 //! | `lock-redis` | one Redis, a Sentinel group or a cluster | several processes: the usual choice |
 //! | `lock-postgres` | a table in PostgreSQL | the data that the lock protects is in PostgreSQL, too |
 //! | `lock-redlock` | a majority of independent Redis servers | the locks must survive the loss of one Redis server |
