@@ -71,3 +71,19 @@ fn the_draft_of_a_stopped_creator_is_removed_and_the_creator_starts_again() {
     };
     assert!(with_hook(hook, || store.hold("key")).token >= START.plus(DAY * 2).date);
 }
+
+/// Two clients are stopped for longer than the retention: one before its listing, and one that creates the key.
+#[test]
+fn a_token_does_not_go_back_when_a_stopped_creator_brings_back_an_old_state() {
+    let store = Rc::new(Store::new());
+    let others = Rc::clone(&store);
+    let meanwhile = move || {
+        pass(TTL);
+        assert_eq!(others.hold("key").token, START.plus(TTL).date + 1);
+        pass(DAY * 2);
+        others.hold(&others.neighbours("key").next().unwrap());
+        fs::create_dir(others.entry("key").0).unwrap();
+        fs::write(others.entry("key").file(&State::free(START.date)), "hasp\nkey\n").unwrap();
+    };
+    assert!(stopped_before("examine", meanwhile, || store.hold("key")).token > START.plus(TTL).date + 1);
+}
