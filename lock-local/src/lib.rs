@@ -39,7 +39,8 @@ mod record;
 mod state;
 #[cfg_attr(not(target_os = "linux"), path = "system/unsupported.rs")]
 mod system;
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
 
 pub use local::Local;

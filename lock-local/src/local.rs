@@ -88,8 +88,8 @@ impl Local {
         Self::open_with(folder, Options::new())
     }
 
-    /// Opens `folder`. If it is missing, it is created for this user alone. Choose a folder that nothing cleans, because
-    /// deleting it frees its locks.
+    /// Opens `folder`. If it is missing, it is created for this user alone. Choose a folder that nothing cleans,
+    /// because deleting it frees its locks.
     ///
     /// # Errors
     ///
