@@ -224,7 +224,7 @@ fn a_wrong_command_line_exits_with_64_and_lists_the_valid_names() {
         ),
         (&["faults", "S07", "S99"], "there is no scenario `S99`; choose one of C1,"),
         (&["timeline", "S19"], "--strategy"),
-        (&["compare", "--stores", "mysql"], "possible values: memory, redis, etcd, zookeeper, postgres"),
+        (&["compare", "--stores", "mysql"], "possible values: memory, local, redis, etcd, zookeeper, postgres"),
         (&["bench", "--stores", "redis", "--strategy", "etcd"], "etcd is on none of the --stores"),
         (&["soak", "--strategy", "redis-tokn"], "there is no strategy `redis-tokn`; choose one of memory,"),
         (&["soak", "--strategy", "memory"], "memory cannot be soaked: its holders and its store are one process"),

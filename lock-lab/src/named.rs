@@ -40,7 +40,7 @@ mod tests {
         let names = ["memory".to_owned(), "redis-tokn".to_owned()];
         let error = all(&names).unwrap_err().to_string();
         assert!(
-            error.starts_with("there is no strategy `redis-tokn`; choose one of memory, naive-setnx-expire"),
+            error.starts_with("there is no strategy `redis-tokn`; choose one of memory, local, naive-setnx-expire"),
             "{error}"
         );
     }
