@@ -132,7 +132,7 @@ impl Connection {
     ///
     /// Cancel safe: a connection that has been opened is closed.
     pub async fn connect_with(url: &str, options: ConnectionOptions) -> Result<Self> {
-        Self::from_client(client_of(url)?, options).await
+        Self::from_client(client_of(url, &options)?, options).await
     }
 
     /// Like [`connect_with`](Connection::connect_with), with the address, credentials and certificates of `client`.
@@ -201,7 +201,7 @@ impl Connection {
         nodes: impl IntoIterator<Item = U>,
         options: ConnectionOptions,
     ) -> Result<Self> {
-        Self::from_cluster(clients_of(nodes)?, options).await
+        Self::from_cluster(clients_of(nodes, &options)?, options).await
     }
 
     /// Like [`connect_cluster`](Connection::connect_cluster), with clients instead of URLs. The credentials and
@@ -263,7 +263,7 @@ impl Connection {
         master: &str,
         options: ConnectionOptions,
     ) -> Result<Self> {
-        Self::from_sentinel(clients_of(sentinels)?, client_of(master)?, options).await
+        Self::from_sentinel(clients_of(sentinels, &options)?, client_of(master, &options)?, options).await
     }
 
     /// Like [`connect_sentinel`](Connection::connect_sentinel), with clients instead of URLs, for certificates and
@@ -470,7 +470,7 @@ impl Connection {
     ///
     /// `InvalidInput` for a URL that [`connect_with`](Connection::connect_with) does not accept.
     pub fn server_at(url: &str) -> Result<Arc<str>> {
-        Ok(address::name(client_of(url)?.get_connection_info().addr()))
+        Ok(address::name(client_of(url, &ConnectionOptions::new())?.get_connection_info().addr()))
     }
 }
 

@@ -343,12 +343,20 @@ fn diagnose_io(error: &RedisError, server: &str) -> Diagnosis {
     let text = error.to_string();
     match io_kind(error) {
         _ if text.contains("failed to lookup address") => unknown_host(error, server),
+        _ if ["Certificate", "UnknownCA"].iter().any(|word| text.contains(word)) && text.contains("fatal alert") => {
+            Diagnosis::new(
+                ErrorKind::Rejected,
+                Effect::None,
+                format!("{server} demands a client certificate that it trusts ({error})"),
+                "pass one to `ConnectionOptions::with_certificates`",
+            )
+        }
         _ if text.contains("certificate") => Diagnosis::new(
             ErrorKind::Rejected,
             Effect::None,
             format!("the TLS certificate of {server} is not accepted ({error})"),
-            "make the system trust the server's authority, or pass a client that does \
-             (`redis::Client::build_with_tls`) to `Connection::from_client`",
+            "make the system trust the server's authority, or pass that to `ConnectionOptions::with_certificates` or \
+             `redis::Client::build_with_tls`",
         ),
         _ if text.contains("corrupt message") => Diagnosis::new(
             ErrorKind::Backend,

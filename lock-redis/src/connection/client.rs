@@ -6,15 +6,34 @@ use lock_core::Result;
 use redis::io::tcp::socket2::TcpKeepalive;
 use redis::{Client, ConnectionInfo, ProtocolVersion};
 
+use super::options::ConnectionOptions;
 use crate::error::{CONNECT, explain};
 use crate::wire::url;
 
-pub(crate) fn clients_of<U: AsRef<str>>(urls: impl IntoIterator<Item = U>) -> Result<Vec<Client>> {
-    urls.into_iter().map(|url| client_of(url.as_ref())).collect()
+pub(crate) fn clients_of<U: AsRef<str>>(
+    urls: impl IntoIterator<Item = U>,
+    options: &ConnectionOptions,
+) -> Result<Vec<Client>> {
+    urls.into_iter().map(|url| client_of(url.as_ref(), options)).collect()
 }
 
-pub(crate) fn client_of(url: &str) -> Result<Client> {
-    url::client(url).map_err(|failure| explain(&failure, "redis", CONNECT))
+#[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only the certificates matter"))]
+pub(crate) fn client_of(url: &str, options: &ConnectionOptions) -> Result<Client> {
+    let client = url::client(url);
+    #[cfg(feature = "tls")]
+    let client = client.and_then(|client| with_certificates(client, options));
+    client.map_err(|failure| explain(&failure, "redis", CONNECT))
+}
+
+#[cfg(feature = "tls")]
+fn with_certificates(client: Client, options: &ConnectionOptions) -> Result<Client, crate::error::Failure> {
+    let info = client.get_connection_info();
+    let (redis::ConnectionAddr::TcpTls { .. }, Some(certificates)) = (info.addr(), &options.certificates) else {
+        return Ok(client);
+    };
+    Client::build_with_tls(info.clone(), certificates.clone()).map_err(|error| {
+        crate::error::Cause::Url(format!("the certificates cannot be read ({error}); pass them in PEM")).into()
+    })
 }
 
 /// Sets RESP3, which pushes need; TCP_NODELAY, because requests are small; and keep-alive, so that the kernel detects a

@@ -38,6 +38,8 @@ pub struct ConnectionOptions {
     pub quick_start: bool,
     pub(crate) credentials: Option<Arc<Source>>,
     address_map: Option<AddressMap>,
+    #[cfg(feature = "tls")]
+    pub(crate) certificates: Option<redis::TlsCertificates>,
 }
 
 impl ConnectionOptions {
@@ -55,6 +57,8 @@ impl ConnectionOptions {
             quick_start: false,
             credentials: None,
             address_map: None,
+            #[cfg(feature = "tls")]
+            certificates: None,
         }
     }
 
@@ -122,6 +126,21 @@ impl ConnectionOptions {
     #[must_use]
     pub fn with_credentials(mut self, provider: impl StreamingCredentialsProvider + 'static) -> Self {
         self.credentials = Some(Arc::new(Source::new(provider)));
+        self
+    }
+
+    /// Sets the authority to trust instead of the system's, and the certificate of the client. Needs the feature `tls`.
+    ///
+    /// They apply to each `rediss://` URL that a constructor gets, also to those of sentinels and of Redlock's nodes. A
+    /// client, a pool and a `ConnectionManager` use their own.
+    ///
+    /// # Errors
+    ///
+    /// Connecting fails with `InvalidInput` if a certificate or the key cannot be read.
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn with_certificates(mut self, certificates: redis::TlsCertificates) -> Self {
+        self.certificates = Some(certificates);
         self
     }
 

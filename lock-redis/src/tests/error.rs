@@ -71,6 +71,12 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
             E::None,
             "use redis:// instead of rediss://",
         ),
+        (
+            RedisError::from(io::Error::other("received fatal alert: CertificateRequired")).into(),
+            K::Rejected,
+            E::None,
+            "demands a client certificate",
+        ),
         (RedisError::from((Kind::Parse, "no")).into(), K::Backend, E::Unknown, "rediss://"),
         (
             RedisError::from(io::Error::new(io::ErrorKind::InvalidData, "invalid peer certificate: Expired")).into(),
