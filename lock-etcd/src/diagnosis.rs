@@ -101,6 +101,12 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
             "trust its authority (`TlsOptions::ca_certificate`, or `with_enabled_roots` for the system's), or correct \
              the names in it",
         ),
+        _ if refuses_certificate(status) => Diagnosis::of_endpoint(
+            K::Rejected,
+            E::None,
+            format!("{server} demands a client certificate that it trusts ({})", cause(status)),
+            "pass one to `TlsOptions::identity`",
+        ),
         Code::Unavailable if has(&["dns error"]) => Diagnosis::outage(
             E::None,
             format!("the host name of {server} cannot be resolved ({})", cause(status)),
@@ -213,6 +219,12 @@ fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
     let &(_, kind, what, remedy) =
         REFUSALS.iter().find(|(words, ..)| words.iter().any(|word| message.contains(word)))?;
     Some(Diagnosis::new(kind, Effect::None, format!("{server} {what} ({message})"), remedy))
+}
+
+/// Whether the server has ended the TLS handshake because of our certificate, or because we have none.
+fn refuses_certificate(status: &Status) -> bool {
+    let text = cause(status);
+    text.contains("fatal alert") && ["Certificate", "UnknownCA"].iter().any(|word| text.contains(word))
 }
 
 /// Whether the server does not speak HTTP/2, or speaks another protocol inside it.

@@ -182,10 +182,35 @@ pub(crate) fn server(url: &str, backend: &str) -> lock_core::Result<PgConnectOpt
         let message = "this is not a URL of PostgreSQL; use one such as postgres://user:password@host:5432/database";
         return Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, "connect", message));
     }
-    url.parse().map_err(|error| explain(Failure::Connect(error), backend, "connect"))
+    let options: PgConnectOptions =
+        url.parse().map_err(|error| explain(Failure::Connect(error), backend, "connect"))?;
+    // The client crate keeps the brackets of an IPv6 address, and TLS refuses them.
+    let host = options.get_host().trim_matches(['[', ']']).to_owned();
+    Ok(options.host(&host))
 }
 
 /// An error about an argument of the caller.
 pub(crate) fn invalid(operation: &'static str, message: impl Into<String>) -> Error {
     Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ipv6_address_is_a_name_that_tls_accepts() {
+        assert_eq!(server("postgres://[::1]:5432/shop", NAME).unwrap().get_host(), "::1");
+    }
+
+    #[test]
+    fn a_refused_certificate_is_no_outage() {
+        for (text, expected) in [
+            ("invalid peer certificate: UnknownIssuer", "name its authority"),
+            ("received fatal alert: UnknownCA", "demands a client certificate"),
+        ] {
+            let error = explain(Failure::Connect(std::io::Error::other(text).into()), NAME, "connect");
+            assert!(error.kind() == ErrorKind::Rejected && error.to_string().contains(expected), "{error}");
+        }
+    }
 }

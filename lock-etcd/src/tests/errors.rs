@@ -26,6 +26,7 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
             E::None,
             "trust its authority",
         ),
+        (status(Code::Unknown, "received fatal alert: BadCertificate"), K::Rejected, E::None, "a client certificate"),
         (status(Code::Unavailable, "etcdserver: no leader"), K::Unavailable, E::None, "a majority"),
         (status(Code::Unavailable, "http2 error"), K::Unavailable, E::Unknown, "did not answer"),
         (status(Code::Unavailable, "etcdserver: request timed out"), K::Unavailable, E::Unknown, "did not answer"),

@@ -83,6 +83,7 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
 }
 
 fn diagnose_io(error: &io::Error) -> Diagnosis {
+    let text = error.to_string();
     match error.kind() {
         io::ErrorKind::ConnectionRefused => Diagnosis::outage(
             Effect::None,
@@ -94,7 +95,22 @@ fn diagnose_io(error: &io::Error) -> Diagnosis {
             "there is no such socket",
             "check that the server is up and the path is right",
         ),
-        _ if error.to_string().contains("failed to lookup address") => Diagnosis::outage(
+        // Errors of TLS and of the resolver can only be recognised by their text.
+        _ if text.contains("invalid peer certificate") => Diagnosis::new(
+            ErrorKind::Rejected,
+            Effect::None,
+            format!("the TLS certificate of the server is not accepted ({error})"),
+            "name its authority in `sslrootcert`, or correct the certificate",
+        ),
+        _ if text.contains("fatal alert") && ["Certificate", "UnknownCA"].iter().any(|word| text.contains(word)) => {
+            Diagnosis::new(
+                ErrorKind::Rejected,
+                Effect::None,
+                format!("the server demands a client certificate that it trusts ({error})"),
+                "name one in `sslcert` and `sslkey`",
+            )
+        }
+        _ if text.contains("failed to lookup address") => Diagnosis::outage(
             Effect::None,
             format!("the host name cannot be resolved ({error})"),
             "check the spelling of the host, and the name server",
