@@ -18,7 +18,7 @@ lock-testkit   lock-core
 lock-stores    lock-core lock-local lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-testkit
 lock-lab       lock-core lock-memory lock-redis lock-redlock lock-stores lock-testkit lock-clock
 lock-workloads lock-core lock-memory lock-stores lock-testkit lock-lab
-lock-cli       lock-core lock-redis lock-redlock lock-etcd lock-postgres lock-zookeeper
+lock-cli       lock-core lock-local lock-redis lock-redlock lock-etcd lock-postgres lock-zookeeper
 lock-bench     *
 lock-examples  *
 lock-compat    *

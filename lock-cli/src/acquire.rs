@@ -9,9 +9,8 @@ use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Lease, LockGuard, LockKey, Locks, Options};
 use tracing::Level;
 
-use crate::duration;
 use crate::failure::{Failure, NOT_OBTAINED};
-use crate::holder;
+use crate::{duration, enclosing, holder};
 
 /// A shorter wait is not worth a message.
 const SILENT: Duration = Duration::from_secs(1);
@@ -30,11 +29,22 @@ pub(crate) struct AcquireOptions {
     pub(crate) ttl: Duration,
     /// Wait at most this long for the lock, then exit with 75. Without it, wait until the lock is free.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with = "no_wait")]
-    pub(crate) wait: Option<Duration>,
+    wait: Option<Duration>,
+    /// As --wait, but a number without a unit means seconds, as for flock.
+    #[arg(long, short = 'w', value_name = "SECONDS", value_parser = duration::parse_seconds)]
+    #[arg(conflicts_with_all = ["wait", "no_wait"])]
+    timeout: Option<Duration>,
     /// Exit with 75 at once if another client holds the lock.
-    #[arg(long)]
-    pub(crate) no_wait: bool,
-    /// Hold the lock for at most this time, then exit with 76.
+    #[arg(long, short, aliases = ["nonblock", "nb"])]
+    no_wait: bool,
+    /// Exit with this code instead of 75 if the lock is not obtained. With 0, a job that is skipped is no failure.
+    #[arg(long, short = 'E', value_name = "CODE")]
+    conflict_exit_code: Option<u8>,
+    /// What `hasp status` and waiters show as the holder, instead of the name of the program.
+    #[arg(long, value_name = "TEXT", value_parser = holder::parse_label)]
+    label: Option<String>,
+    /// Hold the lock for at most this time, then exit with 76. The grace of `hasp run` is part of this time: its
+    /// command gets SIGTERM that much earlier.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) max_hold: Option<Duration>,
 }
@@ -43,7 +53,8 @@ impl AcquireOptions {
     /// Returns the locks of `backend`. `command` is what runs under the lock, and `pid` the process that can be asked
     /// to release it. Others see both, so `command` must not contain arguments, which may be secret.
     pub(crate) fn locks(&self, backend: Arc<dyn Backend>, command: &str, pid: u32) -> Locks {
-        let mut options = Options::new().with_lease(Lease::renewed(self.ttl)).with_label(holder::label(command, pid));
+        let label = holder::label(self.label.as_deref().unwrap_or(command), pid);
+        let mut options = Options::new().with_lease(Lease::renewed(self.ttl)).with_label(label);
         options.max_hold = self.max_hold;
         Locks::with_options(backend, options)
     }
@@ -57,7 +68,12 @@ impl AcquireOptions {
     /// Cancel safe: after a signal, drop the future and call [`shut_down`], which leaves the queue.
     pub(crate) async fn acquire(&self, locks: &Locks, key: &LockKey) -> Result<LockGuard, Failure> {
         let lock = locks.lock(key)?;
-        let limit = if self.no_wait { Some(Duration::ZERO) } else { self.wait };
+        let limit = if self.no_wait { Some(Duration::ZERO) } else { self.wait.or(self.timeout) };
+        let is_nested = enclosing::holds(&**locks.backend(), key).await;
+        if is_nested && limit != Some(Duration::ZERO) {
+            // It waits all the same, because it may run in the background and outlive the outer command.
+            tracing::error!("{}", nested(key));
+        }
         let acquired = async {
             match limit {
                 Some(limit) => lock.acquire_within(limit).await,
@@ -70,8 +86,22 @@ impl AcquireOptions {
             never = report_holder(locks.backend(), key) => match never {},
         };
         match acquired {
+            Err(error) if error.kind() == ErrorKind::TimedOut && is_nested => {
+                Err(Failure::new(NOT_OBTAINED, nested(key)))
+            }
             Err(error) if error.kind() == ErrorKind::TimedOut => Err(self.not_obtained(locks.backend(), key).await),
             acquired => Ok(acquired?),
+        }
+    }
+
+    /// Applies `-E` to the outcome of the program. A command that itself exits with 75 keeps its code.
+    pub(crate) fn with_conflict_code(&self, outcome: Result<u8, Failure>) -> Result<u8, Failure> {
+        match (outcome, self.conflict_exit_code) {
+            (Err(failure), Some(code)) if failure.code == NOT_OBTAINED => {
+                tracing::info!("{failure}");
+                Ok(code)
+            }
+            (outcome, _) => outcome,
         }
     }
 
@@ -79,7 +109,7 @@ impl AcquireOptions {
         // An unknown holder is not worth another error.
         let holder = backend.inspect(key).await.ok().filter(|found| found.held).map(|found| holder::name(&found));
         let holder = holder.unwrap_or_else(|| "another client".to_owned());
-        let message = match self.wait.filter(|wait| !wait.is_zero()) {
+        let message = match self.wait.or(self.timeout).filter(|wait| !wait.is_zero()) {
             Some(wait) => {
                 format!("`{key}` was not free within {}, held by {holder}; use a longer --wait", format_duration(wait))
             }
@@ -87,6 +117,13 @@ impl AcquireOptions {
         };
         Failure::new(NOT_OBTAINED, message)
     }
+}
+
+fn nested(key: &LockKey) -> String {
+    format!(
+        "an enclosing `hasp run` holds `{key}` already, and releases it only when its command ends; remove the inner \
+         `hasp`, or give it another key"
+    )
 }
 
 /// Returns the ttl of a lock that was just acquired. The store may grant less than `--ttl`, and `--max-hold` limits it.

@@ -15,6 +15,7 @@ Examples:
   export HASP_STORE=redis://localhost
   hasp run nightly-report -- ./report.sh --all
   hasp status nightly-report
+  hasp help run
 
 Exit codes:
   64   wrong usage
@@ -44,6 +45,11 @@ enum Command {
     Doctor(doctor::Options),
     Completions(completions::Options),
     Man(completions::ManOptions),
+    /// The same as `hasp COMMAND --help`.
+    #[command(hide = true)]
+    Help {
+        command: Option<String>,
+    },
     #[command(name = run::EXECUTE, hide = true)]
     Execute(run::ExecuteOptions),
 }
@@ -97,6 +103,15 @@ fn execute(command: Command) -> Result<u8, Failure> {
         Command::Doctor(options) => doctor::run(&options),
         Command::Completions(options) => completions::run(&options, definition()),
         Command::Man(options) => completions::write_man_pages(&options, definition()),
+        Command::Help { command } => help(command.as_deref()),
+    }
+}
+
+fn help(command: Option<&str>) -> Result<u8, Failure> {
+    let arguments = ["hasp"].into_iter().chain(command).chain(["--help"]);
+    match definition().try_get_matches_from(arguments) {
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => answer(&error),
+        _ => Err(Failure::usage(format!("there is no command `{}`; see `hasp --help`", command.unwrap_or_default()))),
     }
 }
 

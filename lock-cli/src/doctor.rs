@@ -6,6 +6,8 @@ mod clock;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod finding;
+#[cfg(feature = "local")]
+mod local;
 mod lock;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 mod plain_text;
@@ -60,7 +62,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
-    let store = options.store.read()?;
+    let mut store = options.store.read()?;
     runtime::block_on(async {
         // The report contains what the connection would warn of.
         let connected = store.connect().with_subscriber(NoSubscriber::new()).await;
@@ -88,16 +90,23 @@ async fn check_servers(
     backend: Option<&dyn Backend>,
 ) -> (Vec<Finding>, &'static [(&'static str, &'static str)]) {
     match &store.kind {
+        #[cfg(feature = "local")]
+        Kind::Local(kind) => (local::check(kind.folder.as_deref()), local::STRATEGIES),
         #[cfg(feature = "redis")]
-        Kind::Redis(kind) => (redis::check(&kind.server, backend, store.connect_limit).await, redis::STRATEGIES),
+        Kind::Redis(kind) => (redis::check(&kind.server, backend, &kind.access).await, redis::STRATEGIES),
         #[cfg(feature = "redis")]
-        Kind::Redlock(kind) => {
-            (redis::check_redlock(&kind.nodes, store.connect_limit).await, redis::REDLOCK_STRATEGIES)
-        }
+        Kind::Redlock(kind) => (redis::check_redlock(&kind.nodes, &kind.access).await, redis::REDLOCK_STRATEGIES),
         #[cfg(feature = "etcd")]
         Kind::Etcd(kind) => (etcd::check(&kind.endpoints, &kind.options).await, etcd::STRATEGIES),
         #[cfg(feature = "postgres")]
-        Kind::Postgres(kind) => (postgres::check(&kind.url, &kind.options).await, postgres::STRATEGIES),
+        Kind::Postgres(kind) => {
+            let mut findings = postgres::check(&kind.url(), &kind.options).await;
+            findings.extend(
+                kind.is_checked_once
+                    .then(|| Finding::note("certificate", "checked once", crate::store::postgres::CHECKED_ONCE)),
+            );
+            (findings, postgres::STRATEGIES)
+        }
         #[cfg(feature = "zookeeper")]
         Kind::ZooKeeper(kind) => (zookeeper::check(&kind.hosts, store.connect_limit).await, zookeeper::STRATEGIES),
     }

@@ -4,13 +4,30 @@ use std::time::Duration;
 
 use lock_core::Lease;
 
+use crate::input;
+
 /// Reads a duration with a unit, such as `30s` or `1h 30m`.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
+    let text = input::clean(text);
+    if is_number(text) {
         return Err(format!("the unit is missing; write {text}s for seconds"));
     }
-    sum_of_parts(text).ok_or_else(|| "write a number with a unit, such as 500ms, 30s, 5m or 1h30m".to_owned())
+    if text.split(|char: char| !char.is_alphabetic()).any(|unit| unit == "M") {
+        return Err("`M` may mean minutes or months; write `m` for minutes, or `months`".to_owned());
+    }
+    sum_of_parts(&text.to_ascii_lowercase())
+        .ok_or_else(|| "write a number with a unit, such as 500ms, 30s, 5m or 1h30m".to_owned())
+}
+
+/// Reads a duration in which a number without a unit means seconds, as for `flock`.
+pub(crate) fn parse_seconds(text: &str) -> Result<Duration, String> {
+    let text = input::clean(text);
+    // `flock` also takes `.5`.
+    if is_number(text) { parse(&format!("0{text}s")) } else { parse(text) }
+}
+
+fn is_number(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') && text.parse::<f64>().is_ok()
 }
 
 /// humantime 2.4 panics if a carry from the nanoseconds overflows its own sum, so it reads one part at a time.
@@ -57,6 +74,7 @@ mod tests {
     use crate::tests::seeded;
 
     const NUMBER: &str = r"(0|1|366|[0-9]{1,21}|18446744073709551615|1000000000|999999999)(\.[0-9]{0,21})?";
+    const UNIT: &str = r#"(ns|ms|s|h|d|y|M|S|µs|["\r\u{feff}]|\PC|) ?"#;
 
     proptest! {
         #![proptest_config(seeded())]
@@ -78,8 +96,9 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_a_limit_in_range_or_gets_advice(parts in vec((NUMBER, r"(ns|ms|s|h|d|y|\PC|) ?"), 0..4)) {
+        fn any_text_is_a_limit_in_range_or_gets_advice(parts in vec((NUMBER, UNIT), 0..4)) {
             let text: String = parts.into_iter().flat_map(<[_; 2]>::from).collect();
+            prop_assert!(parse_seconds(&text).is_ok() || parse(&text).is_err());
             match parse_limit(&text) {
                 Ok(limit) => prop_assert!(!limit.is_zero() && limit <= Lease::MAX_TTL),
                 Err(message) => prop_assert!(message.contains("write "), "{message}"),
@@ -96,6 +115,21 @@ mod tests {
         let carry = "18446744073709551615s 1000000000ns";
         for text in [carry, "5s 0", "", " ", "-5s", "1.5.s", "s", "99999999999999999999s", "5 parsecs", "1e9s", "∞"] {
             assert!(parse(text).unwrap_err().starts_with("write a number with a unit"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_duration_may_be_pasted_and_in_upper_case_but_a_bare_m_is_ambiguous() {
+        for text in ["90s\r", "\u{feff}90s", "\"90s\"", "90S", "1Min 30SEC", "1.5m"] {
+            assert_eq!(parse(text), Ok(Duration::from_secs(90)), "{text:?}");
+        }
+        assert_eq!(parse("5MS"), Ok(Duration::from_millis(5)));
+        assert_eq!(parse("1months"), Ok(Duration::from_secs(2_630_016)));
+        for text in ["5M", "5 M", "1h30M", "1M30s", "'5M'"] {
+            assert!(parse(text).unwrap_err().contains("write `m` for minutes, or `months`"), "{text}");
+        }
+        for (text, millis) in [("5", 5_000), (".5", 500), ("0.25", 250), ("0", 0), ("2m", 120_000)] {
+            assert_eq!(parse_seconds(text), Ok(Duration::from_millis(millis)), "{text}");
         }
     }
 

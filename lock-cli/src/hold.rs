@@ -42,7 +42,7 @@ Exit codes:
   0    the lock was held, and is released
   64   wrong usage
   69   the store cannot be reached, or refuses the request
-  75   the lock was not obtained in time
+  75   the lock was not obtained in time; -E changes this code
   76   the lock is lost, or will be within seconds: stop the work
   130  a signal came before the lock: 128 and its number"#;
 
@@ -60,8 +60,9 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
-    let store = options.store.read()?;
-    runtime::block_on(async {
+    let mut store = options.store.read()?;
+    key::check(&options.key);
+    let outcome = runtime::block_on(async {
         let mut end = End::listen()?;
         let backend = tokio::select! {
             backend = store.connect() => backend?,
@@ -79,7 +80,8 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
         };
         acquire::shut_down(&locks).await;
         failed
-    })
+    });
+    options.acquire.with_conflict_code(outcome)
 }
 
 async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: &mut End) -> Result<u8, Failure> {

@@ -3,6 +3,8 @@
 use lock_core::Options;
 use lock_core::backend::Inspection;
 
+use crate::input;
+
 /// Describes a holder to the people who inspect its lock: `backup.sh (pid 4711 on web-1, user alice)`.
 pub(crate) fn label(command: &str, pid: u32) -> String {
     // Without `getpwuid`, which may ask a directory server.
@@ -14,6 +16,16 @@ pub(crate) fn label(command: &str, pid: u32) -> String {
         label.pop();
     }
     label
+}
+
+/// Reads the value of `--label`. The other half of a label is left for the process, the host and the user.
+pub(crate) fn parse_label(text: &str) -> Result<String, String> {
+    const LIMIT: usize = Options::MAX_LABEL_LEN / 2;
+
+    match input::clean(text) {
+        text if (1..=LIMIT).contains(&text.len()) => Ok(text.to_owned()),
+        _ => Err(format!("write a name of 1 to {LIMIT} bytes")),
+    }
 }
 
 /// Returns the label of the holder, or its id if it has no label, and what keeps the lock beyond its lease.

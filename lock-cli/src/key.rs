@@ -2,9 +2,17 @@
 
 use lock_core::LockKey;
 
+use crate::input;
+
+/// Only line ends are removed. They can be part of no key, whereas a space or a BOM can.
 pub(crate) fn parse(name: &str) -> Result<LockKey, String> {
-    LockKey::new(name).map_err(|error| {
+    LockKey::new(input::without_line_end(name)).map_err(|error| {
         let origin = format!("{}: {}: ", error.backend(), error.operation());
         error.to_string().replacen(&origin, "", 1)
     })
+}
+
+/// Warns if the key is not what it seems to be.
+pub(crate) fn check(key: &LockKey) {
+    input::warn_of_extras("the key", key.as_str());
 }

@@ -4,6 +4,8 @@
 //! a terminal that Ctrl-S has paused, or a pager that does not read, must not delay the end of a command that has lost
 //! its lock.
 
+mod harmless;
+
 use std::fmt;
 use std::io;
 
@@ -18,6 +20,8 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
+
+use self::harmless::Harmless;
 
 /// How many messages wait for a reader. Later ones are dropped. The start of each process allocates the whole queue.
 const QUEUE: usize = 256;
@@ -51,7 +55,7 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
         .with_default(level.min(Level::WARN));
     // The thread that writes gets no signals. They are for the threads that expect them.
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK).expect("the arguments are valid");
-    let (writer, guard) = NonBlockingBuilder::default().buffered_lines_limit(QUEUE).finish(io::stderr());
+    let (writer, guard) = NonBlockingBuilder::default().buffered_lines_limit(QUEUE).finish(Harmless::new(io::stderr()));
     mask.thread_set_mask().expect("the arguments are valid");
     let printed = tracing_subscriber::fmt().with_writer(writer).with_max_level(level);
     if options.json_log {

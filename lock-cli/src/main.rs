@@ -1,24 +1,39 @@
 //! `hasp` runs a command under a distributed lock, and stops it when the lock is lost.
 //!
 //! `hasp run` is in `run.rs`, and each other command has its own file. `store.rs` reads the URL of the store and
-//! connects to it. `failure.rs` has the exit codes.
+//! connects to it. `input.rs` has the rule for what people type, and `failure.rs` the exit codes.
 
 #![cfg_attr(
-    not(all(feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper")),
-    allow(dead_code, unused_mut, unused_variables, reason = "some of the shared code serves only some of the stores")
+    not(all(feature = "etcd", feature = "local", feature = "postgres", feature = "redis", feature = "zookeeper")),
+    allow(
+        dead_code,
+        unused_mut,
+        unused_variables,
+        clippy::unused_async,
+        reason = "some of the shared code serves only some of the stores"
+    )
 )]
 
-#[cfg(not(any(doc, feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper")))]
-compile_error!("hasp needs a store; add --features with at least one of: etcd, postgres, redis, zookeeper");
+#[cfg(not(any(
+    doc,
+    feature = "etcd",
+    feature = "local",
+    feature = "postgres",
+    feature = "redis",
+    feature = "zookeeper"
+)))]
+compile_error!("hasp needs a store; add --features with at least one of: etcd, local, postgres, redis, zookeeper");
 
 mod acquire;
 mod cli;
 mod completions;
 mod doctor;
 mod duration;
+mod enclosing;
 mod failure;
 mod hold;
 mod holder;
+mod input;
 mod key;
 mod log;
 mod output;

@@ -11,6 +11,7 @@ mod command;
 mod descendants;
 mod events;
 mod launcher;
+mod script;
 mod signals;
 mod supervisor;
 mod terminal;
@@ -25,10 +26,9 @@ use lock_core::LockKey;
 
 pub(crate) use self::command::ExecuteOptions;
 use crate::acquire::AcquireOptions;
-use crate::duration;
 use crate::failure::Failure;
-use crate::key;
 use crate::store::StoreOptions;
+use crate::{duration, input, key};
 
 /// The hidden command that becomes the user's command.
 pub(crate) const EXECUTE: &str = "__execute";
@@ -46,7 +46,8 @@ Examples:
   # one leader, and standbys that take over
   hasp run --restart billing-leader -- ./daemon
 
-  hasp run --shell deploy -- 'cd /srv/shop && git pull && make'
+  # without a server, and with the options of flock
+  hasp run --store local -n -E 0 deploy -c 'cd /srv/shop && git pull && make'
 
 Environment of the command:
   HASP_KEY               the name of the lock
@@ -59,7 +60,7 @@ Exit codes:
   64        wrong usage
   69        the store cannot be reached, or refuses the request
   71        the operating system refuses a process or a file that hasp needs
-  75        the lock was not obtained in time
+  75        the lock was not obtained in time; -E changes this code
   76        the lock was lost
   126, 127  the command cannot be executed, or does not exist
   128 + N   signal N has ended the command
@@ -71,7 +72,7 @@ Every other exit code is the command's own.";
 /// lock is renewed. If that fails for too long, the command gets SIGTERM, and is killed before another client can
 /// acquire the lock.
 #[derive(Clone, Debug, Args)]
-#[command(after_long_help = EXAMPLES)]
+#[command(after_long_help = EXAMPLES, override_usage = "hasp run [OPTIONS] <KEY> -- <COMMAND>...")]
 pub(crate) struct Options {
     /// The name of the lock: all commands with the same key exclude each other.
     #[arg(value_parser = key::parse)]
@@ -94,12 +95,15 @@ pub(crate) struct Options {
     /// Run one string with `sh -c`.
     #[arg(long)]
     shell: bool,
+    /// Run this string with `sh -c`, instead of a command after `--`.
+    #[arg(long = "command", short = 'c', value_name = "STRING", conflicts_with = "command")]
+    string: Option<OsString>,
     #[command(flatten)]
     store: StoreOptions,
     #[arg(from_global)]
     json_log: bool,
     /// The command and its arguments.
-    #[arg(last = true, required = true)]
+    #[arg(last = true, required_unless_present = "string")]
     command: Vec<OsString>,
 }
 
@@ -123,25 +127,30 @@ impl Options {
 
     /// The name of the program, for people who look who holds the lock.
     fn program_name(&self) -> String {
-        let name = self.command.first().filter(|_| !self.shell).and_then(|program| Path::new(program).file_name());
-        name.map_or_else(|| "sh".to_owned(), |name| name.to_string_lossy().into_owned())
+        // A whole command line in quotes may stand here by mistake.
+        let program = self.words()[0].to_string_lossy().into_owned();
+        let program = input::masked(&program, &input::passwords_in(&program));
+        Path::new(&program).file_name().map_or_else(|| "sh".to_owned(), |name| name.to_string_lossy().into_owned())
     }
 
     /// The program to run, and its arguments.
     fn words(&self) -> Vec<OsString> {
-        let shell = if self.shell { ["sh", "-c"].as_slice() } else { &[] };
-        shell.iter().map(OsString::from).chain(self.command.iter().cloned()).collect()
+        let shell = if self.shell || self.string.is_some() { ["sh", "-c"].as_slice() } else { &[] };
+        shell.iter().map(OsString::from).chain(self.string.iter().chain(&self.command).cloned()).collect()
     }
 }
 
 pub(crate) fn run(options: Options) -> Result<u8, Failure> {
     // The supervisor has the same arguments as the launcher.
     if let Ok(launcher) = env::var(launcher::LAUNCHER) {
-        let store = options.store.of_environment().read()?;
-        return supervisor::run(options, store, &launcher);
+        let (store, acquire) = (options.store.read_inherited()?, options.acquire.clone());
+        return acquire.with_conflict_code(supervisor::run(options, store, &launcher));
     }
     options.check()?;
-    launcher::run(&options.store.read()?)
+    let store = options.store.read()?;
+    key::check(&options.key);
+    script::check(&options.words()[0]);
+    launcher::run(&store)
 }
 
 pub(crate) fn execute(options: &ExecuteOptions) -> Result<u8, Failure> {

@@ -1,15 +1,23 @@
 //! The runtime of the commands that talk to a store.
 
+use std::io;
 use std::sync::Arc;
 
 use lock_core::backend::Backend;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::failure::{Failure, UNAVAILABLE};
 
-/// Runs `body` on this thread. One thread is enough, because a command waits most of the time.
+/// A runtime on this thread. One thread is enough, because a command waits most of the time.
+pub(crate) fn new() -> io::Result<Runtime> {
+    // tokio opens six files, and panics if it cannot open the two for signals.
+    drop([io::pipe()?, io::pipe()?, io::pipe()?]);
+    Builder::new_current_thread().enable_all().build()
+}
+
+/// Runs `body` on a [`new`] runtime.
 pub(crate) fn block_on<T>(body: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime
+    let runtime = new()
         .map_err(|error| Failure::new(UNAVAILABLE, format!("cannot start: {error}; raise the limit of open files")))?;
     runtime.block_on(body)
 }

@@ -8,7 +8,7 @@ use lock_core::LockKey;
 
 use crate::failure::Failure;
 use crate::store::StoreOptions;
-use crate::{key, output, runtime};
+use crate::{input, key, output, runtime};
 use lock_state::{LockState, Selection};
 
 const HELP: &str = "\
@@ -61,7 +61,9 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
-    let store = options.store.read()?;
+    let mut store = options.store.read()?;
+    options.keys.iter().for_each(key::check);
+    input::warn_of_extras("the prefix", options.prefix.as_deref().unwrap_or_default());
     let selection = match (&options.prefix, options.all) {
         (Some(prefix), _) => Selection::Prefix(prefix.clone()),
         (None, true) => Selection::Prefix(String::new()),

@@ -51,6 +51,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let key = &options.key;
+    key::check(key);
     if !options.force {
         let message = "the holder may still work, and would not stop before its next renewal";
         return Err(Failure::usage(format!("{message}; see `hasp status '{key}'`, then add --force if you are sure")));
@@ -59,7 +60,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     if !options.yes && !can_ask {
         return Err(Failure::usage("there is no terminal to ask on; add --yes if you are sure"));
     }
-    let store = options.store.read()?;
+    let mut store = options.store.read()?;
     runtime::block_on(async {
         let backend = store.connect().await?;
         let found = backend.inspect(key).await?;

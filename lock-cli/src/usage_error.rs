@@ -14,7 +14,30 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
     };
     let invalid = error.get(ContextKind::InvalidArg);
     let has_command = std::env::args_os().any(|argument| argument == "--");
-    let message = match (error.kind(), invalid) {
+    let message = match (error.kind(), invalid.or_else(|| error.get(ContextKind::InvalidSubcommand))) {
+        _ if arguments.last().is_some_and(|last| last.as_encoded_bytes().ends_with(b"\r")) && !has_command => {
+            "the last argument ends with a CR; convert the line ends of the script with `dos2unix`".to_owned()
+        }
+        // It may be a part of a password, so it is not shown.
+        (ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand, Some(ContextValue::String(word)))
+            if !word.starts_with('-') && (word.contains(['@', '=']) || word.contains("://")) =>
+        {
+            "an argument looks like the URL of a store, or a part of one; write --store 'URL', in quotes".to_owned()
+        }
+        (ErrorKind::InvalidSubcommand, Some(ContextValue::String(word)))
+            if ["lock", "acquire", "exec"].contains(&&**word) =>
+        {
+            format!("there is no command `{word}`; write: hasp run KEY -- COMMAND, or hasp hold KEY")
+        }
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(word))) if of_flock(word).is_some() => {
+            format!("`{word}` is an option of flock: {}", of_flock(word).unwrap_or_default())
+        }
+        (ErrorKind::ValueValidation, Some(ContextValue::String(option)))
+            if variable(option, subcommand, arguments).is_some() =>
+        {
+            let variable = variable(option, subcommand, arguments).unwrap_or_default();
+            without_usage(&error.render().to_string()).replacen(&format!("'{option}'"), &variable, 1)
+        }
         (ErrorKind::UnknownArgument, Some(ContextValue::String(word))) if name == "run" && !word.starts_with('-') => {
             if has_command {
                 format!("`{word}` is one word too many before `--`; write a key with spaces in quotes")
@@ -38,6 +61,25 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
         _ => without_usage(&error.render().to_string()),
     };
     format!("{message}; see `{help}`")
+}
+
+/// What to do instead of an option of `flock` that `hasp` lacks.
+fn of_flock(option: &str) -> Option<&'static str> {
+    Some(match option {
+        "-s" | "--shared" => "hasp has no shared locks, so leave it out for an exclusive one",
+        "-x" | "-e" | "--exclusive" => "each lock of hasp is exclusive, so leave it out",
+        "-o" | "--close" | "-F" | "--no-fork" => "the command of hasp never inherits the lock, so leave it out",
+        "-u" | "--unlock" => "hasp releases its lock by itself, and `hasp unlock` takes one away from its holder",
+        _ => return None,
+    })
+}
+
+/// The variable that has supplied the value of an option such as `--store <URL>`.
+fn variable(option: &str, command: Option<&clap::Command>, arguments: &[OsString]) -> Option<String> {
+    let name = option.split(' ').next()?;
+    let definition = command?.get_arguments().find(|known| known.get_long() == name.strip_prefix("--"))?;
+    let is_typed = arguments.iter().any(|argument| argument.as_encoded_bytes().starts_with(name.as_bytes()));
+    definition.get_env().filter(|_| !is_typed).map(|variable| variable.to_string_lossy().into_owned())
 }
 
 /// Returns the message and the tips of clap, in one line.

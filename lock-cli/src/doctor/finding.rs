@@ -167,7 +167,7 @@ impl Report {
                 .map(|line| line.strip_prefix(' ').unwrap_or(&line).trim_end().to_owned() + "\n")
                 .collect::<String>()
         });
-        format!("{}\n\n{}\n{}", self.store, lines[0], lines[1])
+        format!("{}\n\n{}\n{}", printable(&self.store), lines[0], lines[1])
     }
 }
 

@@ -12,7 +12,7 @@ use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResu
 use self::server::{Place, Server, connect};
 use super::clock::SYNCHRONISED_MS;
 use super::finding::{Finding, merged};
-use crate::store::redis::Server as Address;
+use crate::store::redis::{Access, Server as Address};
 
 /// The strategies that can use one Redis, and what is special about each.
 pub(super) const STRATEGIES: &[(&str, &str)] = &[
@@ -26,29 +26,29 @@ pub(super) const REDLOCK_STRATEGIES: &[(&str, &str)] = &[
     ("redlock-plain", "there are no fencing tokens, so a late write of an earlier holder cannot be refused"),
 ];
 
-pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>, connect_limit: Duration) -> Vec<Finding> {
+pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>, access: &Access) -> Vec<Finding> {
     let mut findings = match address {
-        Address::At(url) => check_single(url, connect_limit).await,
-        Address::Cluster(urls) => check_cluster(urls, connect_limit).await,
-        Address::Under { sentinels, master } => check_sentinel(sentinels, master, connect_limit).await,
+        Address::At(url) => check_single(url, access).await,
+        Address::Cluster(urls) => check_cluster(urls, access).await,
+        Address::Under { sentinels, master } => check_sentinel(sentinels, master, access).await,
     };
     findings.push(backend.map_or_else(|| Finding::unchecked("wake-up", "there is no connection"), check_wake_up));
     findings
 }
 
-async fn check_single(url: &str, connect_limit: Duration) -> Vec<Finding> {
-    let server = async { Server::ask(&Client::open(url)?, connect_limit).await };
+async fn check_single(url: &str, access: &Access) -> Vec<Finding> {
+    let server = async { Server::ask(&access.client(url)?, access.connect_limit).await };
     server.await.map_or_else(|error| vec![unreachable("this server", &error)], |server| server.findings(Place::Alone))
 }
 
 /// Checks each master of a cluster.
-async fn check_cluster(urls: &[String], connect_limit: Duration) -> Vec<Finding> {
-    match select_ok(urls.iter().map(|url| Box::pin(masters(url, connect_limit)))).await {
+async fn check_cluster(urls: &[String], access: &Access) -> Vec<Finding> {
+    match select_ok(urls.iter().map(|url| Box::pin(masters(url, access)))).await {
         Ok(((mut findings, masters), _others)) => {
             if masters.is_empty() {
                 findings.extend(Server::unknown("the cluster names no master"));
             }
-            findings.extend(check_each(&masters, Place::InCluster, connect_limit).await);
+            findings.extend(check_each(&masters, Place::InCluster, access.connect_limit).await);
             findings
         }
         Err(error) => without_topology(&format!("CLUSTER NODES failed: {}", reason(&error))),
@@ -61,9 +61,9 @@ fn without_topology(why: &str) -> Vec<Finding> {
 }
 
 /// Asks a node for the masters of its cluster.
-async fn masters(url: &str, connect_limit: Duration) -> RedisResult<(Vec<Finding>, Vec<Client>)> {
-    let client = Client::open(url)?;
-    let mut connection = connect(&client, connect_limit).await?;
+async fn masters(url: &str, access: &Access) -> RedisResult<(Vec<Finding>, Vec<Client>)> {
+    let client = access.client(url)?;
+    let mut connection = connect(&client, access.connect_limit).await?;
     let nodes: String = cmd("CLUSTER").arg("NODES").query_async(&mut connection).await?;
     let (mut masters, mut replicas, mut failed, mut findings) = (Vec::new(), 0, Vec::new(), Vec::new());
     for node in nodes.lines() {
@@ -102,13 +102,13 @@ async fn masters(url: &str, connect_limit: Duration) -> RedisResult<(Vec<Finding
 }
 
 /// Checks the sentinels, and the master that they name.
-async fn check_sentinel(sentinels: &[String], master: &str, connect_limit: Duration) -> Vec<Finding> {
-    let settings = match Client::open(master) {
+async fn check_sentinel(sentinels: &[String], master: &str, access: &Access) -> Vec<Finding> {
+    let settings = match access.client(master) {
         Ok(settings) => settings,
         Err(error) => return vec![unreachable("the master", &error)],
     };
     let name = address_of(&settings).0;
-    let answers = join_all(sentinels.iter().map(|url| ask_sentinel(url, &name, connect_limit))).await;
+    let answers = join_all(sentinels.iter().map(|url| ask_sentinel(url, &name, access))).await;
     let (named, silent): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
     let mut addresses: Vec<_> = named.into_iter().flatten().collect();
     let silent: Vec<_> = silent.into_iter().filter_map(Result::err).collect();
@@ -133,23 +133,23 @@ async fn check_sentinel(sentinels: &[String], master: &str, connect_limit: Durat
     findings.extend(silent.first().map(|error| unreachable("a sentinel", error)));
     for address in addresses {
         match client_at(&settings, &address) {
-            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel, connect_limit).await),
+            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel, access.connect_limit).await),
             Err(error) => findings.push(unreachable(&address, &error)),
         }
     }
     findings
 }
 
-async fn ask_sentinel(url: &str, master: &str, connect_limit: Duration) -> RedisResult<String> {
-    let mut connection = connect(&Client::open(url)?, connect_limit).await?;
+async fn ask_sentinel(url: &str, master: &str, access: &Access) -> RedisResult<String> {
+    let mut connection = connect(&access.client(url)?, access.connect_limit).await?;
     let address: (String, u16) =
         cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(master).query_async(&mut connection).await?;
     Ok(format!("{}:{}", address.0, address.1))
 }
 
 /// Checks the nodes of a Redlock, and that their clocks agree.
-pub(super) async fn check_redlock(urls: &[String], connect_limit: Duration) -> Vec<Finding> {
-    let clients: RedisResult<Vec<_>> = urls.iter().map(|url| Client::open(url.as_str())).collect();
+pub(super) async fn check_redlock(urls: &[String], access: &Access) -> Vec<Finding> {
+    let clients: RedisResult<Vec<_>> = urls.iter().map(|url| access.client(url)).collect();
     let clients = match clients {
         Ok(clients) => clients,
         Err(error) => return vec![unreachable("a node", &error)],
@@ -169,7 +169,7 @@ pub(super) async fn check_redlock(urls: &[String], connect_limit: Duration) -> V
         _ => Finding::ok("topology", found, format!("a majority decides, so {spare} may fail")),
     };
     let mut findings = vec![topology];
-    findings.extend(check_each(&clients, Place::InRedlock, connect_limit).await);
+    findings.extend(check_each(&clients, Place::InRedlock, access.connect_limit).await);
     findings
 }
 

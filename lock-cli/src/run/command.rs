@@ -12,7 +12,7 @@ use nix::unistd::{Pid, getpgrp, getppid};
 
 use super::launcher::{LAUNCHER, pid_of};
 use super::terminal::{Terminal, is_interactive};
-use super::{EXECUTE, Options, PROGRAM, descendants, signals};
+use super::{EXECUTE, Options, PROGRAM, descendants, script, signals};
 use crate::failure::Failure;
 use crate::signals::exit_code;
 use crate::store::Store;
@@ -20,6 +20,8 @@ use crate::store::Store;
 /// The exit codes of a shell for a program that cannot be run, and for one that does not exist.
 const NOT_EXECUTABLE: u8 = 126;
 const NOT_FOUND: u8 = 127;
+
+pub(super) const FENCING_TOKEN: &str = "HASP_FENCING_TOKEN";
 
 /// The running command. It leads a process group of its own.
 #[derive(Clone, Copy, Debug)]
@@ -33,8 +35,9 @@ impl StartedCommand {
         let mut command = process::Command::new(PROGRAM);
         command.arg0("hasp").arg(EXECUTE).args(options.json_log.then_some("--json-log"));
         command.arg(process::id().to_string()).arg(job.to_string()).arg("--").args(options.words());
-        for secret in Store::SECRETS.iter().chain([&LAUNCHER]) {
-            command.env_remove(secret);
+        // An enclosing `hasp run` may have set a token, and this lock may have none to replace it.
+        for name in Store::PRIVATE.iter().chain(&[LAUNCHER, FENCING_TOKEN]) {
+            command.env_remove(name);
         }
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         let child = command.process_group(0).spawn()?;
@@ -81,14 +84,11 @@ pub(super) fn execute(options: &ExecuteOptions) -> Result<u8, Failure> {
     signals::unblock_inherited().map_err(failed)?;
     let (program, arguments) = options.words.split_first().expect("clap requires a word");
     let error = process::Command::new(program).args(arguments).exec();
-    let program = program.display();
     Err(match error.kind() {
-        ErrorKind::NotFound => Failure::new(
-            NOT_FOUND,
-            format!(
-                "the command `{program}` does not exist; check its name and PATH, or use --shell for a shell's own commands"
-            ),
-        ),
-        _ => Failure::new(NOT_EXECUTABLE, format!("cannot run `{program}`: {error}; is it an executable file?")),
+        ErrorKind::NotFound => Failure::new(NOT_FOUND, script::not_found(program)),
+        _ => {
+            let message = format!("cannot run `{}`: {error}; is it an executable file?", program.display());
+            Failure::new(NOT_EXECUTABLE, message)
+        }
     })
 }

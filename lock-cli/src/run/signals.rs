@@ -9,9 +9,9 @@ use nix::libc::SI_KERNEL;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::Pid;
-use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::runtime;
 use crate::signals::is_ignored;
 
 /// What people and service managers send to a program.
@@ -83,7 +83,7 @@ pub(super) fn take_pending(signal: Signal) -> io::Result<bool> {
 /// If the parent process ignored SIGCHLD, so does this process, and the kernel then discards the exit codes of our
 /// children. tokio's handler replaces this setting for good.
 fn restore_child_signal() -> io::Result<()> {
-    let runtime = Builder::new_current_thread().enable_io().build()?;
+    let runtime = runtime::new()?;
     let _context = runtime.enter();
     signal(SignalKind::child()).map(drop)
 }

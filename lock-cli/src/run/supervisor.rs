@@ -13,19 +13,18 @@ use lock_core::{LockGuard, Locks, LossReason, Moment, Release, Watch};
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::{Pid, close, getpgid};
-use tokio::runtime::Builder;
 use tokio::time::{sleep, timeout};
 
-use super::command::StartedCommand;
+use super::command::{FENCING_TOKEN, StartedCommand};
 use super::descendants;
 use super::events::{Event, Events, Exit};
 use super::launcher::{CANNOT_SUSPEND, LAUNCHER, release_pipes};
 use super::terminal::Terminal;
 use super::{OnLost, Options};
 use crate::acquire::granted_ttl;
-use crate::duration;
 use crate::failure::{self, Failure};
 use crate::store::Store;
+use crate::{duration, enclosing, runtime};
 
 /// How long before the deadline the command is killed. For a short lease it is a twentieth of the ttl.
 const KILL_MARGIN: Duration = Duration::from_millis(500);
@@ -50,7 +49,7 @@ pub(super) fn run(options: Options, store: Store, launcher: &str) -> Result<u8, 
     };
     set_child_subreaper(true).map_err(|error| failed(error.into()))?;
     // The runtime of this thread starts the command: the kernel kills the command when the thread that started it ends.
-    let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let runtime = runtime::new().map_err(failed)?;
     let terminal = Terminal::open(job);
     let supervisor = Supervisor {
         options,
@@ -138,7 +137,7 @@ enum Outcome {
 
 impl Supervisor {
     async fn run(mut self) -> Result<u8, Failure> {
-        let store = self.store.clone();
+        let mut store = self.store.clone();
         let backend = match self.until_ended(store.connect()).await {
             Ok(backend) => backend?,
             Err(exit) => return Ok(exit.code()),
@@ -223,11 +222,12 @@ impl Supervisor {
         let deadline = SystemTime::now() + guard.remaining();
         let deadline = deadline.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let mut variables = vec![
-            ("HASP_STORE", self.store.url_without_password()),
+            ("HASP_STORE", self.store.url_for_command()),
             ("HASP_KEY", self.options.key.as_str().to_owned()),
             ("HASP_DEADLINE_UNIX_MS", deadline.to_string()),
+            enclosing::variable(guard),
         ];
-        variables.extend(guard.fencing_token().map(|token| ("HASP_FENCING_TOKEN", token.value().to_string())));
+        variables.extend(guard.fencing_token().map(|token| (FENCING_TOKEN, token.value().to_string())));
         let command = StartedCommand::start(&self.options, &variables, self.job)
             .map_err(|error| Failure::of_system("cannot start the command", &error))?;
         let mut prepared = self.events.watch_children();

@@ -6,10 +6,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use super::sources::{SOURCES, STORE, Sources};
 use crate::failure::Failure;
-
-/// The variable that contains the URL of the store.
-pub(super) const STORE: &str = "HASP_STORE";
 
 /// Moves a URL with a password from the arguments to the environment. To do so, the process starts the same program
 /// again, and keeps its id.
@@ -21,7 +19,7 @@ pub(crate) fn hide_password_in_arguments() -> Result<(), Failure> {
         Failure::usage(message)
     };
     let mut program = Command::new(env::current_exe().map_err(refused)?);
-    program.arg0(&arguments[0]).args(others).env(STORE, url);
+    program.arg0(&arguments[0]).args(others).env(STORE, url).env(SOURCES, Sources::both("--store").variable());
     // Returns only if it fails.
     Err(refused(program.exec()))
 }
@@ -48,7 +46,7 @@ fn split_off_secret(arguments: &[OsString]) -> Option<(&OsStr, Vec<&OsStr>)> {
 fn may_contain_password(url: &str) -> bool {
     let login =
         url.rsplit_once('@').map_or("", |(before, _)| before.split_once("//").map_or(before, |(_, login)| login));
-    login.contains(':') || url.contains("pass")
+    login.contains(':') || url.to_ascii_lowercase().contains("pass")
 }
 
 #[cfg(test)]
@@ -91,6 +89,8 @@ mod tests {
             "redis+unix:///run/redis.sock?pass=hunter2",
             "redis-sentinel://a/m?sentinel-password=hunter2",
             "etcds://user:hunter2@a,b",
+            "host=a password=hunter2",
+            "Host=a;Password=hunter2",
         ] {
             assert!(may_contain_password(url), "{url}");
         }

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::TlsOptions;
+use etcd_client::{Certificate, Identity, TlsOptions};
 use lock_core::Result;
 use lock_core::backend::Backend;
 use lock_etcd::{EtcdOptions, Names};
 
 use crate::failure::Failure;
+use crate::store::tls::Files;
 use crate::store::url::Url;
 
 /// The members of an etcd cluster, and how the locks are named there.
@@ -25,7 +26,7 @@ impl Etcd {
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }
-        match url.take("names").as_deref() {
+        match url.take_word("names").as_deref() {
             None | Some("escaped") => {}
             Some("raw") => options = options.with_names(Names::Raw),
             Some(_) => {
@@ -34,7 +35,8 @@ impl Etcd {
                 return Err(Failure::usage(message));
             }
         }
-        url.check_parameters(&[], "prefix, names")?;
+        let files = Files::take(&mut url);
+        url.check_parameters(&[], "prefix, names, sslrootcert, sslcert, sslkey")?;
         if !matches!(&*url.path, "" | "/") {
             let message = "the URL of an etcd has no path; write ?prefix=PATH/ to keep the locks below a path";
             return Err(Failure::usage(message));
@@ -43,9 +45,17 @@ impl Etcd {
         if !url.user.is_empty() {
             options.client = options.client.with_user(&url.user, &url.password);
         }
+        let certificates = files.read_for(url.is_tls, "etcds")?;
         if url.is_tls {
-            // Without this the client trusts no certificate at all.
-            options.client = options.client.with_tls(TlsOptions::new().with_enabled_roots());
+            let mut tls = match certificates.authority {
+                Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
+                // Without this the client trusts no certificate at all.
+                None => TlsOptions::new().with_enabled_roots(),
+            };
+            if let Some((certificate, key)) = certificates.client {
+                tls = tls.identity(Identity::from_pem(certificate, key));
+            }
+            options.client = options.client.with_tls(tls);
         }
         let scheme = if url.is_tls { "https" } else { "http" };
         Ok(Self { endpoints: url.hosts.iter().map(|host| format!("{scheme}://{host}")).collect(), options })

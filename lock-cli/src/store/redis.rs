@@ -1,21 +1,27 @@
 //! Locks in one Redis: alone, in a cluster, or under sentinels.
 
+mod access;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::Result;
 use lock_core::backend::Backend;
-use lock_redis::{Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_redis::{Connection, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
 
+pub(crate) use self::access::Access;
 use crate::failure::Failure;
+use crate::store::tls::Files;
 use crate::store::url::{SENTINEL_PASSWORD, SENTINEL_USER, Scheme, Url};
+
+const PARAMETERS: &str = "db, strategy, prefix, retention, sslrootcert, sslcert, sslkey";
 
 /// A Redis, and the strategy that keeps the locks there.
 #[derive(Clone)]
 pub(crate) struct Redis {
     pub(crate) server: Server,
+    pub(crate) access: Access,
     strategy: Strategy,
-    connect_limit: Duration,
 }
 
 /// All texts are URLs for lock-redis. They may contain passwords.
@@ -54,11 +60,12 @@ impl Redis {
                 Strategy::Reentrant(options) => Strategy::Reentrant(options.with_fence_outlives(retention)),
             };
         }
-        Ok(Self { server: Server::read(url)?, strategy, connect_limit })
+        let access = Access::read(Files::take(&mut url), url.is_tls, connect_limit)?;
+        Ok(Self { server: Server::read(url)?, access, strategy })
     }
 
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
-        let options = ConnectionOptions::new().with_quick_start(true).with_connect_limit(self.connect_limit);
+        let options = self.access.options();
         let connection = match &self.server {
             Server::At(url) => Connection::connect_with(url, options).await?,
             Server::Cluster(nodes) => Connection::connect_cluster(nodes, options).await?,
@@ -76,8 +83,10 @@ impl Server {
     fn read(mut url: Url) -> Result<Self, Failure> {
         match url.scheme {
             Scheme::RedisCluster => {
-                url.check_parameters(&[], "strategy, prefix, retention")?;
-                if !matches!(&*url.path, "" | "/" | "/0") {
+                let path = url.path.clone();
+                let database = take_database(&mut url, &path)?;
+                url.check_parameters(&[], PARAMETERS)?;
+                if !matches!(&*database, "" | "0") {
                     let message = "a Redis Cluster has only the database 0; remove the path from the URL of the store";
                     return Err(Failure::usage(message));
                 }
@@ -87,30 +96,37 @@ impl Server {
                 // The sentinels have their own users.
                 let user = url.take(SENTINEL_USER).unwrap_or_default();
                 let password = url.take(SENTINEL_PASSWORD).unwrap_or_default();
-                url.check_parameters(&[], "strategy, prefix, retention, sentinel-user, sentinel-password")?;
-                let path = url.path.trim_start_matches('/');
-                let (master, database) = path.split_once('/').unwrap_or((path, ""));
+                let path = url.path.trim_start_matches('/').to_owned();
+                let (master, database) = path.split_once('/').unwrap_or((&path, ""));
+                let database = take_database(&mut url, database)?;
+                url.check_parameters(&[], &format!("{PARAMETERS}, sentinel-user, sentinel-password"))?;
                 if master.is_empty() {
                     let message = "the URL of the store does not name the master; write \
                                 redis-sentinel://HOST,HOST/MASTER, with the name that the sentinels use";
                     return Err(Failure::usage(message));
                 }
-                let master = url.of_redis(master, database).with_password();
+                let master = url.of_redis(master, &database).with_password();
                 (url.user, url.password) = (user, password);
                 let sentinels = url.hosts.iter().map(|host| url.of_redis(host, "").with_password()).collect();
                 Ok(Self::Under { sentinels, master })
             }
-            _ => server(&url).map(Self::At),
+            _ => server(url, PARAMETERS).map(Self::At),
         }
     }
 }
 
-/// The URL of a single server for lock-redis.
-pub(super) fn server(url: &Url) -> Result<String, Failure> {
+/// The URL of a single server for lock-redis. `known` are the parameters that an error suggests.
+pub(super) fn server(mut url: Url, known: &str) -> Result<String, Failure> {
     match url.scheme {
-        Scheme::RedisSocket => url.check_parameters(&["db"], "strategy, prefix, retention, db, user, pass")?,
-        // lock-redis ignores the protocol in a URL, because it always needs RESP3.
-        Scheme::Redis => url.check_parameters(&["protocol"], "strategy, prefix, retention")?,
+        Scheme::RedisSocket => url.check_parameters(&["db"], known)?,
+        Scheme::Redis => {
+            if url.has("db") {
+                let path = url.path.clone();
+                url.path = format!("/{}", take_database(&mut url, &path)?);
+            }
+            // lock-redis ignores the protocol in a URL, because it always needs RESP3.
+            url.check_parameters(&["protocol"], known)?;
+        }
         _ => {
             let message =
                 "each node of Redlock is a single Redis; write redlock:redis://HOST,redis://HOST,redis://HOST";
@@ -123,4 +139,17 @@ pub(super) fn server(url: &Url) -> Result<String, Failure> {
         return Err(Failure::usage(message));
     }
     Ok(url.with_password())
+}
+
+/// Removes the parameter `db`, and returns the database that it or `path` names. Empty if neither does.
+fn take_database(url: &mut Url, path: &str) -> Result<String, Failure> {
+    let in_path = path.strip_prefix('/').unwrap_or(path);
+    match url.take("db").map(|number| number.parse::<u32>()) {
+        None => Ok(in_path.to_owned()),
+        Some(Ok(number)) if in_path.is_empty() || in_path.parse() == Ok(number) => Ok(number.to_string()),
+        Some(Ok(_)) => {
+            Err(Failure::usage("the URL of the store has one database in its path and another in `db`; remove one"))
+        }
+        Some(Err(_)) => Err(Failure::usage("`db` in the URL of the store is no number; write ?db=1 or the path /1")),
+    }
 }

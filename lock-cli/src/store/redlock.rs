@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use lock_core::Result;
 use lock_core::backend::Backend;
-use lock_redis::ConnectionOptions;
 use lock_redlock::RedlockOptions;
 
 use crate::failure::Failure;
-use crate::store::redis;
+use crate::store::redis::{self, Access};
+use crate::store::tls::Files;
 use crate::store::url::Url;
 
 /// The nodes of a Redlock. Its parameters stand in the URL of the last node.
@@ -17,15 +17,16 @@ use crate::store::url::Url;
 pub(crate) struct Redlock {
     /// URLs for lock-redis. They may contain passwords.
     pub(crate) nodes: Vec<String>,
+    pub(crate) access: Access,
     is_fenced: bool,
     options: RedlockOptions,
 }
 
 impl Redlock {
     pub(super) fn read(mut nodes: Vec<Url>, connect_limit: Duration) -> Result<Self, Failure> {
-        let (mut is_fenced, mut options) = (true, RedlockOptions::new());
-        options.connection = ConnectionOptions::new().with_quick_start(true).with_connect_limit(connect_limit);
+        let (mut is_fenced, mut options, mut files) = (true, RedlockOptions::new(), Files::default());
         if let Some(last) = nodes.last_mut() {
+            files = Files::take(last);
             is_fenced = last.take_strategy(&["fenced", "plain"], "redlock-")? == "fenced";
             if let Some(retention) = last.take_duration("retention")? {
                 options = options.with_fence_outlives(retention);
@@ -34,8 +35,11 @@ impl Redlock {
                 options = options.with_prefix(prefix);
             }
         }
-        let nodes = nodes.iter().map(redis::server).collect::<Result<_, _>>()?;
-        Ok(Self { nodes, is_fenced, options })
+        let access = Access::read(files, nodes.iter().any(|node| node.is_tls), connect_limit)?;
+        options.connection = access.options();
+        let known = "db, and after the last node strategy, prefix, retention, sslrootcert, sslcert, sslkey";
+        let nodes = nodes.into_iter().map(|node| redis::server(node, known)).collect::<Result<_, _>>()?;
+        Ok(Self { nodes, access, is_fenced, options })
     }
 
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {

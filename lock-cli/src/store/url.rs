@@ -1,18 +1,31 @@
 //! Reads the URL of a store. No error contains a part of the URL that may be a password.
+//!
+//! Each part is [cleaned](crate::input) on its own, because a script may put a URL together from several variables.
 
+mod libpq;
+mod scheme;
+
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{self, PathBuf};
 use std::time::Duration;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode};
 
-use crate::duration;
+pub(crate) use self::scheme::Scheme;
 use crate::failure::Failure;
+use crate::{duration, input};
 
 /// What a URL may contain unchanged in a user, a password and a parameter (RFC 3986, "unreserved").
 const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const PARAMETER: &AsciiSet = &COMPONENT.remove(b':').remove(b'/');
 
-const ENCODE: &str = "percent-encode special characters in the password (`%23` for `#`, `%2C` for `,`, `%2F` for `/`, \
-                      `%3F` for `?`, `%40` for `@`), or use --password-file";
+const ENCODE: &str = "percent-encode special characters in the password (`%23` for `#`, `%26` for `&`, `%2C` for `,`, \
+                      `%2F` for `/`, `%3F` for `?`, `%40` for `@`), or use --password-file";
+
+const FORMS: &str = "write redis://HOST, redis+unix:///PATH, redis-cluster://HOST,HOST, \
+                     redis-sentinel://HOST,HOST/MASTER, redlock:URL,URL,URL, etcd://HOST,HOST, \
+                     zookeeper://HOST,HOST/PATH, postgres://HOST/DATABASE, local or local:FOLDER";
 
 /// The parameters for user and password in the URL of a socket, which has no place for them before the host.
 const USER: &str = "user";
@@ -21,110 +34,185 @@ const PASSWORD: &str = "pass";
 pub(super) const SENTINEL_USER: &str = "sentinel-user";
 pub(super) const SENTINEL_PASSWORD: &str = "sentinel-password";
 
-/// The kind of store that a URL begins with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scheme {
-    Redis,
-    RedisSocket,
-    RedisCluster,
-    RedisSentinel,
-    Etcd,
-    ZooKeeper,
-    Postgres,
-}
-
-impl Scheme {
-    /// The scheme, and whether it asks for TLS.
-    fn parse(name: &str) -> Option<(Self, bool)> {
-        Some(match name {
-            "redis" | "valkey" => (Self::Redis, false),
-            "rediss" | "valkeys" => (Self::Redis, true),
-            "redis+unix" | "valkey+unix" | "unix" => (Self::RedisSocket, false),
-            "redis-cluster" => (Self::RedisCluster, false),
-            "rediss-cluster" => (Self::RedisCluster, true),
-            "redis-sentinel" => (Self::RedisSentinel, false),
-            "rediss-sentinel" => (Self::RedisSentinel, true),
-            "etcd" => (Self::Etcd, false),
-            "etcds" => (Self::Etcd, true),
-            "zookeeper" => (Self::ZooKeeper, false),
-            // The parameter `sslmode` asks for TLS.
-            "postgres" | "postgresql" => (Self::Postgres, false),
-            _ => return None,
-        })
-    }
-
-    const fn default_port(self) -> u16 {
-        match self {
-            Self::Redis | Self::RedisSocket | Self::RedisCluster => 6379,
-            Self::RedisSentinel => 26379,
-            Self::Etcd => 2379,
-            Self::ZooKeeper => 2181,
-            Self::Postgres => 5432,
-        }
-    }
-}
+/// The names under which clients take the user and the password as parameters.
+const USERS: [&str; 2] = [USER, "username"];
+const PASSWORDS: [&str; 2] = [PASSWORD, "password"];
 
 /// `scheme://user:password@host:port,host:port/path?name=value`, or `scheme:///path?name=value` for a socket.
-#[derive(Clone, PartialEq, Eq)]
-// Only in tests, because it would show the password.
-#[cfg_attr(test, derive(Debug))]
+#[derive(Clone)]
 pub(crate) struct Url {
     pub(crate) scheme: Scheme,
     pub(crate) is_tls: bool,
-    /// The scheme as it was written.
+    /// The scheme as it is written again.
     name: String,
     /// Empty without a user, and so is the password.
     pub(crate) user: String,
     pub(crate) password: String,
-    /// Host and port of each server; none for a socket.
+    /// Host and port of each server; none for a socket of Redis and for a folder.
     pub(crate) hosts: Vec<String>,
-    /// With the slash at its beginning, if there is a path.
+    /// With the slash at its beginning, if there is a path. It is not decoded.
     pub(crate) path: String,
     parameters: Vec<(String, String)>,
+    /// The names of the parameters that follow one with a password. They may be the rest of that password.
+    after_password: Vec<String>,
 }
 
 impl Url {
-    pub(super) fn parse(text: &str) -> Result<Self, Failure> {
-        let (name, rest) = text.split_once(':').unwrap_or_default();
-        let Some((scheme, is_tls)) = Scheme::parse(name) else {
-            return Err(Failure::usage(format!("the URL of the store has an unknown form; {FORMS}")));
-        };
-        let is_socket = scheme == Scheme::RedisSocket;
-        let rest = match rest.strip_prefix("//") {
-            Some(rest) => rest,
-            None if is_socket => rest,
-            None => return refuse(&format!("needs `//` after `{name}:`; write {name}://HOST")),
+    /// Reads one URL or the nodes of a Redlock, and returns whether it is a Redlock.
+    pub(super) fn parse_list(text: &str) -> Result<(Vec<Self>, bool), Failure> {
+        match input::clean_start(text).split_once(':') {
+            Some((name, nodes)) if name.eq_ignore_ascii_case("redlock") => {
+                Ok((nodes.split(',').map(Self::parse).collect::<Result<_, _>>()?, true))
+            }
+            _ => Ok((vec![Self::parse(text)?], false)),
+        }
+    }
+
+    fn parse(text: &str) -> Result<Self, Failure> {
+        // Free text, and the passwords themselves.
+        const ANY: [&str; 5] = ["prefix", "schema", "options", "application_name", SENTINEL_PASSWORD];
+
+        let url = Self::split(text)?;
+        // After a wrong separator the password is part of another value, which errors and servers would show.
+        let values = url.parameters.iter().filter(|(name, _)| !ANY.contains(&&**name)).map(|(_, value)| value);
+        let path = (!matches!(url.scheme, Scheme::Local | Scheme::ZooKeeper)).then_some(&url.path);
+        let has_password =
+            |text: &String| percent_decode_str(text).decode_utf8_lossy().to_ascii_lowercase().contains("password=");
+        if values.chain(&url.hosts).chain(path).any(has_password) || has_password(&url.user) {
+            return refuse(
+                "has `password=` inside another value; separate parameters by `&`, or by spaces after host=HOST, and \
+                 leave out those that are empty",
+            );
+        }
+        Ok(url)
+    }
+
+    fn split(text: &str) -> Result<Self, Failure> {
+        let text = input::clean_start(text);
+        let (name, rest) = text.split_at(text.find([':', '?']).unwrap_or(text.len()));
+        let name = input::clean(name).to_ascii_lowercase();
+        if libpq::has_keywords(text) && (name.contains(' ') || !rest.starts_with("://")) {
+            let mut url = Self::new(Scheme::Postgres, false, "postgres");
+            for (name, value) in libpq::keywords(text)? {
+                url.add(name, value)?;
+            }
+            url.take_login()?;
+            return libpq::locate(&mut url, "").map(|()| url);
+        }
+        let Some((scheme, is_tls)) = Scheme::parse(&name) else { return refuse(&unknown_form(&name)) };
+        let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let mut url = Self::new(scheme, is_tls, &name);
+        if scheme == Scheme::Local {
+            url.path = folder(input::clean(address))?;
+            return url.read_query(query).map(|()| url);
+        }
+        let address = match address.strip_prefix("://") {
+            Some(address) => address,
+            None if scheme == Scheme::RedisSocket => address.strip_prefix(':').unwrap_or(address),
+            None => return refuse(&format!("needs `//` after `{}:`; write {0}://HOST", url.name)),
         };
         if rest.contains('#') {
-            return refuse(&format!("contains a `#`, which has no meaning; {ENCODE}"));
+            return refuse(&format!("contains a `#`, which has no meaning; remove a comment, or {ENCODE}"));
         }
-        let (authority, tail) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        if tail.contains('@') {
+        let (authority, path) = address.split_at(address.find('/').unwrap_or(address.len()));
+        let is_login = |pair: &&str| pair.split_once('=').is_some_and(|(name, _)| is_login(name));
+        if path.contains('@') || query.split('&').filter(|pair| !is_login(pair)).any(|pair| pair.contains('@')) {
             return refuse(&format!("has an `@` after its first `/` or `?`; {ENCODE}"));
         }
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
-        let mut url = Self {
-            scheme,
-            is_tls,
-            name: name.to_owned(),
-            user: decoded(user)?,
-            password: decoded(password)?,
-            hosts: Vec::new(),
-            path: path.to_owned(),
-            parameters: parameters(query)?,
-        };
-        if is_socket {
-            if !authority.is_empty() || path.len() < 2 {
+        (url.user, url.password) = (decoded(user)?, decoded(password)?);
+        url.read_query(query)?;
+        url.take_login()?;
+        url.path = url.clean_path(path).to_owned();
+        match scheme {
+            Scheme::RedisSocket if !authority.is_empty() || url.path.len() < 2 => {
                 return refuse("does not name the path of a socket; write redis+unix:///run/redis.sock");
             }
-            url.user = url.take(USER).unwrap_or_default();
-            url.password = url.take(PASSWORD).unwrap_or_default();
-        } else {
-            url.hosts = hosts.split(',').map(|host| with_port(host, scheme)).collect::<Result<_, _>>()?;
+            Scheme::RedisSocket => {}
+            Scheme::Postgres => libpq::locate(&mut url, input::clean(hosts))?,
+            _ => url.hosts = hosts.split(',').map(|host| with_port(host, scheme)).collect::<Result<_, _>>()?,
         }
         Ok(url)
+    }
+
+    fn new(scheme: Scheme, is_tls: bool, name: &str) -> Self {
+        // An earlier release in the command of `hasp run` does not know the other names.
+        let name = match scheme {
+            Scheme::ZooKeeper => "zookeeper",
+            _ if name.starts_with("postgresql+") => "postgresql",
+            _ => name,
+        };
+        let [user, password, path] = Default::default();
+        let (hosts, parameters, after_password) = Default::default();
+        Self { scheme, is_tls, name: name.to_owned(), user, password, hosts, path, parameters, after_password }
+    }
+
+    fn read_query(&mut self, query: &str) -> Result<(), Failure> {
+        for pair in query.split('&').filter(|pair| !input::clean(pair).is_empty()) {
+            // A parameter without `=` may be the rest of a password, so it is not shown.
+            let Some((name, value)) = pair.split_once('=') else {
+                return refuse(&format!("has a parameter without a value; write ?name=value, and {ENCODE}"));
+            };
+            let name = decoded(input::clean(name))?.to_ascii_lowercase();
+            let value = match (&*name, self.scheme) {
+                _ if is_login(&name) => value,
+                // On these stores, no lock has ever had such characters around its prefix.
+                ("prefix", Scheme::Local | Scheme::Postgres | Scheme::ZooKeeper) => input::clean(value),
+                ("prefix", _) => as_written("the prefix", input::without_line_end(value)),
+                ("schema", _) => as_written("the schema", value),
+                _ => input::clean(value),
+            };
+            self.add(name, decoded(value)?)?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, name: String, value: String) -> Result<(), Failure> {
+        if self.has(&name) {
+            return refuse(&format!("has the parameter `{name}` twice; remove one"));
+        }
+        if self.parameters.iter().any(|(earlier, _)| earlier.contains("pass")) {
+            self.after_password.push(name.clone());
+        }
+        self.parameters.push((name, value));
+        Ok(())
+    }
+
+    /// Moves the user and the password from the parameters to their fields.
+    fn take_login(&mut self) -> Result<(), Failure> {
+        for name in USERS.into_iter().chain(PASSWORDS) {
+            let Some(value) = self.take(name) else { continue };
+            let field = if USERS.contains(&name) { &mut self.user } else { &mut self.password };
+            if !field.is_empty() && *field != value {
+                return refuse(&format!("has a login, and another one in the parameter `{name}`; remove one"));
+            }
+            *field = value;
+        }
+        Ok(())
+    }
+
+    fn clean_path<'a>(&self, path: &'a str) -> &'a str {
+        match self.scheme {
+            Scheme::ZooKeeper => as_written("the chroot", input::without_line_end(path)),
+            Scheme::Postgres | Scheme::RedisSocket => {
+                // Their clients ignore these characters. All others are part of the name of the database or the file.
+                let is_last = self.parameters.is_empty();
+                let path = path.trim_end_matches(|char| matches!(char, '\r' | '\n' | '\t') || is_last && char <= ' ');
+                as_written("the path", path)
+            }
+            _ => input::clean(path),
+        }
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.parameters.iter().any(|(known, _)| known == name)
+    }
+
+    /// Sets a parameter, instead of any earlier value.
+    pub(super) fn set(&mut self, name: &str, value: &str) {
+        self.take(name);
+        self.parameters.push((name.to_owned(), value.to_owned()));
     }
 
     /// Removes a parameter and returns its value.
@@ -133,16 +221,21 @@ impl Url {
         Some(self.parameters.remove(at).1)
     }
 
+    /// Removes a parameter whose value is one of a few words, and returns that in lower case.
+    pub(super) fn take_word(&mut self, name: &str) -> Option<String> {
+        self.take(name).map(|word| word.to_ascii_lowercase())
+    }
+
     /// Removes a parameter and returns its value as a duration.
     pub(super) fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, Failure> {
         let read = self.take(name).map(|text| duration::parse(&text)).transpose();
-        read.map_err(|message| Failure::usage(format!("`{name}` in the URL of the store is no duration: {message}")))
+        read.map_err(|message| Failure::usage(format!("`{name}` in the URL of the store is no duration; {message}")))
     }
 
     /// Removes the parameter `strategy`, and returns the strategy with that name. Accepts the names with `prefix`, too,
     /// which the comparison uses. The first strategy is the default.
     pub(super) fn take_strategy(&mut self, known: &[&'static str], prefix: &str) -> Result<&'static str, Failure> {
-        let Some(name) = self.take("strategy") else { return Ok(known[0]) };
+        let Some(name) = self.take_word("strategy") else { return Ok(known[0]) };
         let name = name.strip_prefix(prefix).unwrap_or(&name);
         known.iter().find(|known| **known == name).copied().ok_or_else(|| {
             let known = known.join(", ");
@@ -153,6 +246,9 @@ impl Url {
     /// Fails if there is another parameter than those in `left`. `known` are the names that the error suggests.
     pub(super) fn check_parameters(&self, left: &[&str], known: &str) -> Result<(), Failure> {
         let Some((name, _)) = self.parameters.iter().find(|(name, _)| !left.contains(&&**name)) else { return Ok(()) };
+        if self.after_password.contains(name) {
+            return refuse(&format!("has an unknown parameter after its password; use one of: {known}, and {ENCODE}"));
+        }
         refuse(&format!("has an unknown parameter `{name}`; remove it, or use one of: {known}"))
     }
 
@@ -162,6 +258,23 @@ impl Url {
             return refuse(&format!("names no user for the password; write {scheme}://USER@HOST"));
         }
         Ok(())
+    }
+
+    /// Whether the store may need a password that the URL does not have.
+    pub(super) fn lacks_password(&self) -> bool {
+        self.password.is_empty() && self.scheme != Scheme::Local
+    }
+
+    /// The password, and then the other parts of the logins.
+    pub(super) fn login(&mut self) -> impl Iterator<Item = &mut String> {
+        let of_sentinels =
+            self.parameters.iter_mut().filter(|(name, _)| [SENTINEL_USER, SENTINEL_PASSWORD].contains(&&**name));
+        [&mut self.password, &mut self.user].into_iter().chain(of_sentinels.map(|(_, value)| value))
+    }
+
+    /// The folder of a local store, unless it is the default one.
+    pub(super) fn folder(&self) -> Option<PathBuf> {
+        (!self.path.is_empty()).then(|| OsString::from_vec(percent_decode_str(&self.path).collect()).into())
     }
 
     /// The URL of one Redis, with the same login.
@@ -183,6 +296,19 @@ impl Url {
         url.with_password()
     }
 
+    /// The URL without the password, and valid in any working directory.
+    pub(super) fn for_command(&self) -> String {
+        let mut url = self.clone();
+        let files =
+            url.parameters.iter_mut().filter(|(name, _)| ["sslrootcert", "sslcert", "sslkey"].contains(&&**name));
+        for (_, file) in files.filter(|(_, file)| file != "system") {
+            if let Ok(absolute) = path::absolute(&*file) {
+                *file = absolute.to_string_lossy().into_owned();
+            }
+        }
+        url.without_password()
+    }
+
     /// The whole URL. It may contain a password.
     pub(super) fn with_password(&self) -> String {
         let encoded = |text| utf8_percent_encode(text, COMPONENT);
@@ -195,22 +321,64 @@ impl Url {
         let socket_login = [(USER, &self.user), (PASSWORD, &self.password)].into_iter();
         let socket_login = socket_login.filter(|(_, value)| self.hosts.is_empty() && !value.is_empty());
         let parameters = self.parameters.iter().map(|(name, value)| (&**name, value)).chain(socket_login);
-        let mut text = format!("{}://{login}{}{}", self.name, self.hosts.join(","), self.path);
+        let separator = match self.scheme {
+            Scheme::Local if self.path.is_empty() => "",
+            Scheme::Local => ":",
+            _ => "://",
+        };
+        let mut text = format!("{}{separator}{login}{}{}", self.name, self.hosts.join(","), self.path);
         for (at, (name, value)) in parameters.enumerate() {
             text.push(if at == 0 { '?' } else { '&' });
-            text.extend([name, "="]);
+            text.extend(utf8_percent_encode(name, COMPONENT).chain(["="]));
             text.extend(utf8_percent_encode(value, PARAMETER));
         }
         text
     }
 }
 
-const FORMS: &str = "write redis://HOST, redis+unix:///PATH, redis-cluster://HOST,HOST, \
-                     redis-sentinel://HOST,HOST/MASTER, redlock:URL,URL,URL, etcd://HOST,HOST, \
-                     zookeeper://HOST,HOST/PATH or postgres://HOST/DATABASE";
-
 fn refuse<T>(message: &str) -> Result<T, Failure> {
     Err(Failure::usage(format!("the URL of the store {message}")))
+}
+
+/// Says what is wrong with a text that has `name` before its first colon. It may be anything, so it is not shown.
+fn unknown_form(name: &str) -> String {
+    if name == "jdbc" {
+        "is one for JDBC, whose parameters mean other things; remove `jdbc:`, and write them as for psql".to_owned()
+    } else if name.starts_with(input::is_quote) {
+        "begins with a quote, but does not end with it; remove the quote".to_owned()
+    } else if name.contains(['=', ' ']) {
+        format!("has other words or a `NAME=` at its beginning; {FORMS}")
+    } else {
+        format!("has an unknown form; {FORMS}")
+    }
+}
+
+fn is_login(name: &str) -> bool {
+    USERS.contains(&name) || PASSWORDS.contains(&name) || [SENTINEL_USER, SENTINEL_PASSWORD].contains(&name)
+}
+
+/// A part of a lock's name.
+fn as_written<'a>(what: &str, text: &'a str) -> &'a str {
+    input::warn_of_extras(what, text);
+    text
+}
+
+/// The absolute path for what follows `local`, because the command of `hasp run` may change its working directory.
+fn folder(address: &str) -> Result<String, Failure> {
+    let Some(folder) = address.strip_prefix(':').map(input::clean) else { return Ok(String::new()) };
+    if folder.is_empty() {
+        return refuse("names no folder after `local:`; write local:FOLDER, or local for the default one");
+    }
+    if folder.starts_with('~') {
+        return refuse("has a `~` that no shell has replaced; write local:$HOME/FOLDER");
+    }
+    if folder.strip_prefix("//").is_some_and(|rest| !rest.starts_with('/')) {
+        return refuse("has `//` before its folder; write local:/PATH, or local:FOLDER in the working directory");
+    }
+    match path::absolute(OsString::from_vec(percent_decode_str(folder).collect())) {
+        Ok(folder) => Ok(percent_encode(folder.as_os_str().as_bytes(), PARAMETER).to_string()),
+        Err(error) => refuse(&format!("has a folder that cannot be found ({error}); write local:/PATH")),
+    }
 }
 
 fn decoded(text: &str) -> Result<String, Failure> {
@@ -220,139 +388,28 @@ fn decoded(text: &str) -> Result<String, Failure> {
     }
 }
 
-fn parameters(query: &str) -> Result<Vec<(String, String)>, Failure> {
-    let mut parameters: Vec<(String, String)> = Vec::new();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        // A parameter without `=` may be the rest of a password, so it is not shown.
-        let Some((name, value)) = pair.split_once('=') else {
-            return refuse(&format!("has a parameter without a value; write ?name=value, and {ENCODE}"));
-        };
-        if parameters.iter().any(|(known, _)| known == name) {
-            return refuse(&format!("has the parameter `{name}` twice; remove one"));
-        }
-        parameters.push((name.to_owned(), decoded(value)?));
-    }
-    Ok(parameters)
-}
-
 /// Adds the default port of the store, if the host has none.
-fn with_port(host: &str, scheme: Scheme) -> Result<String, Failure> {
+fn with_port(address: &str, scheme: Scheme) -> Result<String, Failure> {
     // The colons of an IPv6 address do not separate a port.
-    let after_address = host.rsplit_once(']').map_or(host, |(_, after)| after);
-    match after_address.split_once(':') {
-        _ if host.is_empty() || host.starts_with(':') => {
-            refuse("has no host, or an empty one in its list; write HOST or HOST:PORT")
-        }
-        Some((_, port)) if port.parse::<u16>().is_err_and(|_| !port.is_empty()) => {
+    let after_address = address.rfind(']').unwrap_or(0);
+    let colon = address[after_address..].find(':').map_or(address.len(), |at| after_address + at);
+    let (host, port) = (input::clean(&address[..colon]), input::clean(address.get(colon + 1..).unwrap_or_default()));
+    if host.is_empty() || host.starts_with(':') {
+        return refuse("has no host, or an empty one in its list; write HOST or HOST:PORT");
+    }
+    if let Some(char) =
+        host.chars().chain(port.chars()).find(|char| input::is_invisible(*char) || input::is_quote(*char))
+    {
+        return refuse(&format!("has {} in a host; remove it, and separate hosts by commas", input::name_of(char)));
+    }
+    match port.parse::<u16>() {
+        Ok(port) => Ok(format!("{host}:{port}")),
+        Err(_) if port.is_empty() => Ok(format!("{host}:{}", scheme.default_port())),
+        Err(_) => {
             refuse(&format!("has no port (a number up to 65535) after the `:` of a host; correct it, or {ENCODE}"))
         }
-        Some((_, "")) => Ok(format!("{host}{}", scheme.default_port())),
-        Some(_) => Ok(host.to_owned()),
-        None => Ok(format!("{host}:{}", scheme.default_port())),
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::collection::{btree_map, vec};
-    use proptest::prelude::*;
-    use proptest::sample::{Index, select};
-
-    use super::*;
-    use crate::failure::USAGE;
-    use crate::tests::seeded;
-
-    /// Mostly characters that have a meaning in a URL.
-    const TEXT: &str = r"([:/?#@,&=%+ \[\]]|%41|[a-c]|\PC){0,8}";
-
-    fn urls() -> impl Strategy<Value = Url> {
-        let names = select(&["redis", "valkeys", "unix", "redis-cluster", "rediss-sentinel", "etcds", "postgres"][..]);
-        let hosts = vec(r"(a|b\.example|10\.0\.0\.1|\[::1\]):[1-9][0-9]{0,3}", 1..4);
-        let parameters = btree_map("prefix|db|sentinel-user|sentinel-password", TEXT, 0..3);
-        (names, TEXT, TEXT, hosts, "(/[a-z0-9.]{1,4}){0,2}", parameters).prop_map(
-            |(name, user, password, hosts, path, parameters)| {
-                let (scheme, is_tls) = Scheme::parse(name).unwrap();
-                let (hosts, path) =
-                    if scheme == Scheme::RedisSocket { (vec![], path + "/socket") } else { (hosts, path) };
-                let parameters = parameters.into_iter().collect();
-                Url { scheme, is_tls, name: name.to_owned(), user, password, hosts, path, parameters }
-            },
-        )
-    }
-
-    proptest! {
-        #![proptest_config(seeded())]
-
-        #[test]
-        fn a_url_is_read_as_it_was_written(url in urls()) {
-            let text = url.with_password();
-            prop_assert!(Url::parse(&text).is_ok_and(|read| read == url), "{text}");
-        }
-
-        #[test]
-        fn a_url_without_its_passwords_keeps_all_the_rest(url in urls()) {
-            let text = url.without_password();
-            let mut rest = Url { password: String::new(), ..url };
-            rest.parameters.retain(|(name, _)| name != SENTINEL_PASSWORD);
-            prop_assert!(Url::parse(&text).is_ok_and(|read| read == rest), "{text}");
-        }
-
-        /// A child process gets the URL as it is written again, and must reach the same store.
-        #[test]
-        fn a_damaged_url_is_refused_or_read_again(url in urls(), at: Index, removed in 0..3_usize, added in TEXT) {
-            let mut text: Vec<_> = url.with_password().chars().collect();
-            let at = at.index(text.len());
-            text.splice(at..text.len().min(at + removed), added.chars());
-            let text = String::from_iter(text);
-            match Url::parse(&text) {
-                Ok(url) => prop_assert!(Url::parse(&url.with_password()).is_ok_and(|again| again == url), "{text}"),
-                Err(failure) => prop_assert!(failure.code == USAGE && failure.message.contains("; "), "{failure}"),
-            }
-        }
-    }
-
-    #[test]
-    fn an_unusable_url_is_explained_without_its_password() {
-        for (text, message) in [
-            ("", "unknown form; write redis://HOST"),
-            ("localhost:6379", "unknown form; write redis://HOST"),
-            ("http://:hunter2@localhost", "unknown form; write redis://HOST"),
-            ("redis:localhost", "needs `//` after `redis:`"),
-            ("redis://:hunter2#x@localhost", "`%23` for `#`"),
-            ("redis://:hunter2/x@localhost", "`%2F` for `/`"),
-            ("redis://:hunter2?x@localhost", "`%3F` for `?`"),
-            ("redis://user:hunter2", "no port (a number up to 65535)"),
-            ("redis://localhost:65536", "no port (a number up to 65535)"),
-            ("redis://:hunter2@", "has no host"),
-            ("redis://:hunter2@:6379", "has no host"),
-            ("redis-cluster://a,,b", "an empty one in its list"),
-            ("redis://localhost/0?hunter2", "a parameter without a value"),
-            ("redis://localhost?prefix=a&prefix=b", "the parameter `prefix` twice"),
-            ("redis://:hunter2%FF@localhost", "not UTF-8"),
-            ("redis+unix://", "path of a socket"),
-            ("unix:run/redis.sock", "path of a socket"),
-            ("redis+unix://localhost/redis.sock", "path of a socket"),
-        ] {
-            let failure = Url::parse(text).expect_err(text);
-            assert_eq!(failure.code, USAGE);
-            assert!(failure.message.contains(message) && failure.message.contains("; "), "{text}: {failure}");
-            assert!(!failure.message.contains("hunter2"), "{text}: {failure}");
-        }
-    }
-
-    #[test]
-    fn a_short_form_is_completed() {
-        for (text, written) in [
-            ("redis://localhost", "redis://localhost:6379"),
-            ("redis://:p@@[::1]/0", "redis://:p%40@[::1]:6379/0"),
-            ("redis-cluster://u@a:,b:1", "redis-cluster://u@a:6379,b:1"),
-            ("redis-sentinel://a,b/m?prefix=x:", "redis-sentinel://a:26379,b:26379/m?prefix=x:"),
-            ("unix:/r.sock?pass=a%26b&db=1", "unix:///r.sock?db=1&pass=a%26b"),
-            ("etcds://a", "etcds://a:2379"),
-            ("zookeeper://a/x/y?prefix=", "zookeeper://a:2181/x/y?prefix="),
-            ("postgresql://%2Frun%2Fpg/db", "postgresql://%2Frun%2Fpg:5432/db"),
-        ] {
-            assert_eq!(Url::parse(text).unwrap().with_password(), written);
-        }
-    }
-}
+mod tests;

@@ -1,10 +1,11 @@
 //! Locks in ZooKeeper.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::Result;
 use lock_core::backend::Backend;
+use lock_core::{Effect, Error, ErrorKind, Result};
 use lock_zookeeper::{Naming, ZooKeeperOptions};
 
 use crate::failure::Failure;
@@ -27,7 +28,7 @@ impl ZooKeeper {
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }
-        match url.take("naming").as_deref() {
+        match url.take_word("naming").as_deref() {
             None | Some("curator") => {}
             Some("kazoo") => options = options.with_naming(Naming::Kazoo),
             Some(_) => {
@@ -47,6 +48,11 @@ impl ZooKeeper {
 
     /// The client tries again by itself, until the connect limit has passed.
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
+        // The client opens three files and a socket, and panics if it cannot open the files.
+        if let Err(error) = io::pipe().and_then(|first| Ok([first, io::pipe()?])) {
+            let message = format!("{error}; raise the limit of open files");
+            return Err(Error::new(ErrorKind::Rejected, Effect::None, "zookeeper", "connect", message));
+        }
         let servers = self.hosts.join(",") + &self.chroot;
         Ok(Arc::new(lock_zookeeper::ZooKeeper::connect_with(&servers, self.options.clone()).await?))
     }

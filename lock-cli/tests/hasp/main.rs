@@ -2,14 +2,20 @@
 
 #![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
 
+mod certificates;
 mod command_line;
 mod doctor;
 mod doctor_consensus;
 mod doctor_logins;
 mod doctor_redis;
 mod documentation;
+mod flock;
 mod hold;
+mod input;
+mod local;
 mod loss;
+mod messages;
+mod nested;
 mod postgres;
 mod program;
 mod run;

@@ -1,0 +1,35 @@
+//! The locks of the `hasp run` that have started this process. Waiting for one of them is nearly always a deadlock.
+
+use std::env;
+
+use lock_core::backend::Backend;
+use lock_core::{LockGuard, LockKey};
+
+/// Has a line for each of these locks: the key, the fencing token and the label, with tabs between them. Only labels
+/// and tokens tell whether two URLs lead to the same store.
+const ENCLOSING: &str = "HASP_ENCLOSING";
+
+/// The variable for a command that runs under `guard`.
+pub(crate) fn variable(guard: &LockGuard) -> (&'static str, String) {
+    let token = guard.fencing_token().map(|token| token.to_string()).unwrap_or_default();
+    let label = guard.grant().claim.label.as_deref().unwrap_or_default().to_owned();
+    let own = format!("{}\t{token}\t{label}", guard.key());
+    (ENCLOSING, env::var(ENCLOSING).map_or_else(|_| own.clone(), |outer| format!("{outer}\n{own}")))
+}
+
+/// Whether an enclosing `hasp run` holds this lock. Asks the store only if one of them has the same key.
+pub(crate) async fn holds(backend: &dyn Backend, key: &LockKey) -> bool {
+    let enclosing = env::var(ENCLOSING).unwrap_or_default();
+    let same_key = enclosing.lines().filter_map(|line| line.strip_prefix(key.as_str())?.strip_prefix('\t'));
+    let candidates: Vec<_> = same_key.filter_map(|rest| rest.split_once('\t')).collect();
+    if candidates.is_empty() {
+        return false;
+    }
+    // The acquisition reports a store that fails.
+    let Ok(found) = backend.inspect(key).await else { return false };
+    found.held
+        && candidates.iter().any(|(token, label)| match &found.label {
+            Some(found) => **found == **label,
+            None => found.fencing_token.is_some_and(|found| found.to_string() == *token),
+        })
+}

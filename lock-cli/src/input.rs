@@ -1,0 +1,172 @@
+//! The rule for text that people type, paste or save: URLs, keys, durations, passwords and the names of files.
+//!
+//! Editors, `.env` files and chats put line ends, spaces, a BOM or quotes around a value. [`clean`] removes them, so
+//! that the value means what it looks like. But a text that is part of a lock's name keeps them, because other clients
+//! may hold the lock under exactly that name. [`warn_of_extras`] points them out instead.
+
+use std::env;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+const BOM: char = '\u{feff}';
+
+/// Each opening quote with its closing one.
+const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
+
+/// Whether a reader cannot see the character, or a terminal obeys it.
+pub(crate) fn is_invisible(char: char) -> bool {
+    char.is_whitespace()
+        || char.is_control()
+        // A soft hyphen, characters without a width, and those that change the direction of text.
+        || matches!(char, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}')
+        || matches!(char, '\u{2060}'..='\u{2069}' | BOM)
+}
+
+pub(crate) fn is_quote(char: char) -> bool {
+    QUOTES.iter().any(|(opening, closing)| char == *opening || char == *closing)
+}
+
+/// The text without invisible characters and quotes around it.
+pub(crate) fn clean(text: &str) -> &str {
+    clean_start(text).trim_end_matches(is_invisible)
+}
+
+/// As [`clean`], but keeps what is invisible at the end of the value, because that may belong to a name.
+pub(crate) fn clean_start(mut text: &str) -> &str {
+    while let Some(inner) = unquoted(text.trim_matches(is_invisible)) {
+        text = inner;
+    }
+    text.trim_start_matches(is_invisible)
+}
+
+/// For a name that may end with a space, but with no control character.
+pub(crate) fn without_line_end(text: &str) -> &str {
+    text.trim_end_matches(['\r', '\n'])
+}
+
+fn unquoted(text: &str) -> Option<&str> {
+    QUOTES.iter().find_map(|(opening, closing)| text.strip_prefix(*opening)?.strip_suffix(*closing))
+}
+
+/// Describes what a text has beyond what it seems to be, such as "ends with a space".
+pub(crate) fn extras(text: &str) -> Option<String> {
+    // Emoji and some scripts need the joiners.
+    let is_odd = |char: &char| is_invisible(*char) && !matches!(char, ' ' | '\u{200c}' | '\u{200d}');
+    if let Some(first) = text.chars().next().filter(|char| is_invisible(*char)) {
+        Some(format!("begins with {}", name_of(first)))
+    } else if let Some(last) = text.chars().next_back().filter(|char| is_invisible(*char)) {
+        Some(format!("ends with {}", name_of(last)))
+    } else if let Some(inner) = text.chars().find(is_odd) {
+        Some(format!("contains {}", name_of(inner)))
+    } else {
+        unquoted(text).map(|_| "stands in quotes".to_owned())
+    }
+}
+
+/// Warns if a part of a lock's name is not what it seems to be. `what` is, for example, "the key".
+pub(crate) fn warn_of_extras(what: &str, text: &str) {
+    if let Some(extras) = extras(text) {
+        tracing::warn!(
+            "{what} `{text}` {extras}, so it selects another lock than it seems to; unless that is intended, correct \
+             it for all clients at the same time"
+        );
+    }
+}
+
+/// The name of an invisible character or a quote.
+pub(crate) fn name_of(char: char) -> String {
+    match char {
+        ' ' => "a space".to_owned(),
+        '\t' => "a tab".to_owned(),
+        '\r' | '\n' => "a line end".to_owned(),
+        BOM => "a byte order mark (BOM)".to_owned(),
+        _ if is_quote(char) => "a quote".to_owned(),
+        _ => format!("the invisible character U+{:04X}", u32::from(char)),
+    }
+}
+
+/// Whether `value` came from the option or from the variable that stands in for it.
+pub(crate) fn source(value: impl AsRef<OsStr>, option: &'static str, variable: &'static str) -> &'static str {
+    if env::var_os(variable).is_some_and(|set| set == value.as_ref()) { variable } else { option }
+}
+
+/// Reads a file of text, but never more than `limit` bytes. If no file has this name, it tries the clean name.
+pub(crate) fn read_file(path: &Path, limit: usize) -> io::Result<String> {
+    let file = File::open(path).or_else(|error| match path.to_str() {
+        Some(name) if error.kind() == io::ErrorKind::NotFound => File::open(clean(name)),
+        _ => Err(error),
+    })?;
+    let mut bytes = Vec::new();
+    file.take(limit as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > limit {
+        return Err(io::Error::other(format!("it is larger than {} KiB", limit / 1024)));
+    }
+    String::from_utf8(bytes).map_err(|error| match error.as_bytes() {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => io::Error::other("it is saved as UTF-16, and must be UTF-8"),
+        _ => io::Error::other("it is not text in UTF-8"),
+    })
+}
+
+/// The parts of a text that look like the password of a URL or a connection string, each with its replacement.
+pub(crate) fn passwords_in(text: &str) -> Vec<(String, String)> {
+    let mut found = Vec::new();
+    for url in text.split("://").skip(1) {
+        if let Some((_user, password)) = url.rsplit_once('@').and_then(|(login, _)| login.split_once(':')) {
+            found.push((format!(":{password}@"), ":***@".to_owned()));
+        }
+    }
+    let lower = text.to_ascii_lowercase();
+    for name in ["password=", "pass="] {
+        for (at, _) in lower.match_indices(name) {
+            // To the end, because the password may contain what separates the parameters.
+            found.push((text[at..].to_owned(), format!("{name}***")));
+        }
+    }
+    found
+}
+
+/// The text with `***` for each of these [passwords](passwords_in).
+pub(crate) fn masked(text: &str, passwords: &[(String, String)]) -> String {
+    passwords.iter().fold(text.to_owned(), |text, (password, mask)| text.replace(password, mask))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_stands_around_a_value_is_removed_and_named() {
+        for (text, expected) in [
+            ("a b\r\n", "ends with a line end"),
+            (" a b", "begins with a space"),
+            ("\u{feff}a b", "begins with a byte order mark (BOM)"),
+            ("a b\u{a0}", "ends with the invisible character U+00A0"),
+            ("\"a b\"", "stands in quotes"),
+            ("“a b”", "stands in quotes"),
+            ("\"'a b' \"\r", "ends with a line end"),
+        ] {
+            assert_eq!((clean(text), extras(text).as_deref()), ("a b", Some(expected)), "{text:?}");
+        }
+        assert_eq!(extras("a\u{200b}b").unwrap(), "contains the invisible character U+200B");
+        for text in ["a b", "\"", "it's", "\"a", "größe", "👩\u{200d}🔧", ""] {
+            assert_eq!((clean(text), extras(text)), (text, None));
+        }
+    }
+
+    #[test]
+    fn each_place_of_a_password_is_masked() {
+        for (text, expected) in [
+            ("redis://:hunter2@a", "redis://:***@a"),
+            ("psql postgres://u:hun/ter@2@a/db -c x", "psql postgres://u:***@a/db -c x"),
+            ("redlock:redis://:one@a,redis://:two@b", "redlock:redis://:***@a,redis://:***@b"),
+            ("unix:/a?pass=hun&ter2", "unix:/a?pass=***"),
+            ("host=a Password='hunter 2'", "host=a password=***"),
+            ("jobs:alice@example.org", "jobs:alice@example.org"),
+            ("redis://user@a:1", "redis://user@a:1"),
+        ] {
+            assert_eq!(masked(text, &passwords_in(text)), expected);
+        }
+    }
+}

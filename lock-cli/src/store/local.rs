@@ -1,0 +1,41 @@
+//! Locks in a folder of this machine.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use lock_core::Result;
+use lock_core::backend::Backend;
+use lock_local::Options;
+
+use crate::failure::Failure;
+use crate::store::url::Url;
+
+/// The folder, and how the locks are named there.
+#[derive(Clone)]
+pub(crate) struct Local {
+    /// `None` for the default folder.
+    pub(crate) folder: Option<PathBuf>,
+    options: Options,
+}
+
+impl Local {
+    pub(super) fn read(mut url: Url) -> std::result::Result<Self, Failure> {
+        url.take_strategy(&["local"], "")?;
+        let mut options = Options::default();
+        if let Some(prefix) = url.take("prefix") {
+            options = options.with_prefix(prefix);
+        }
+        if let Some(retention) = url.take_duration("retention")? {
+            options = options.with_retention(retention);
+        }
+        url.check_parameters(&[], "prefix, retention")?;
+        Ok(Self { folder: url.folder(), options })
+    }
+
+    pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
+        Ok(Arc::new(match &self.folder {
+            Some(folder) => lock_local::Local::open_with(folder, self.options.clone()).await?,
+            None => lock_local::Local::open_default_with(self.options.clone()).await?,
+        }))
+    }
+}

@@ -1,0 +1,112 @@
+//! The options and variables that name a store.
+
+use std::ffi::OsString;
+use std::time::Duration;
+use std::{env, fmt};
+
+use clap::Args;
+use tracing::subscriber::{NoSubscriber, with_default};
+
+use super::sources::{PASSWORD_FILE, STORE, Sources};
+use super::url::Url;
+use super::{Store, password};
+use crate::failure::Failure;
+use crate::{duration, input};
+
+const CONNECT_LIMIT: &str = "5s";
+
+/// Each paragraph is one line, because clap breaks the lines.
+const HELP: &str = "\
+The URL of the store that keeps the locks:
+
+  local, local:FOLDER             files, for the processes of this machine
+  redis://HOST                    one Redis, also redis+unix:///PATH
+  redis-cluster://HOST,HOST       a Redis Cluster
+  redis-sentinel://HOST,HOST/NAME the master with this name under Sentinel
+  redlock:URL,URL,URL             a majority of independent Redis servers
+  etcd://HOST,HOST                an etcd cluster
+  zookeeper://HOST,HOST/PATH      a ZooKeeper ensemble, with an optional chroot
+  postgres://HOST/DATABASE        a PostgreSQL server, also 'host=HOST dbname=DATABASE'
+
+Example: --store 'redis://app:PASSWORD@10.0.0.1/0?prefix=jobs:'
+
+Percent-encode special characters in a password. It is hidden from `ps` at once, but the shell's history keeps it, so \
+prefer HASP_STORE or --password-file.
+
+rediss://, rediss-cluster://, rediss-sentinel:// and etcds:// use TLS, and PostgreSQL needs ?sslmode=verify-full for \
+that. They trust the system's certificates. ?sslrootcert=FILE names a private authority, and \
+?sslcert=FILE&sslkey=FILE the certificate of the client.
+
+?prefix=TEXT changes the beginning of the keys. On Redis, ?strategy=fair serves the waiters in order, and \
+?strategy=reentrant shares Redisson's locks. ?strategy=plain is a Redlock without fencing tokens, ?prefix= shares the \
+locks of `etcdctl lock`, and ?naming=kazoo shares those of kazoo.
+
+In PostgreSQL, locks are rows of a table, which hasp creates on its first use. ?prefix=jobs changes its name to \
+jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.
+
+Redis, PostgreSQL and the local store remember each name for a day after its lock. With many names, shorten this: \
+?retention=1h.";
+
+/// Where the locks are.
+#[derive(Clone, Args)]
+pub(crate) struct StoreOptions {
+    /// The URL of the store that keeps the locks, such as redis://127.0.0.1 or local.
+    #[arg(long = "store", value_name = "URL", env = STORE, hide_env_values = true, long_help = HELP)]
+    url: Option<String>,
+    /// A file with the password for the store, if the URL has none. HASP_PASSWORD can contain the password itself. The
+    /// limit is 32 KiB.
+    #[arg(long, value_name = "FILE", env = PASSWORD_FILE, hide_env_values = true)]
+    password_file: Option<OsString>,
+    /// How long to try to connect and log in. Raise it for a database that wakes up slowly.
+    #[arg(long, value_name = "DURATION", env = "HASP_CONNECT_LIMIT", default_value = CONNECT_LIMIT)]
+    #[arg(value_parser = parse_connect_limit)]
+    connect_limit: Duration,
+}
+
+impl StoreOptions {
+    /// Reads the URL and the credentials. No I/O, except for the files with a password or certificates.
+    pub(crate) fn read(&self) -> Result<Store, Failure> {
+        let Some(text) = self.url.as_deref().filter(|text| !input::clean(text).is_empty()) else {
+            return Err(Failure::usage(format!(
+                "there is no store; set {STORE} or --store, such as --store redis://127.0.0.1, or --store local for \
+                 locks on this machine only"
+            )));
+        };
+        let mut sources = Sources::of(text);
+        let (mut urls, is_redlock) = Url::parse_list(text).map_err(|failure| sources.blame_url(failure))?;
+        if urls.iter().any(Url::lacks_password)
+            && let Some((password, source)) = password::read(self.password_file.as_deref())?
+        {
+            for url in urls.iter_mut().filter(|url| url.lacks_password()) {
+                url.password.clone_from(&password);
+            }
+            source.clone_into(&mut sources.password);
+        }
+        Store::new(urls, is_redlock, self.connect_limit, sources)
+    }
+
+    /// Reads the store of the parent process, as [`Store::environment`] describes it. A file with a password is not
+    /// read again, because it may be a pipe: `--password-file <(vault read ...)`.
+    pub(crate) fn read_inherited(&self) -> Result<Store, Failure> {
+        let inherited = Self { url: env::var(STORE).ok(), password_file: None, connect_limit: self.connect_limit };
+        // The parent has printed the warnings.
+        with_default(NoSubscriber::new(), || inherited.read())
+    }
+
+    #[cfg(test)]
+    pub(crate) fn of(url: &str) -> Self {
+        Self { url: Some(url.to_owned()), password_file: None, connect_limit: Duration::from_secs(5) }
+    }
+}
+
+impl fmt::Debug for StoreOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Without the URL, which may contain a password.
+        f.debug_struct("StoreOptions").finish_non_exhaustive()
+    }
+}
+
+/// An empty variable counts as one that is not set.
+fn parse_connect_limit(text: &str) -> Result<Duration, String> {
+    duration::parse_limit(if input::clean(text).is_empty() { CONNECT_LIMIT } else { text })
+}

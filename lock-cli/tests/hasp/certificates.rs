@@ -1,0 +1,177 @@
+//! Private authorities and client certificates, on real servers.
+
+use std::fs;
+
+use lock_testkit::{Certificates, EtcdCluster, PostgresServer, RedisCluster, RedisSentinel, RedisServer, TempFolder};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+
+use crate::program::{HASP, Outcome, hasp, outcome};
+
+/// A folder with `ca.crt`, `own.crt` and `own.key`, and the same files of an `other` authority. The certificate of a
+/// server is also valid for a client.
+struct Files {
+    folder: TempFolder,
+    own: Certificates,
+}
+
+impl Files {
+    fn new() -> Self {
+        let (own, other) = (Certificates::new().unwrap(), Certificates::new().unwrap());
+        let files = Self { folder: TempFolder::new("hasp-certificates-").unwrap(), own: own.clone() };
+        for (name, text) in [("ca.crt", own.authority()), ("own.crt", own.server()), ("own.key", own.key())] {
+            files.write(name, text);
+        }
+        for (name, text) in
+            [("other-ca.crt", other.authority()), ("other.crt", other.server()), ("other.key", other.key())]
+        {
+            files.write(name, text);
+        }
+        files
+    }
+
+    fn write(&self, name: &str, text: &str) -> String {
+        fs::write(self.path(name), text).unwrap();
+        self.path(name)
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.folder.path().join(name).display().to_string()
+    }
+
+    fn hasp(&self, store: &str, arguments: &str) -> Outcome {
+        outcome(hasp(store, arguments).current_dir(self.folder.path()))
+    }
+
+    /// Checks the exit code of `hasp run`, and that it prints nothing or one line with `message`.
+    fn expect(&self, store: &str, code: i32, message: &str) {
+        let ended = self.hasp(store, "run job -- true");
+        let lines = usize::from(!message.is_empty());
+        assert_eq!((ended.code, ended.messages.lines().count()), (code, lines), "{store}: {}", ended.messages);
+        assert!(ended.messages.contains(message), "{store}: {}", ended.messages);
+    }
+
+    /// `store` ends with `?` or `&`, and its servers demand a client certificate.
+    fn check(&self, store: &str) {
+        let complete = format!("{store}sslrootcert=ca.crt&sslcert=own.crt&sslkey=own.key");
+        self.expect(&complete, 0, "");
+        let elsewhere = self.hasp(&complete, &format!("run job -- env --chdir=/ {HASP} status job"));
+        assert!(!elsewhere.messages.contains("cannot use the file"), "{elsewhere:?}");
+        let doctor = self.hasp(&complete, "doctor --json");
+        let report: serde_json::Value = serde_json::from_str(&doctor.output).expect(&doctor.messages);
+        assert!(!report["unchecked"].as_array().unwrap().contains(&"version".into()), "{report}");
+        self.expect(&format!("{store}sslrootcert=ca.crt"), 69, "client certificate with ?sslcert=FILE&sslkey=FILE");
+        self.expect(&format!("{store}sslcert=own.crt&sslkey=own.key"), 69, "its authority is unknown");
+    }
+}
+
+#[test]
+fn a_redis_and_a_redlock_take_a_private_authority_and_a_client_certificate() {
+    let files = Files::new();
+    let builder = RedisServer::builder().tls(files.own.server(), files.own.key());
+    let server = builder.config("tls-ca-cert-file", &files.path("ca.crt")).config("tls-auth-clients", "yes");
+    let server = server.start().unwrap();
+    let url = server.tls_url().unwrap();
+    files.check(&format!("{url}?"));
+    files.check(&format!("redlock:{url}?"));
+
+    files.write("both.pem", &format!("\u{feff}{}{}", files.own.server(), files.own.key()).replace('\n', "\r\n"));
+    files.write("locked.key", &files.own.key().replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY"));
+    for (query, code, message) in [
+        ("sslcert=both.pem", 0, ""),
+        ("sslcert=other.crt&sslkey=other.key", 69, "client certificate"),
+        ("sslcert=own.crt&sslkey=other.key", 64, "the key belongs to another certificate"),
+        ("sslcert=own.crt&sslkey=locked.key", 64, "the key has a passphrase"),
+        ("sslcert=own.crt", 64, "no private key"),
+        ("sslcert=own.key&sslkey=own.crt", 64, "`own.key` of `sslcert`: it contains no whole certificate"),
+        ("sslkey=own.key", 64, "add sslcert=FILE"),
+        ("sslcert=missing.crt", 64, "`missing.crt` of `sslcert`: No such file"),
+    ] {
+        files.expect(&format!("{url}?sslrootcert=ca.crt&{query}"), code, message);
+    }
+}
+
+#[test]
+fn a_cluster_and_sentinels_take_the_certificates_for_every_server() {
+    let files = Files::new();
+    let query = "?sslrootcert=ca.crt&sslcert=own.crt&sslkey=own.key";
+    let chain = files.own.server().to_owned() + files.own.authority();
+    let first = |urls: Vec<String>| urls[0].trim_start_matches("rediss://").to_owned();
+    let cluster = RedisCluster::builder().tls(&chain, files.own.key()).start().unwrap();
+    files.expect(&format!("rediss-cluster://{}{query}", first(cluster.urls())), 0, "");
+    let sentinel = RedisSentinel::builder().tls(&chain, files.own.key()).start().unwrap();
+    files.expect(&format!("rediss-sentinel://{}/{}{query}", first(sentinel.urls()), RedisSentinel::NAME), 0, "");
+}
+
+#[test]
+fn etcd_takes_a_private_authority_and_a_client_certificate() {
+    let files = Files::new();
+    let builder = EtcdCluster::builder().tls(files.own.server(), files.own.key());
+    let cluster =
+        builder.flag("trusted-ca-file", &files.path("ca.crt")).flag("client-cert-auth", "true").start().unwrap();
+    files.check(&(cluster.member(0).tls_url().unwrap().replace("https:", "etcds:") + "?"));
+}
+
+#[test]
+fn postgres_takes_a_private_authority_and_a_client_certificate() {
+    let files = Files::new();
+    let rules = "local all all trust\nhostssl all all 127.0.0.1/32 trust clientcert=verify-ca\n";
+    // The server may run as another user.
+    fs::set_permissions(files.folder.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let builder = PostgresServer::builder().tls(files.own.server(), files.own.key());
+    let builder = builder.config("ssl_ca_file", &files.path("ca.crt")).config("hba_file", &files.write("hba", rules));
+    let server = builder.start().unwrap();
+    files.check(&(server.url() + "?sslmode=verify-full&"));
+
+    let store = server.url() + "?sslcert=own.crt&sslkey=own.key";
+    files.write("bom.crt", &format!("\u{feff}{}", files.own.authority()));
+    for (query, code, message) in [
+        ("sslmode=require", 0, ""),
+        ("sslmode=require&sslrootcert=ca.crt", 0, ""),
+        ("sslmode=require&sslrootcert=other-ca.crt", 69, "correct ?sslrootcert=FILE"),
+        ("sslmode=require&sslrootcert=missing.crt", 0, "is not checked, because `missing.crt` does not exist"),
+        ("sslrootcert=other-ca.crt", 0, "has no effect with sslmode=prefer"),
+        ("sslmode=verify-full&sslrootcert=missing.crt", 69, "`missing.crt` of `sslrootcert`"),
+        ("sslmode=verify-full&sslrootcert=bom.crt", 69, "byte order mark"),
+        ("sslrootcert=system", 69, "its authority is unknown"),
+    ] {
+        files.expect(&format!("{store}&{query}"), code, message);
+    }
+    let mut command = hasp(&format!("{store}&sslrootcert=system"), "run job -- true");
+    assert_eq!(outcome(command.current_dir(files.folder.path()).env("SSL_CERT_FILE", "ca.crt")).code, 0);
+}
+
+fn authority() -> CertifiedIssuer<'static, KeyPair> {
+    let mut settings = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    settings.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(settings, KeyPair::generate().unwrap()).unwrap()
+}
+
+#[test]
+fn an_error_names_what_is_wrong_with_the_certificate_of_the_server() {
+    let (files, authority, key) = (Files::new(), authority(), KeyPair::generate().unwrap());
+    files.write("ca.crt", &authority.pem());
+    for (name, last_year, message) in
+        [("db.example", 4000, "write a host that the certificate names"), ("127.0.0.1", 2000, "renew the server's")]
+    {
+        let mut settings = CertificateParams::new([name.to_owned()]).unwrap();
+        settings.not_after = date_time_ymd(last_year, 1, 1);
+        let certificate = settings.signed_by(&key, &authority).unwrap().pem();
+        let server = RedisServer::builder().tls(&certificate, &key.serialize_pem()).start().unwrap();
+        files.expect(&(server.tls_url().unwrap() + "?sslrootcert=ca.crt"), 69, message);
+    }
+}
+
+#[test]
+fn require_accepts_the_certificates_that_psql_accepts_and_says_what_it_cannot_check() {
+    let (files, authority, key) = (Files::new(), authority(), KeyPair::generate().unwrap());
+    files.write("ca.crt", &authority.pem());
+    let of_another_host =
+        CertificateParams::new(["db.example".to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
+    for (certificate, key) in [(of_another_host.pem(), &key), (authority.pem(), authority.key())] {
+        let server = PostgresServer::builder().tls(&certificate, &key.serialize_pem()).start().unwrap();
+        let store = server.url() + "?sslmode=require&sslrootcert=";
+        files.expect(&format!("{store}ca.crt"), 0, "only on its first connection");
+        assert!(files.hasp(&format!("{store}ca.crt"), "doctor").output.contains("checked once"));
+        files.expect(&format!("{store}other-ca.crt"), 69, "the TLS certificate of the server is not accepted");
+    }
+}

@@ -1,0 +1,59 @@
+//! `hasp` without a server.
+
+use std::fs;
+
+use lock_testkit::TempFolder;
+use nix::sys::signal::Signal;
+
+use crate::program::{HASP, Running, hasp, outcome, run, status};
+
+fn store() -> (TempFolder, String) {
+    let folder = TempFolder::new("hasp-local-").unwrap();
+    let store = format!("local:{}", folder.path().join("locks").display());
+    (folder, store)
+}
+
+#[test]
+fn a_stopped_holder_loses_its_lock_to_one_with_a_greater_token() {
+    let (_folder, store) = store();
+    let (holder, _input) = Running::hold(&store, "job --ttl 2s");
+    let first = status(&store, "job")["fencing_token"].as_u64().unwrap();
+    assert_eq!(run(&store, "run -n job -- true").code, 75);
+    holder.signal(Signal::SIGSTOP);
+    let next = run(&store, "run job -- printenv HASP_FENCING_TOKEN");
+    assert!(next.output.trim().parse::<u64>().unwrap() > first, "{next:?}");
+    holder.signal(Signal::SIGCONT);
+    assert_eq!(holder.end().code, 76);
+}
+
+#[test]
+fn a_lock_outlives_its_program_for_min_hold_until_it_is_taken_away() {
+    let (_folder, store) = store();
+    // The variables of a script that also runs with a server do no harm.
+    let first = outcome(hasp(&store, "run --min-hold 5m job -- true").env("HASP_PASSWORD_FILE", "/no/such/file"));
+    assert_eq!((first.code, &*first.messages), (0, ""));
+    assert_eq!(run(&store, "run -n job -- true").code, 75);
+    assert!(run(&store, "status --all").output.contains("true (pid "));
+    assert_eq!(run(&format!("{store}?prefix=other"), "run -n job -- true").code, 0);
+    assert_eq!(run(&store, "unlock --force --yes job").code, 0);
+    assert_eq!(run(&store, "run -n job -- true").code, 0);
+    let doctor = run(&store, "doctor");
+    assert!(doctor.code == 0 && doctor.output.contains("one machine"), "{doctor:?}");
+}
+
+#[test]
+fn a_relative_folder_stays_the_same_for_a_command_that_leaves_it() {
+    let folder = TempFolder::new("hasp-local?%41 ").unwrap();
+    let mut command = hasp("local:locks", "run job -c");
+    let ended = outcome(command.arg(format!("cd / && {HASP} status --exit-code job")).current_dir(folder.path()));
+    assert_eq!(ended.code, 0, "{ended:?}");
+    assert!(folder.path().join("locks").is_dir());
+}
+
+#[test]
+fn a_folder_that_cannot_be_used_is_named() {
+    let (folder, store) = store();
+    fs::write(folder.path().join("locks"), "").unwrap();
+    let refused = run(&store, "run job -- true");
+    assert!(refused.code == 69 && refused.messages.contains(&store["local:".len()..]), "{refused:?}");
+}

@@ -1,0 +1,80 @@
+//! Messages contain no password and no control character, and name the real cause.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use lock_testkit::{RedisServer, TempFolder, ZooKeeperEnsemble};
+
+use crate::program::{HASP, hasp, outcome, program};
+
+#[test]
+fn a_password_in_the_wrong_place_is_not_shown() {
+    let server = RedisServer::start().unwrap();
+    for (arguments, expected) in [
+        (&["doctor", "redis://:hunter2@a"][..], "write --store 'URL'"),
+        (&["redis://:hunter2@a"], "write --store 'URL'"),
+        (&["run", "job", "redis://:hunter2@a", "--", "true"], "write --store 'URL'"),
+        (&["doctor", "--store", "redis://:my", "hunter2@a"], "in quotes"),
+        (&["doctor", "--store", "host=a", "password=hunter2"], "in quotes"),
+        (&["run", "--ttl=redis://:hunter2@a", "job", "--", "true"], "redis://:***@a"),
+        (&["run", "job", "--", "psql postgres://u:hunter2@a"], "psql postgres://u:***@a"),
+        (&["--json-log", "unlock", "redis://:hunter2\"@a"], "redis://:***@a"),
+    ] {
+        let messages = outcome(hasp(&server.url(), "").args(arguments)).messages;
+        assert!(messages.contains(expected) && !messages.contains("hunter2"), "{arguments:?}: {messages}");
+    }
+}
+
+#[test]
+fn a_control_character_is_shown_as_an_escape() {
+    let server = RedisServer::start().unwrap();
+    let name = "no\u{1b}[2J\n\u{9b}such\u{202e}";
+    let plain = outcome(hasp(&server.url(), "run job --").arg(name)).messages;
+    assert!(plain.contains(r"`no\u001b[2J\n\u009bsuch\u202e`") && plain.lines().count() == 1, "{plain}");
+    let json = outcome(hasp(&server.url(), "--json-log run job --").arg(name)).messages;
+    assert!(json.is_ascii(), "{json}");
+    assert!(serde_json::from_str::<serde_json::Value>(&json).unwrap()["message"].as_str().unwrap().contains(name));
+}
+
+#[test]
+fn a_script_that_cannot_start_is_explained() {
+    let folder = TempFolder::new("hasp-messages-").unwrap();
+    let store = format!("local:{}", folder.path().join("locks").display());
+    for (number, (text, code, expected)) in [
+        ("#!/bin/sh\r\ntrue\r\n", 127, "its first line ends with CRLF"),
+        ("#!/usr/bin/env sh\r\ntrue\r\n", 127, "its first line ends with CRLF"),
+        ("#!/no/such/shell\n", 127, "its interpreter `/no/such/shell` does not exist"),
+        ("\u{feff}#!/bin/sh\ntrue\n", 0, "a byte order mark"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        // A shell writes the file, because a descriptor of this process could keep it busy in a child of another test.
+        let script = folder.path().join(format!("job-{number}.sh"));
+        assert_eq!(outcome(program("sh").args(["-c", r#"printf %s "$1" >"$0""#]).arg(&script).arg(text)).code, 0);
+        fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).unwrap();
+        let ended = outcome(hasp(&store, "run job --").arg(&script));
+        assert!(ended.code == code && ended.messages.contains(expected), "{text:?}: {ended:?}");
+    }
+    let ended = outcome(hasp(&store, "run job --").arg("true\r"));
+    assert!(ended.messages.contains("the script that calls hasp has CRLF"), "{ended:?}");
+    let ended = outcome(hasp(&store, "status job").arg("--json\r"));
+    assert!(ended.messages.contains("the last argument ends with a CR"), "{ended:?}");
+}
+
+#[test]
+fn too_few_open_files_are_an_error_and_no_panic() {
+    let (redis, zookeeper) = (RedisServer::start().unwrap(), ZooKeeperEnsemble::start(1).unwrap());
+    let zookeeper = format!("zookeeper://{}", zookeeper.hosts());
+    for (store, arguments) in [(redis.url(), "run job -- true"), (redis.url(), "status job"), (zookeeper, "status job")]
+    {
+        let is_enough = |files| {
+            let script = format!(r#"ulimit -n {files}; exec "$0" {arguments}"#);
+            let ended = outcome(program("bash").args(["-c", &script, HASP]).env("HASP_STORE", &store));
+            assert!(!ended.messages.contains("panicked"), "{store}: {script}: {}", ended.messages);
+            assert!(ended.code == 0 || ended.messages.contains("open files"), "{store}: {script}: {ended:?}");
+            ended.code == 0
+        };
+        assert!((4..64).find(|files| is_enough(*files)).is_some_and(|files| files > 4), "{store}: {arguments}");
+    }
+}
