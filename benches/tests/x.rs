@@ -91,9 +91,11 @@ fn the_first_command_of_the_readme_needs_only_redis_and_works_without_it() {
     assert_eq!((run.code, run.packages(), run.features()), (0, "redis-server", ""), "{}", run.stderr);
     let left_out = "redis, because this machine lacks redis-server; run as root: apt-get install redis-server";
     assert!(run.stdout.starts_with(&format!("Left out: {left_out}\n")), "{}", run.stdout);
-    for name in ["memory ", "local "] {
-        assert!(run.stdout.lines().any(|line| line.starts_with(name) && line.contains(" µs")), "{}", run.stdout);
-    }
+    assert!(run.stdout.lines().any(|line| line.starts_with("memory ") && line.contains(" µs")), "{}", run.stdout);
+    // Its cost and its hand-over, whose units depend on the machine's load, and the holder that a pause breaks.
+    let local = run.stdout.lines().find(|line| line.starts_with("local ")).expect(&run.stdout);
+    let units = local.split_whitespace().filter(|word| ["µs", "ms", "s"].contains(word));
+    assert!(units.count() == 2 && local.contains(" X "), "{}", run.stdout);
     assert!(run.stdout.ends_with("\nTo compare all stores, run: ./x compare\n"), "{}", run.stdout);
     for (kind, first_result) in [("md", "## Verdict"), ("html", "id=\"overview\"")] {
         let report = fs::read_to_string(machine.file("target/hasp/compare-1").with_extension(kind)).unwrap();
