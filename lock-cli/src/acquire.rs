@@ -70,7 +70,8 @@ impl AcquireOptions {
         let lock = locks.lock(key)?;
         let limit = if self.no_wait { Some(Duration::ZERO) } else { self.wait.or(self.timeout) };
         let is_nested = enclosing::holds(&**locks.backend(), key).await;
-        if is_nested && limit != Some(Duration::ZERO) {
+        let waits = limit != Some(Duration::ZERO);
+        if is_nested && waits {
             // It waits all the same, because it may run in the background and outlive the outer command.
             tracing::error!("{}", nested(key));
         }
@@ -87,7 +88,8 @@ impl AcquireOptions {
         };
         match acquired {
             Err(error) if error.kind() == ErrorKind::TimedOut && is_nested => {
-                Err(Failure::new(NOT_OBTAINED, nested(key)))
+                let message = if waits { format!("`{key}` was not free in time") } else { nested(key) };
+                Err(Failure::new(NOT_OBTAINED, message))
             }
             Err(error) if error.kind() == ErrorKind::TimedOut => Err(self.not_obtained(locks.backend(), key).await),
             acquired => Ok(acquired?),

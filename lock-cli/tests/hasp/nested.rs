@@ -24,6 +24,7 @@ fn waiting_for_the_lock_of_an_enclosing_run_is_reported() {
                 ended.code == 75 && ended.messages.contains(OWN) && !ended.messages.contains("--wait"),
                 "{ended:?}"
             );
+            assert_eq!(ended.messages.matches(OWN).count(), 1, "{ended:?}");
         }
     }
 }
