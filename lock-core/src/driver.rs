@@ -41,6 +41,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 pub(crate) use self::acquire::{Acquisition, LockRequest};
+pub(crate) use self::backoff::Backoff;
 pub(crate) use self::held_lease::HeldLease;
 pub(crate) use self::keeper::panic_message;
 use self::lease_state::PlannedEnd;
@@ -66,7 +67,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 pub(crate) struct Driver {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) options: Options,
-    report: Arc<Reporter>,
+    pub(crate) report: Arc<Reporter>,
     /// The backend's guarantees, once it has granted a lock. One that connects on first use knows them only then.
     guarantees: OnceLock<Guarantees>,
     /// Whether sessions keep the backend's entries, as far as is known. The keeper does not call `guarantees`, because
@@ -240,7 +241,7 @@ impl Driver {
     }
 
     /// Refuses new work after `shutdown` has started.
-    fn check_open(&self, operation: &'static str) -> Result<()> {
+    pub(crate) fn check_open(&self, operation: &'static str) -> Result<()> {
         if self.closing.is_raised() {
             return Err(self.closed_error(operation));
         }
@@ -259,7 +260,7 @@ impl Driver {
         }
     }
 
-    fn error(&self, kind: ErrorKind, operation: &'static str, message: impl Into<String>) -> Error {
+    pub(crate) fn error(&self, kind: ErrorKind, operation: &'static str, message: impl Into<String>) -> Error {
         Error::new(kind, Effect::None, self.backend.name(), operation, message)
     }
 

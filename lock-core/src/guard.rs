@@ -253,8 +253,8 @@ impl LockGuard {
         }
     }
 
-    /// Releases the lock, but only after `delay`: until then it stays held, even if this process ends. Use it for a job
-    /// that must run once in a period, on several machines whose clocks differ a little.
+    /// Releases the lock, but only after `delay`: until then it stays held, even if this process ends. Use it to keep a
+    /// minimum distance between two runs of a job. For one run of a schedule, use [`Lock::once`](crate::Lock::once).
     ///
     /// The call returns as soon as the store has confirmed the end of the lock, and the store then frees it by itself.
     /// The next holder gets the lock when it next tries, which is at the latest after the backend's idle interval. A

@@ -32,6 +32,15 @@
 //! | [`Lease`], [`Options`] | how long a lock lives without renewal, and the other settings |
 //! | [`Error`] | why a call failed; [`ErrorKind`] describes how a service should react to each kind |
 //!
+//! # Built on a lock
+//!
+//! | | |
+//! | --- | --- |
+//! | [`Locks::all`] | several keys without a deadlock, with one guard and one limit |
+//! | [`Lock::elect`] | a leader that stands again after a loss or an outage |
+//! | [`Lock::once`] | one run of a scheduled job, although every machine starts it |
+//! | `lock_core::blocking` | locks for programs without async; needs the feature `blocking` |
+//!
 //! # Choose a store
 //!
 //! | crate | keeps locks in | use it when |
@@ -70,6 +79,8 @@
 //! The [`backend`] module contains the trait, its types and their contract.
 
 pub mod backend;
+#[cfg(feature = "blocking")]
+pub mod blocking;
 mod clock;
 mod deprecated;
 mod driver;
@@ -98,7 +109,7 @@ pub use guard::{LockGuard, Watch};
 pub use key::LockKey;
 pub use lazy::Lazy;
 pub use lease::Lease;
-pub use lock::Lock;
+pub use lock::{Lock, LockSet, LockSetGuard, Once, Run};
 pub use locks::Locks;
 pub use loss::LossReason;
 pub use options::Options;

@@ -1,7 +1,13 @@
+mod election;
+mod once;
+mod set;
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::once::{Once, Run};
+pub use self::set::{LockSet, LockSetGuard};
 use crate::driver::{Acquisition, KeeperRef, LockRequest};
 use crate::{Lease, LockGuard, LockKey, Owner, Result};
 
@@ -13,6 +19,7 @@ use crate::{Lease, LockGuard, LockKey, Owner, Result};
 /// | [`acquire_within`](Lock::acquire_within) | waits up to a limit |
 /// | [`acquire`](Lock::acquire) | waits |
 /// | [`run`](Lock::run) | waits, then runs work that is cancelled if the lock is lost |
+/// | [`elect`](Lock::elect) | like `run`, but starts again after a loss or an outage |
 ///
 /// # Examples
 ///
@@ -202,6 +209,85 @@ impl Lock {
         F: AsyncFnOnce(&LockGuard) -> T, // write `async |guard| { ... }`; the compiler points here for other closures
     {
         self.acquire().await?.run(body).await
+    }
+
+    /// Runs `body` whenever this process is the leader, and returns its value when it ends by itself.
+    ///
+    /// Every candidate calls it with the same key. If the leader loses the lock, `body` is dropped at its next `await`.
+    /// After a pause of about a second, the process stands again with a new clone of `body`. It waits out an outage of
+    /// any length, and logs it once. The leader resigns when `body` returns or the future is dropped.
+    ///
+    /// Keep state that outlives a term in a borrowed mutex or atomic. Give other tasks a [`watch`](LockGuard::watch).
+    /// [`inspect`](crate::backend::Backend::inspect) names the leader, if the candidates have
+    /// [labels](crate::Options::with_label).
+    ///
+    /// # Errors
+    ///
+    /// `ShutDown` after [`Locks::shutdown`](crate::Locks::shutdown). `Rejected`, `InvalidInput`, `Unsupported` and
+    /// `Backend` end the election too, and are also logged. It never returns `Lost`, `Unavailable` or `TimedOut`.
+    ///
+    /// # Panics
+    ///
+    /// If `body` panics, the lock is released and the panic is propagated.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, `body` is dropped at its current `await`, and then the lock is released.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn send_invoices(_token: Option<lock_core::FencingToken>) {}
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
+    /// let leadership = locks.lock("billing-leader")?;
+    /// leadership.elect(async |guard| send_invoices(guard.fencing_token()).await).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn elect<F, T>(&self, body: F) -> Result<T>
+    where
+        // With `AsyncFnMut`, a closure that borrows would not compile inside `tokio::spawn`.
+        F: AsyncFnOnce(&LockGuard) -> T + Clone,
+    {
+        election::lead(self, body).await
+    }
+
+    /// Returns one run of the job that this lock guards. No I/O.
+    ///
+    /// `id` names the run, and must be the same on all machines: use the time for which the run is scheduled, not the
+    /// time at which it starts. The store remembers the run for `keep`. Choose it well above the time between the first
+    /// and the last machine's attempt, including wrong clocks, retries and pauses. It may be longer than the interval
+    /// of the job, because the next run has another id.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` if `id` is blank or contains a control character or `#hasp-once:`, if the key and `id` together
+    /// have more than 501 bytes, or if `keep` is below the backend's minimum ttl or above [`Lease::MAX_TTL`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn send_mail() -> usize { 3 }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
+    /// use std::time::Duration;
+    ///
+    /// use lock_core::Run;
+    ///
+    /// let once = locks.lock("newsletter")?.once("2026-12-01", Duration::from_secs(24 * 60 * 60))?;
+    /// match once.at_most_once(async || send_mail().await).await? {
+    ///     Run::Done(count) => println!("sent {count} mails"),
+    ///     Run::Skipped => println!("another machine sends them"),
+    /// }
+    /// assert_eq!(once.at_most_once(async || send_mail().await).await?, Run::Skipped);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn once(&self, id: impl AsRef<str>, keep: Duration) -> Result<Once> {
+        Once::new(self, id.as_ref(), keep)
     }
 
     fn request(&self) -> LockRequest<'_> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::backend::Backend;
 use crate::driver::{Driver, KeeperRef, Shutdown};
-use crate::{Lock, LockKey, Options, Result};
+use crate::{Lock, LockKey, LockSet, Options, Result};
 
 /// The locks in one store, and the entry point of this crate. Cheap to clone; all clones share one keeper, the
 /// background task that renews leases and sends releases.
@@ -69,6 +69,30 @@ impl Locks {
     /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) if `name` is not a valid [`LockKey`].
     pub fn lock(&self, name: impl AsRef<str>) -> Result<Lock> {
         Ok(Lock::new(&self.handle, LockKey::new(name)?))
+    }
+
+    /// Returns a set of locks that are acquired together, without a deadlock. No I/O. Their order does not matter, and a
+    /// key that appears twice counts once.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) for an empty set, more than [`LockSet::MAX_KEYS`]
+    /// keys, a lock of another `Locks`, or one key with different leases or owners.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn transfer(_token: Option<lock_core::FencingToken>) {}
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
+    /// let accounts = locks.all([locks.lock("account/9")?, locks.lock("account/7")?])?;
+    /// accounts.run(async |held| transfer(held.guard("account/9").and_then(|from| from.fencing_token())).await).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn all(&self, locks: impl IntoIterator<Item = Lock>) -> Result<LockSet> {
+        LockSet::new(&self.handle, locks)
     }
 
     /// Returns the backend, to inspect locks or to release them by force: [`Backend::inspect`], [`Backend::list`],

@@ -108,6 +108,27 @@ impl Reporter {
         );
     }
 
+    /// Reports the beginning of an outage that a candidate waits out.
+    pub(crate) fn election_interrupted(&self, key: &LockKey, error: &Error) {
+        let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
+        tracing::warn!(%key, backend, %error, "the store is unavailable; the candidate keeps trying");
+    }
+
+    pub(crate) fn election_resumed(&self, key: &LockKey) {
+        tracing::info!(key = %self.key(key), backend = self.backend.name(), "the store answers the candidate again");
+    }
+
+    pub(crate) fn election_failed(&self, key: &LockKey, error: &Error) {
+        let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
+        tracing::error!(%key, backend, %error, "the election has ended; this process is no candidate any more");
+    }
+
+    /// Reports a job that has succeeded, and whose record is not confirmed.
+    pub(crate) fn run_unrecorded(&self, key: &LockKey, error: &Error) {
+        let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
+        tracing::warn!(%key, backend, %error, "a run is done, but not recorded; it may run again");
+    }
+
     /// Counts a release that the store has not confirmed, until the result is dropped.
     pub(super) fn pending_release(&self) -> Gauged {
         self.metrics.pending_release()

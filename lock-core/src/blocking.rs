@@ -1,0 +1,395 @@
+//! Locks for programs without async. They need the feature `blocking`.
+//!
+//! ```
+//! # use lock_memory::Memory;
+//! # struct Token;
+//! # impl Token { async fn connect(_url: &str) -> lock_core::Result<Memory> { Ok(Memory::new()) } }
+//! # fn write_page(_page: u32) {}
+//! use lock_core::blocking::Locks;
+//!
+//! fn main() -> lock_core::Result<()> {
+//!     let locks = Locks::connect(Token::connect("redis://127.0.0.1"))?;
+//!     locks.lock("report")?.run(|guard| {
+//!         for page in 1..=3 {
+//!             guard.check()?; // stops here if the lock is lost
+//!             write_page(page);
+//!         }
+//!         Ok(())
+//!     })?
+//! }
+//! ```
+//!
+//! One background thread has the connections and renews the leases, however long your thread is busy. The methods are
+//! those of the async types, which describe their errors. Three things differ:
+//!
+//! - **Nothing can cancel your work.** Call [`LockGuard::check`] before each effect that the lock guards.
+//! - **Dropping the last handle blocks for up to a second**, and releases what is left. Locks and guards are handles
+//!   too. So a return from `main` needs no [`Locks::shutdown`], but `process::exit` and a `static` do.
+//! - Sets, elections and `once` are only async.
+//!
+//! Inside an async runtime, a call blocks its thread but does not panic.
+
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+use std::{fmt, io, thread};
+
+use futures_util::FutureExt;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+use crate::backend::{Backend, Grant, Inspection};
+use crate::{
+    Effect, Error, ErrorKind, FencingToken, Lease, LockKey, LossReason, Moment, Options, Owner, Release, Result, Watch,
+};
+
+/// How long dropping the last handle waits for the store.
+const DROP_LIMIT: Duration = Duration::from_secs(1);
+
+/// The locks in one store, like [`crate::Locks`]. Cheap to clone; all clones share one background thread.
+#[derive(Clone, Debug)]
+pub struct Locks {
+    background: Arc<Background>,
+}
+
+impl Locks {
+    /// Starts the background thread, and runs a backend's constructor there, such as `Token::connect(&url)`. For a
+    /// constructor that is not async, write `async { Ok(Memory::new()) }`.
+    ///
+    /// # Errors
+    ///
+    /// The constructor's error; `Unavailable` if the operating system refuses a thread or a file.
+    pub fn connect<B: Backend>(backend: impl Future<Output = Result<B>> + Send) -> Result<Self> {
+        Self::connect_with(backend, Options::default())
+    }
+
+    /// Like [`connect`](Locks::connect), with `options`. The keeper always runs on the background thread.
+    ///
+    /// # Errors
+    ///
+    /// As for [`connect`](Locks::connect).
+    pub fn connect_with<B: Backend>(backend: impl Future<Output = Result<B>> + Send, options: Options) -> Result<Self> {
+        let refused = |error: io::Error| {
+            let message =
+                format!("cannot start a thread for the locks: {error}; check the limits of threads and files");
+            Error::new(ErrorKind::Unavailable, Effect::None, "lock-core", "connect", message).with_source(error)
+        };
+        let (runtime, stop) = start().map_err(refused)?;
+        // A scoped thread lets the constructor borrow, also if the caller is inside another runtime.
+        let backend = thread::scope(|scope| {
+            let connecting = thread::Builder::new().spawn_scoped(scope, || runtime.block_on(backend));
+            connecting.map_err(refused)?.join().unwrap_or_else(|panic| resume_unwind(panic))
+        })?;
+        let locks = Some(crate::Locks::with_options(backend, options.with_keeper_on(runtime.clone())));
+        Ok(Self { background: Arc::new(Background { locks, runtime, _stop: stop }) })
+    }
+
+    /// Like [`crate::Locks::lock`].
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` if `name` is not a valid [`LockKey`].
+    pub fn lock(&self, name: impl AsRef<str>) -> Result<Lock> {
+        Ok(Lock { lock: self.background.locks().lock(name)?, background: Arc::clone(&self.background) })
+    }
+
+    /// Reads the state of a lock.
+    ///
+    /// # Errors
+    ///
+    /// As for [`lock`](Locks::lock) and [`Backend::inspect`].
+    pub fn inspect(&self, name: impl AsRef<str>) -> Result<Inspection> {
+        let (locks, key) = (self.background.locks().clone(), LockKey::new(name)?);
+        self.background.wait(async move { locks.backend().inspect(&key).await })
+    }
+
+    /// Returns the keys that are held now and begin with `prefix`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Backend::list`].
+    pub fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
+        let (locks, prefix) = (self.background.locks().clone(), prefix.to_owned());
+        self.background.wait(async move { locks.backend().list(&prefix).await })
+    }
+
+    /// Releases a lock, no matter which client holds it.
+    ///
+    /// # Errors
+    ///
+    /// As for [`lock`](Locks::lock) and [`Backend::force_release`].
+    pub fn force_release(&self, name: impl AsRef<str>) -> Result<Release> {
+        let (locks, key) = (self.background.locks().clone(), LockKey::new(name)?);
+        self.background.wait(async move { locks.backend().force_release(&key).await })
+    }
+
+    /// Ends every lease and every wait, also those of other threads. Stop their work first.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::Locks::shutdown`].
+    pub fn shutdown(&self) -> Result<()> {
+        let locks = self.background.locks().clone();
+        self.background.wait(async move { locks.shutdown().await })
+    }
+
+    /// Like [`shutdown`](Locks::shutdown), but waits for at most `limit`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::Locks::shutdown_within`].
+    pub fn shutdown_within(&self, limit: Duration) -> Result<()> {
+        let locks = self.background.locks().clone();
+        self.background.wait(async move { locks.shutdown_within(limit).await })
+    }
+}
+
+/// One lock, like [`crate::Lock`]. Cheap to clone.
+#[derive(Clone, Debug)]
+#[must_use = "this does not acquire the lock; call `acquire`, `acquire_within`, `try_acquire` or `run`"]
+pub struct Lock {
+    lock: crate::Lock,
+    background: Arc<Background>,
+}
+
+impl Lock {
+    /// Returns the same lock with another lease.
+    pub fn with_lease(self, lease: Lease) -> Self {
+        Self { lock: self.lock.with_lease(lease), ..self }
+    }
+
+    /// Like [`crate::Lock::with_owner`].
+    pub fn with_owner(self, owner: &Owner) -> Self {
+        Self { lock: self.lock.with_owner(owner), ..self }
+    }
+
+    /// Returns the key of the lock.
+    #[must_use]
+    pub fn key(&self) -> &LockKey {
+        self.lock.key()
+    }
+
+    /// Acquires the lock, and waits until it is free.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::Lock::acquire`].
+    pub fn acquire(&self) -> Result<LockGuard> {
+        let lock = self.lock.clone();
+        Ok(self.guard(self.background.wait(async move { lock.acquire().await })?))
+    }
+
+    /// Acquires the lock, and waits for at most `limit`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::Lock::acquire_within`].
+    pub fn acquire_within(&self, limit: Duration) -> Result<LockGuard> {
+        let lock = self.lock.clone();
+        Ok(self.guard(self.background.wait(async move { lock.acquire_within(limit).await })?))
+    }
+
+    /// Tries once to acquire the lock; returns `None` if another client holds it. Bind the guard to a name.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::Lock::try_acquire`].
+    pub fn try_acquire(&self) -> Result<Option<LockGuard>> {
+        let lock = self.lock.clone();
+        Ok(self.background.wait(async move { lock.try_acquire().await })?.map(|guard| self.guard(guard)))
+    }
+
+    /// [`acquire`](Lock::acquire) followed by [`LockGuard::run`].
+    ///
+    /// # Errors
+    ///
+    /// As for these two.
+    pub fn run<T>(&self, body: impl FnOnce(&LockGuard) -> T) -> Result<T> {
+        self.acquire()?.run(body)
+    }
+
+    fn guard(&self, guard: crate::LockGuard) -> LockGuard {
+        LockGuard { guard: Arc::new(guard), background: Arc::clone(&self.background) }
+    }
+}
+
+/// Proof that you hold a lock, like [`crate::LockGuard`]. Dropping it releases the lock in the background.
+#[derive(Debug)]
+#[must_use = "a guard that is dropped releases its lock at once; bind it to a named variable, such as `_guard`"]
+pub struct LockGuard {
+    /// Shared only during a call. It is dropped first, so that the last handle finds its release.
+    guard: Arc<crate::LockGuard>,
+    background: Arc<Background>,
+}
+
+impl LockGuard {
+    /// Returns the key of the lock.
+    #[must_use]
+    pub fn key(&self) -> &LockKey {
+        self.guard.key()
+    }
+
+    /// Like [`crate::LockGuard::fencing_token`].
+    #[must_use]
+    pub fn fencing_token(&self) -> Option<FencingToken> {
+        self.guard.fencing_token()
+    }
+
+    /// Like [`crate::LockGuard::grant`].
+    #[must_use]
+    pub fn grant(&self) -> &Grant {
+        self.guard.grant()
+    }
+
+    /// Returns the instant until which the holder may act. Renewals and extensions move it.
+    #[must_use]
+    pub fn deadline(&self) -> Moment {
+        self.guard.deadline()
+    }
+
+    /// Returns how long the holder may still act if no further renewal succeeds; zero once the lock is lost.
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.guard.remaining()
+    }
+
+    /// Returns whether the lock is held now, without I/O.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.guard.is_held()
+    }
+
+    /// Fails if the lock is lost, without I/O. Call it with `?` before each effect that the lock guards.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::LockGuard::check`].
+    pub fn check(&self) -> Result<()> {
+        self.guard.check()
+    }
+
+    /// Returns a handle with which other threads can [check](Watch::check) the lock. It does not keep the lock.
+    #[must_use]
+    pub fn watch(&self) -> Watch {
+        self.guard.watch()
+    }
+
+    /// Waits until the lock is lost, and returns the reason.
+    #[must_use]
+    pub fn lost(&self) -> LossReason {
+        let watch = self.watch();
+        self.background.wait(async move { watch.lost().await })
+    }
+
+    /// Waits for at most `limit` until the lock is lost; returns `None` if it is still held. Use it instead of `sleep`
+    /// between two steps of the work.
+    #[must_use]
+    pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
+        let watch = self.watch();
+        self.background.wait(async move { tokio::time::timeout(limit, watch.lost()).await.ok() })
+    }
+
+    /// Replaces the lease by one that ends `ttl` from now.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::LockGuard::extend`].
+    pub fn extend(&self, ttl: Duration) -> Result<()> {
+        let guard = Arc::clone(&self.guard);
+        self.background.wait(async move { guard.extend(ttl).await })
+    }
+
+    /// Runs `body` on this thread, then releases the lock. **A loss does not stop `body`**, so it must call
+    /// [`check`](LockGuard::check) before each effect. If `body` panics, the lock is released.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::LockGuard::run`], but only when `body` has ended.
+    pub fn run<T>(self, body: impl FnOnce(&Self) -> T) -> Result<T> {
+        self.check()?;
+        let value = body(&self);
+        self.end(|guard| guard.run(async |_| ())).map(|()| value)
+    }
+
+    /// Releases the lock and returns the store's answer.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::LockGuard::release`].
+    pub fn release(self) -> Result<Release> {
+        self.end(crate::LockGuard::release)
+    }
+
+    /// Releases the lock, but only after `delay`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`crate::LockGuard::release_after`].
+    pub fn release_after(self, delay: Duration) -> Result<Release> {
+        self.end(|guard| guard.release_after(delay))
+    }
+
+    fn end<F>(self, call: impl FnOnce(crate::LockGuard) -> F) -> F::Output
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        self.background.wait(call(Arc::into_inner(self.guard).expect("a call drops its clone before it returns")))
+    }
+}
+
+/// The thread with the runtime. It ends when this is dropped.
+struct Background {
+    /// `None` only during the drop.
+    locks: Option<crate::Locks>,
+    runtime: Handle,
+    _stop: oneshot::Sender<()>,
+}
+
+impl Background {
+    fn locks(&self) -> &crate::Locks {
+        self.locks.as_ref().expect("only the drop takes the locks")
+    }
+
+    /// Runs `call` on the thread, and blocks until it has ended. A channel of tokio would panic inside a runtime.
+    fn wait<T: Send + 'static>(&self, call: impl Future<Output = T> + Send + 'static) -> T {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        self.runtime.spawn(async move {
+            let answer = AssertUnwindSafe(call).catch_unwind().await;
+            sender.send(answer).is_ok()
+        });
+        receiver.recv().expect("the runtime lives as long as `self`").unwrap_or_else(|panic| resume_unwind(panic))
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        // The backend ends on its runtime, too. A panic here could abort a thread that is unwinding.
+        let Some(locks) = self.locks.take() else { return };
+        let shutdown = AssertUnwindSafe(async move { locks.shutdown_within(DROP_LIMIT).await }).catch_unwind();
+        if let Ok(Err(error)) = self.wait(shutdown) {
+            tracing::warn!(kind = ?error.kind(), "not all locks were released at the end; they expire in the store");
+        }
+    }
+}
+
+impl fmt::Debug for Background {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.locks().fmt(f)
+    }
+}
+
+/// Starts a thread that drives a new runtime until the returned sender is dropped.
+fn start() -> io::Result<(Handle, oneshot::Sender<()>)> {
+    let ((stop, stopped), (sender, started)) = (oneshot::channel(), mpsc::sync_channel(1));
+    // The runtime is built on its own thread, because dropping one inside another panics.
+    thread::Builder::new().name("hasp-locks".to_owned()).spawn(move || {
+        match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                drop(sender.send(Ok(runtime.handle().clone())));
+                let _sender_dropped = runtime.block_on(stopped);
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        }
+    })?;
+    Ok((started.recv().map_err(io::Error::other)??, stop))
+}

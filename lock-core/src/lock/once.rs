@@ -1,0 +1,251 @@
+//! One run of a scheduled job, which all machines name by the same id. Its record is a lock that is left in the store.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Lock;
+use crate::clock::sleep_until;
+use crate::driver::{Backoff, Driver};
+use crate::{Effect, Error, ErrorKind, Lease, LockGuard, LockKey, Moment, Release, Result};
+
+/// Stands between the key and the id. A bare `#` would make the run 42 of `issue` the lock `issue#42`. No id contains
+/// it, so each record belongs to one key and one id.
+const SEPARATOR: &str = "#hasp-once:";
+
+/// One run of a scheduled job, from [`Lock::once`].
+///
+/// | method | writes the record | after a crash or a failure | other machines |
+/// | --- | --- | --- | --- |
+/// | [`at_most_once`](Once::at_most_once) | before the job | the run is missed | skip at once |
+/// | [`at_least_once`](Once::at_least_once) | after the job's success | another machine repeats it | wait, then skip |
+///
+/// Use the same method on all machines. Exactly once needs the effect and a row with a unique id in one transaction.
+///
+/// The *record* is the lock `<key>#hasp-once:<id>`, which stays in the store for `keep`. It is as safe as any lock
+/// there: if the store loses it, as in a failover of Redis, the job can run again. To repeat a run on purpose, pass
+/// [`record_key`](Once::record_key) to [`force_release`](crate::backend::Backend::force_release).
+#[derive(Clone, Debug)]
+#[must_use = "this runs nothing; call `at_most_once` or `at_least_once`"]
+pub struct Once {
+    job: Lock,
+    record: Lock,
+    keep: Duration,
+}
+
+/// What has become of a run on this machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "the job may have failed, or may not have run here"]
+#[allow(clippy::exhaustive_enums, reason = "a job succeeds, fails or does not run")]
+pub enum Run<T, E = Infallible> {
+    /// The job has run here, with this value.
+    Done(T),
+    /// The job has run here and failed. It is not recorded, so the next machine or call repeats it. A `match` on the
+    /// result of [`at_most_once`](Once::at_most_once) needs no arm for it.
+    Failed(E),
+    /// The job has not run here, because the run is recorded already.
+    Skipped,
+}
+
+impl Once {
+    pub(super) fn new(job: &Lock, id: &str, keep: Duration) -> Result<Self> {
+        let (key, most) = (&job.key, LockKey::MAX_BYTES - SEPARATOR.len());
+        let bytes = key.as_str().len() + id.len();
+        let fault = if id.trim().is_empty() {
+            "the id of the run is empty; use the time for which it is scheduled, such as `2026-12-01`".to_owned()
+        } else if let Some(at) = id.find(char::is_control) {
+            format!("the id of the run contains a control character at byte {at}; encode or remove it")
+        } else if id.contains(SEPARATOR) {
+            format!("the id of the run contains `{SEPARATOR}`, which is reserved for records; use another id")
+        } else if bytes > most {
+            format!("the key and the id of the run have {bytes} bytes, but the maximum is {most}; shorten one of them")
+        } else {
+            // With an owner, a second call would re-enter the record.
+            let record = Lock { key: LockKey::new(format!("{key}{SEPARATOR}{id}"))?, owner: None, ..job.clone() };
+            let once = Self { job: job.clone(), record, keep };
+            return once.check_keep().map(|()| once);
+        };
+        Err(job.handle.driver.error(ErrorKind::InvalidInput, "once", fault).with_key(key))
+    }
+
+    /// Returns the key of the record.
+    #[must_use]
+    pub fn record_key(&self) -> &LockKey {
+        &self.record.key
+    }
+
+    /// Writes the record, and then runs `body`, unless the run is recorded already. For a job that does damage if it
+    /// runs twice, such as sending mail.
+    ///
+    /// It does not hold the lock itself, so nothing cancels `body`, and runs with different ids can overlap. To prevent
+    /// that, acquire the lock inside `body`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`record`](Once::record). `body` has not run then, and other machines may skip the run all the same.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the run may be recorded although `body` has not started or ended.
+    pub async fn at_most_once<F, T>(&self, body: F) -> Result<Run<T>>
+    where
+        F: AsyncFnOnce() -> T, // write `async || { ... }`
+    {
+        Ok(if self.record().await? { Run::Done(body().await) } else { Run::Skipped })
+    }
+
+    /// Runs `body` under the lock, unless the run is recorded, and writes the record if `body` returns `Ok`. For a job
+    /// that must happen and may be repeated, such as rebuilding an index.
+    ///
+    /// The other machines wait for the lock, so one of them takes over after a failure or a crash. If the record cannot
+    /// be written, the result is still [`Run::Done`]: a warning is logged, and the job may run again.
+    ///
+    /// # Errors
+    ///
+    /// As for [`is_recorded`](Once::is_recorded) and [`Lock::run`], which cancels `body` if the lock is lost. Call it
+    /// again after `Unavailable` or `Lost`, unless you can rely on another machine.
+    ///
+    /// # Panics
+    ///
+    /// If `body` panics, nothing is recorded, the lock is released and the panic is propagated.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. Only a `body` that
+    /// has succeeded may be recorded.
+    pub async fn at_least_once<F, T, E>(&self, body: F) -> Result<Run<T, E>>
+    where
+        F: AsyncFnOnce(&LockGuard) -> Result<T, E>, // write `async |guard| { ... }`
+    {
+        // A late machine need not wait for the next run, which may hold the lock until this record has ended.
+        if self.is_recorded().await? {
+            return Ok(Run::Skipped);
+        }
+        let run = self.job.run(async move |guard| {
+            if self.is_recorded().await? {
+                return Ok(Run::Skipped);
+            }
+            guard.check()?;
+            let value = match body(guard).await {
+                Ok(value) => value,
+                Err(error) => return Ok(Run::Failed(error)),
+            };
+            // Work that has outlived its lock may have been refused by a fence.
+            guard.check()?;
+            if let Err(error) = self.record().await {
+                self.driver().report.run_unrecorded(&self.job.key, &error);
+            }
+            Ok(Run::Done(value))
+        });
+        run.await?
+    }
+
+    /// Returns whether the store has the record. With [`record`](Once::record), it lets you build the steps of
+    /// [`at_least_once`](Once::at_least_once) around a guard of your own, such as one of a [`LockSet`](crate::LockSet).
+    ///
+    /// # Errors
+    ///
+    /// `Unsupported` if the store [cannot keep a lock without its
+    /// client](crate::backend::Guarantees::outlives_client), as ZooKeeper and `lock_postgres::Advisory`; `InvalidInput`
+    /// if `keep` is too short for it. `Unavailable` if it cannot be reached for
+    /// [`Options::unavailable_after`](crate::Options::unavailable_after).
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it changes nothing.
+    pub async fn is_recorded(&self) -> Result<bool> {
+        self.read(&mut Retries::new(self.driver())).await
+    }
+
+    /// Writes the record. Returns true for only one caller while the record lasts, and false for the others.
+    ///
+    /// # Errors
+    ///
+    /// As for [`is_recorded`](Once::is_recorded) and [`Lock::try_acquire`]; `Lost` if the record was not confirmed in
+    /// time. After an error the run may be recorded.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the run may be recorded.
+    pub async fn record(&self) -> Result<bool> {
+        let (end, mut retries) = (Moment::now().saturating_add(self.keep), Retries::new(self.driver()));
+        let guard = loop {
+            if self.read(&mut retries).await? {
+                return Ok(false);
+            }
+            // It never waits, because it would then get the lock when the record ends.
+            let error = match self.record.try_acquire().await {
+                Ok(Some(guard)) => break guard,
+                // Either another client was faster, or several have split the votes of a majority.
+                Ok(None) if self.read(&mut retries).await? => return Ok(false),
+                Ok(None) => self.error(ErrorKind::Unavailable, "the record is neither free nor written; try again"),
+                // Another attempt could mistake this one for a record, and the run would be missed without an error.
+                Err(error) if error.effect() == Effect::Unknown => return Err(error),
+                Err(error) => error,
+            };
+            retries.pause(error).await?;
+        };
+        // After `keep`, the record of a client that began at the same time may have come and gone.
+        if guard.release_after(self.keep).await? == Release::Released && Moment::now() < end {
+            return Ok(true);
+        }
+        let message = "the record of the run was not confirmed in time; check the store, or keep records for longer";
+        Err(self.error(ErrorKind::Lost, message).with_effect(Effect::Unknown))
+    }
+
+    async fn read(&self, retries: &mut Retries) -> Result<bool> {
+        let found = loop {
+            self.driver().check_open("once")?;
+            match self.driver().backend.inspect(&self.record.key).await {
+                Ok(found) => break found,
+                Err(error) => retries.pause(error).await?,
+            }
+        };
+        // A backend that connects on first use knows its guarantees only now.
+        if !self.driver().guarantees().outlives_client {
+            let message = "this strategy cannot keep the record of a run, because its locks end with their client; use \
+                           Redis, etcd or a lease in PostgreSQL";
+            return Err(self.error(ErrorKind::Unsupported, message));
+        }
+        self.check_keep().map(|()| found.held)
+    }
+
+    fn check_keep(&self) -> Result<()> {
+        let (keep, least) = (self.keep, self.driver().guarantees().min_ttl.max(Duration::from_millis(1)));
+        if (least..=Lease::MAX_TTL).contains(&keep) {
+            return Ok(());
+        }
+        let message = format!("a record cannot be kept for {keep:?}; choose a time from {least:?} to 365 days");
+        Err(self.error(ErrorKind::InvalidInput, message))
+    }
+
+    fn driver(&self) -> &Arc<Driver> {
+        &self.job.handle.driver
+    }
+
+    fn error(&self, kind: ErrorKind, message: impl Into<String>) -> Error {
+        self.driver().error(kind, "once", message).with_key(&self.job.key)
+    }
+}
+
+/// Repeats requests during an outage, for as long as `acquire` does.
+struct Retries {
+    backoff: Backoff,
+    end: Moment,
+}
+
+impl Retries {
+    fn new(driver: &Driver) -> Self {
+        Self { backoff: Backoff::of_outage(), end: Moment::now().saturating_add(driver.options.unavailable_after) }
+    }
+
+    /// Waits for the next attempt, or returns `error` if there is none.
+    async fn pause(&mut self, error: Error) -> Result<()> {
+        let next = Moment::now().saturating_add(self.backoff.pause());
+        if error.kind() != ErrorKind::Unavailable || self.end < next {
+            return Err(error);
+        }
+        sleep_until(next).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,337 @@
+//! Several locks at once. All clients acquire them in the order of their keys, so they never wait in a circle.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+
+use super::Lock;
+use crate::clock::sleep_until;
+use crate::driver::{Backoff, KeeperRef};
+use crate::{Error, ErrorKind, LockGuard, LossReason, Moment, Release, Result, Watch};
+
+/// Several locks that are acquired together, from [`Locks::all`](crate::Locks::all). Only its guards hold anything.
+///
+/// The locks are acquired one after another, in the order of their keys' bytes. So sets never deadlock with each other,
+/// in whatever order their callers name the keys. A caller that already holds another lock can still deadlock, and
+/// should use [`acquire_within`](LockSet::acquire_within).
+///
+/// While a set waits for one lock, it holds those before it. Each lease counts from its own grant, so a wait uses up a
+/// fixed lease and [`max_hold`](crate::Options::max_hold).
+#[derive(Clone, Debug)]
+#[must_use = "this does not acquire the locks; call `acquire`, `acquire_within`, `try_acquire` or `run`"]
+pub struct LockSet {
+    /// Sorted, and never empty.
+    locks: Vec<Lock>,
+}
+
+impl LockSet {
+    /// The maximum number of keys in a set.
+    pub const MAX_KEYS: usize = 1_000;
+
+    pub(crate) fn new(handle: &Arc<KeeperRef>, locks: impl IntoIterator<Item = Lock>) -> Result<Self> {
+        let refused = |message: &str| handle.driver.error(ErrorKind::InvalidInput, "all", message);
+        let mut sorted = BTreeMap::new();
+        for lock in locks {
+            if !Arc::ptr_eq(&lock.handle, handle) {
+                let message = "this lock belongs to another `Locks`; take all locks of a set from the same one";
+                return Err(refused(message).with_key(&lock.key));
+            }
+            let first: &Lock = sorted.entry(lock.key.clone()).or_insert_with(|| lock.clone());
+            if (first.lease, first.owner) != (lock.lease, lock.owner) {
+                let message = "the set has this key twice, with different leases or owners; pass it once";
+                return Err(refused(message).with_key(&lock.key));
+            }
+            if sorted.len() > Self::MAX_KEYS {
+                let most = Self::MAX_KEYS;
+                return Err(refused(&format!("a set has at most {most} keys; split the work, or use a coarser key")));
+            }
+        }
+        if sorted.is_empty() {
+            return Err(refused("the set is empty, so it would guard nothing; pass at least one lock"));
+        }
+        Ok(Self { locks: sorted.into_values().collect() })
+    }
+
+    /// Returns the locks in the order in which they are acquired, each key once.
+    pub fn locks(&self) -> &[Lock] {
+        &self.locks
+    }
+
+    /// Acquires all locks, and waits until they are free. If one is lost during the wait, it releases the others and
+    /// starts again.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Lock::acquire`]; `Lost` if a lease is too short to acquire all locks even when they are free. After an
+    /// error the set holds nothing.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: if the future is dropped, the locks that it has acquired are released.
+    pub async fn acquire(&self) -> Result<LockSetGuard> {
+        self.wait(None).await
+    }
+
+    /// Like [`acquire`](LockSet::acquire), but waits for at most `limit`, for all locks together. A limit of zero means
+    /// one attempt for each lock.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Lock::acquire_within`] and [`acquire`](LockSet::acquire). The error names the key at which the limit
+    /// ended. If the store answers, the error waits for the release of the keys before it.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`acquire`](LockSet::acquire).
+    pub async fn acquire_within(&self, limit: Duration) -> Result<LockSetGuard> {
+        if limit.is_zero() {
+            let held = self.acquire_each(|lock| async move { lock.acquire_within(limit).await.map(Some) }).await?;
+            return Ok(held.expect("a busy lock is an error here"));
+        }
+        self.wait(Moment::now().checked_add(limit).map(|end| Limit { length: limit, end })).await
+    }
+
+    /// Tries once to acquire each lock. If another client holds one, it releases the others and returns `None`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Lock::try_acquire`]; `Lost` if a lock is lost before the last one is granted.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`acquire`](LockSet::acquire).
+    pub async fn try_acquire(&self) -> Result<Option<LockSetGuard>> {
+        self.acquire_each(Lock::try_acquire).await
+    }
+
+    /// [`acquire`](LockSet::acquire) followed by [`LockSetGuard::run`], which cancels `body` if any lock is lost.
+    ///
+    /// # Errors
+    ///
+    /// As for these two.
+    ///
+    /// # Panics
+    ///
+    /// If `body` panics, the locks are released and the panic is propagated.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, `body` is dropped at its current `await`, and then the locks are released.
+    pub async fn run<F, T>(&self, body: F) -> Result<T>
+    where
+        F: AsyncFnOnce(&LockSetGuard) -> T, // write `async |held| { ... }`; the compiler points here for other closures
+    {
+        self.acquire().await?.run(body).await
+    }
+
+    async fn wait(&self, limit: Option<Limit>) -> Result<LockSetGuard> {
+        let mut backoff = Backoff::of_outage();
+        loop {
+            let next = |lock| async move {
+                match limit {
+                    Some(limit) => self.acquire_by(lock, limit).await.map(Some),
+                    None => lock.acquire().await.map(Some),
+                }
+            };
+            match self.acquire_each(next).await {
+                Err(error) if error.kind() == ErrorKind::Lost => {}
+                held => return Ok(held?.expect("a wait ends with a guard or an error")),
+            }
+            // The first attempt after a loss does not wait. If it loses a lock too, contention is not the cause, and
+            // the set would start again for ever.
+            let attempt = async {
+                sleep_until(Moment::now().saturating_add(backoff.pause())).await;
+                self.try_acquire().await
+            };
+            let attempt = match limit {
+                Some(limit) => tokio::time::timeout(limit.end.remaining(), attempt).await.unwrap_or(Ok(None)),
+                None => attempt.await,
+            };
+            match attempt {
+                Ok(Some(held)) => return Ok(held),
+                Err(error) if error.kind() != ErrorKind::Unavailable => return Err(error),
+                Ok(None) | Err(_) => {}
+            }
+        }
+    }
+
+    /// Acquires one lock within what is left of the limit.
+    async fn acquire_by(&self, lock: &Lock, limit: Limit) -> Result<LockGuard> {
+        let (driver, left) = (&lock.handle.driver, limit.end.remaining());
+        // If the other locks have left too little time for an answer, the store is not at fault.
+        let is_too_short = left < driver.guarantees().request_limit.min(limit.length / 2);
+        let timed_out = || {
+            let (count, length) = (self.locks.len(), limit.length);
+            let message = format!("the {count} locks were not free within {length:?}; try again later or wait longer");
+            driver.error(ErrorKind::TimedOut, "acquire", message).with_key(&lock.key)
+        };
+        if left.is_zero() {
+            return Err(timed_out());
+        }
+        lock.acquire_within(left).await.map_err(|error| match error.kind() {
+            ErrorKind::Unavailable if is_too_short => timed_out().with_effect(error.effect()).with_source(error),
+            _ => error,
+        })
+    }
+
+    /// Acquires the locks in their order, until one is busy, fails or is lost.
+    async fn acquire_each<'a, F>(&'a self, acquire: impl Fn(&'a Lock) -> F + Send) -> Result<Option<LockSetGuard>>
+    where
+        F: Future<Output = Result<Option<LockGuard>>> + Send,
+    {
+        let mut held = LockSetGuard { guards: Vec::with_capacity(self.locks.len()) };
+        let mut losses = FuturesUnordered::new();
+        let mut result = Ok(());
+        for lock in &self.locks {
+            let next = acquire(lock);
+            tokio::select! {
+                biased;
+                Some(_) = losses.next() => break,
+                guard = next => match guard {
+                    Ok(Some(guard)) => {
+                        losses.push(loss(guard.watch()));
+                        held.guards.push(guard);
+                    }
+                    other => {
+                        result = other.map(drop);
+                        break;
+                    }
+                },
+            }
+        }
+        let result = result.and_then(|()| held.check().map_err(|error| self.lost_early(error)));
+        match result {
+            Ok(()) if held.guards.len() == self.locks.len() => Ok(Some(held)),
+            // The keeper releases them, so that the caller need not wait for a store that is down.
+            Err(error) if error.kind() == ErrorKind::Unavailable => Err(error),
+            result => {
+                // These locks have guarded no work, so their loss does not matter.
+                let _lost = held.finish().await;
+                result.map(|()| None)
+            }
+        }
+    }
+
+    fn lost_early(&self, error: Error) -> Error {
+        let (ErrorKind::Lost, Some(key)) = (error.kind(), error.key().cloned()) else { return error };
+        let count = self.locks.len();
+        let message = format!("the lock was lost before all {count} were acquired; try again, or use a longer lease");
+        self.locks[0].handle.driver.error(ErrorKind::Lost, "acquire", message).with_key(&key).with_source(error)
+    }
+}
+
+/// The caller's limit for a whole set.
+#[derive(Clone, Copy)]
+struct Limit {
+    length: Duration,
+    end: Moment,
+}
+
+/// Proof that you hold all locks of a [`LockSet`]. Dropping it releases them.
+///
+/// The loss of one lock does not release the others, because the work must stop first.
+#[derive(Debug)]
+#[must_use = "a guard that is dropped releases its locks at once; bind it to a named variable, such as `_held`"]
+pub struct LockSetGuard {
+    guards: Vec<LockGuard>,
+}
+
+impl LockSetGuard {
+    /// Returns the guards in the order of their keys, which need not be the order in which the caller named them.
+    pub fn guards(&self) -> &[LockGuard] {
+        &self.guards
+    }
+
+    /// Returns the guard of `key`, for example for its fencing token; `None` if the set does not have this key.
+    #[must_use]
+    pub fn guard(&self, key: impl AsRef<str>) -> Option<&LockGuard> {
+        let found = self.guards.binary_search_by(|guard| guard.key().as_str().cmp(key.as_ref()));
+        found.ok().map(|at| &self.guards[at])
+    }
+
+    /// Returns the guards, to release them one by one or [after a delay](LockGuard::release_after).
+    #[must_use = "guards that are dropped release their locks at once"]
+    pub fn into_guards(self) -> Vec<LockGuard> {
+        self.guards
+    }
+
+    /// Fails if any lock is lost. Call it with `?` before each effect that the locks guard.
+    ///
+    /// # Errors
+    ///
+    /// As for [`LockGuard::check`]. The error names the key.
+    pub fn check(&self) -> Result<()> {
+        self.guards.iter().try_for_each(LockGuard::check)
+    }
+
+    /// Waits until any lock is lost, and returns the reason. [`check`](LockSetGuard::check) then names the key.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: nothing is lost if the future is dropped.
+    pub async fn lost(&self) -> LossReason {
+        let mut losses: FuturesUnordered<_> = self.guards.iter().map(|guard| loss(guard.watch())).collect();
+        losses.next().await.expect("a set is never empty")
+    }
+
+    /// Runs `body` under the locks, then releases them. If any lock is lost, `body` is dropped at its next `await`.
+    /// [`LockGuard::run`] has the details.
+    ///
+    /// # Errors
+    ///
+    /// As for [`LockGuard::run`], for any of the locks.
+    ///
+    /// # Panics
+    ///
+    /// If `body` panics, the locks are released and the panic is propagated.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, `body` is dropped at its current `await`, and then the locks are released.
+    pub async fn run<F, T>(self, body: F) -> Result<T>
+    where
+        F: AsyncFnOnce(&Self) -> T, // write `async |held| { ... }`; the compiler points here for other closures
+    {
+        self.check()?;
+        let value = tokio::select! {
+            biased;
+            _ = self.lost() => return Err(self.check().expect_err("a lost lock stays lost")),
+            value = body(&self) => value,
+        };
+        self.finish().await.map(|()| value)
+    }
+
+    /// Releases all locks concurrently. The answer is `NotHeld` if it is that for any of them.
+    ///
+    /// # Errors
+    ///
+    /// The first error of [`LockGuard::release`]. The other locks are released all the same.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, only the result is lost: the keeper continues with the releases.
+    pub async fn release(self) -> Result<Release> {
+        let answers = join_all(self.guards.into_iter().map(LockGuard::release)).await;
+        answers.into_iter().try_fold(Release::Released, |all, answer| match answer? {
+            Release::Released => Ok(all),
+            Release::NotHeld => Ok(Release::NotHeld),
+        })
+    }
+
+    /// Ends each lock as [`LockGuard::run`] does after its body.
+    async fn finish(self) -> Result<()> {
+        join_all(self.guards.into_iter().map(finish)).await.into_iter().collect()
+    }
+}
+
+async fn loss(watch: Watch) -> LossReason {
+    watch.lost().await
+}
+
+async fn finish(guard: LockGuard) -> Result<()> {
+    guard.run(async |_| ()).await
+}
