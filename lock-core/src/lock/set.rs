@@ -161,7 +161,10 @@ impl LockSet {
 
     /// Acquires one lock within what is left of the limit.
     async fn acquire_by(&self, lock: &Lock, limit: Limit) -> Result<LockGuard> {
-        let (driver, left) = (&lock.handle.driver, limit.end.remaining());
+        // Rounded up, because errors name it.
+        let left =
+            Duration::from_millis(limit.end.remaining().as_micros().div_ceil(1_000).try_into().unwrap_or(u64::MAX));
+        let driver = &lock.handle.driver;
         // If the other locks have left too little time for an answer, the store is not at fault.
         let is_too_short = left < driver.guarantees().request_limit.min(limit.length / 2);
         let timed_out = || {

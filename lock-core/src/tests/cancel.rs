@@ -5,9 +5,10 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+use super::set::set;
 use super::store::{Step, Store};
 use super::{TTL, locks, ms, pass, settle};
-use crate::{Locks, Owner};
+use crate::{Lease, Locks, Owner};
 
 /// Polls `future` until it has been pending `awaits` times, then drops it. Returns true if it has finished before.
 async fn drop_at<F: Future>(future: F, awaits: usize) -> bool {
@@ -189,4 +190,67 @@ async fn lost() {
     assert!(guard.is_held());
     drop(guard);
     assert_nothing_is_left(&store, &locks, "lost", 20).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_that_runs_tries_or_is_released() {
+    at_every_await("run of a set", async |_, locks, awaits| {
+        drop_at(set(locks, &["a", "b", "c"]).run(async |_| settle().await), awaits).await
+    })
+    .await;
+    at_every_await("try of a set", async |store, locks, awaits| {
+        store.seize("c", ms(100));
+        drop_at(set(locks, &["a", "b", "c"]).try_acquire(), awaits).await
+    })
+    .await;
+    at_every_await("release of a set", async |_, locks, awaits| {
+        drop_at(set(locks, &["a", "b"]).acquire().await.unwrap().release(), awaits).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_that_waits_and_starts_again() {
+    at_every_await("wait of a set", async |store, locks, awaits| {
+        store.seize("b", ms(30));
+        let set = locks.all(["a", "b"].map(|key| locks.lock(key).unwrap().with_lease(Lease::fixed(ms(20))))).unwrap();
+        drop_at(set.acquire_within(TTL), awaits).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn elect() {
+    at_every_await("elect", async |_, locks, awaits| {
+        drop_at(locks.lock("k").unwrap().elect(async |_| settle().await), awaits).await
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_least_once_records_only_a_body_that_has_ended() {
+    at_every_await("at_least_once", async |store, locks, awaits| {
+        let (once, mut is_done) = (locks.lock("k").unwrap().once("1", ms(150)).unwrap(), false);
+        let run = once.at_least_once(async |_| {
+            settle().await;
+            is_done = true;
+            Ok::<_, ()>(())
+        });
+        let ended = drop_at(run, awaits).await;
+        assert!(is_done || store.calls("try_acquire").is_empty());
+        ended
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_most_once_starts_no_body_without_its_record() {
+    at_every_await("at_most_once", async |store, locks, awaits| {
+        let (once, mut has_started) = (locks.lock("k").unwrap().once("1", ms(150)).unwrap(), false);
+        let ended = drop_at(once.at_most_once(async || has_started = true), awaits).await;
+        pass(ms(10)).await;
+        assert!(has_started == ended && (!has_started || store.holds(once.record_key().as_str())));
+        ended
+    })
+    .await;
 }

@@ -13,10 +13,10 @@ use crate::{Lease, Options, Release};
 
 /// Collects the log events of this level and above, and the fields of spans.
 #[derive(Clone, Debug)]
-struct Log(Level, Arc<Mutex<Vec<String>>>);
+pub(super) struct Log(Level, Arc<Mutex<Vec<String>>>);
 
 impl Log {
-    fn new(level: Level) -> Self {
+    pub(super) fn new(level: Level) -> Self {
         Self(level, Arc::default())
     }
 
@@ -24,11 +24,11 @@ impl Log {
     ///
     /// While a process has only one subscriber, an event that a thread without a subscriber is the first to log stays
     /// disabled for all threads (`tracing_core::callsite`). So this creates two.
-    fn start(&self) -> (Dispatch, DefaultGuard) {
+    pub(super) fn start(&self) -> (Dispatch, DefaultGuard) {
         (Dispatch::new(self.clone()), set_default(self.clone()))
     }
 
-    fn take(&self) -> Vec<String> {
+    pub(super) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.1.lock().unwrap())
     }
 }

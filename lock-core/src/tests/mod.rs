@@ -1,8 +1,11 @@
 //! Tests of the lease rules and the driver, in virtual time, against a scripted store.
 
 mod acquire;
+#[cfg(feature = "blocking")]
+mod blocking;
 mod cancel;
 mod delayed_release;
+mod election;
 mod granted_ttl;
 mod keeper;
 mod lazy;
@@ -11,11 +14,14 @@ mod lease_state;
 mod logging;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod mutants;
+mod once;
 mod outage;
 mod release;
 mod run;
 mod runtimes;
 mod scale;
+mod set;
 mod shutdown;
 mod simulation;
 mod store;

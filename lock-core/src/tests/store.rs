@@ -453,7 +453,11 @@ impl Backend for Store {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        Ok(Inspection { held: self.holds(key.as_str()), ..Inspection::default() })
+        let read = |state: &mut StoreState| {
+            state.expire(key);
+            Inspection { held: state.entries.contains_key(key), ..Inspection::default() }
+        };
+        self.step("inspect", None, Duration::ZERO, 1, read).await
     }
 
     async fn list(&self, _prefix: &str) -> Result<Vec<LockKey>> {
