@@ -1,13 +1,15 @@
-//! My work blocks its thread. Is my lease still renewed?
+//! My work blocks its thread, or has no async. Is my lease still renewed?
 //!
 //! Only if another worker thread of the runtime is free, because the keeper is a task like any other. If your program
 //! may block all of them, give the keeper its own runtime with `Options::with_keeper_on`. A lease that was not renewed
 //! in time is lost, and the guard reports this even after a blocked thread.
+//!
+//! A program without async needs no runtime of its own: `lock_core::blocking` renews its leases on a background thread.
 
 use std::thread::sleep;
 use std::time::Duration;
 
-use lock_core::{Lease, Locks, Options, Result};
+use lock_core::{Lease, Locks, Options, Result, blocking};
 use lock_memory::Memory;
 use tokio::runtime::{Builder, Runtime};
 
@@ -38,5 +40,14 @@ fn main() -> Result<()> {
         assert!(guard.is_held());
         println!("the keeper has its own runtime: it renewed the lease, and the lock is still held");
         Ok(())
-    })
+    })?;
+
+    let locks = blocking::Locks::connect(async { Ok(Memory::new()) })?;
+    locks.lock("report")?.with_lease(lease).run(|guard| {
+        sleep(BLOCKED);
+        // Nothing can cancel this work, so it asks before each effect.
+        guard.check()?;
+        println!("blocking locks have their own thread: the lock is still held");
+        Ok(())
+    })?
 }

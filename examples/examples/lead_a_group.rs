@@ -1,8 +1,7 @@
 //! How does one process of a group lead, and another one take over?
 //!
-//! Every process runs the same loop. The one that gets the lock leads, and the others wait. `run` cancels the work of a
-//! leader that has lost the lock. After an outage of the store, the loop goes on by itself. It ends after `shutdown`,
-//! and with the errors that trying again cannot repair.
+//! Every process calls `elect`. The one that gets the lock leads, and the others wait. A leader that loses the lock has
+//! its work cancelled, and stands again. An outage of the store ends no election, but `shutdown` does.
 
 use std::time::Duration;
 
@@ -21,17 +20,9 @@ struct Member {
 
 impl Member {
     async fn lead_or_stand_by(&self) -> Result<()> {
-        let leadership = self.locks.lock("billing-leader")?;
-        loop {
-            let Err(error) = leadership.run(async |guard| self.lead(guard).await).await else { return Ok(()) };
-            println!("{}: does not lead: {error}", self.name);
-            match error.kind() {
-                ErrorKind::ShutDown => return Ok(()),
-                // A bug in this program.
-                ErrorKind::InvalidInput | ErrorKind::Unsupported => return Err(error),
-                // In production, wait for a second.
-                _ => sleep(Duration::from_millis(100)).await,
-            }
+        match self.locks.lock("billing-leader")?.elect(async |guard| self.lead(guard).await).await {
+            Err(error) if error.kind() == ErrorKind::ShutDown => Ok(()),
+            ended => ended,
         }
     }
 
