@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 use humantime::format_duration;
-use lock_core::backend::Backend;
-use lock_core::{ErrorKind, Lease, LockGuard, LockKey, Locks, Options};
+use lock_core::backend::{Backend, Inspection};
+use lock_core::{ErrorKind, Lease, Lock, LockGuard, LockKey, LockSet, LockSetGuard, Locks, Options};
 use tracing::Level;
 
 use crate::failure::{Failure, NOT_OBTAINED};
@@ -49,50 +49,65 @@ pub(crate) struct AcquireOptions {
     pub(crate) max_hold: Option<Duration>,
 }
 
+/// The locks of this process, and the label by which others know it.
+pub(crate) struct Client {
+    pub(crate) locks: Locks,
+    label: String,
+}
+
 impl AcquireOptions {
-    /// Returns the locks of `backend`. `command` is what runs under the lock, and `pid` the process that can be asked
+    /// Returns a client of `backend`. `command` is what runs under the lock, and `pid` the process that can be asked
     /// to release it. Others see both, so `command` must not contain arguments, which may be secret.
-    pub(crate) fn locks(&self, backend: Arc<dyn Backend>, command: &str, pid: u32) -> Locks {
+    pub(crate) fn client(&self, backend: Arc<dyn Backend>, command: &str, pid: u32) -> Client {
         let label = holder::label(self.label.as_deref().unwrap_or(command), pid);
-        let mut options = Options::new().with_lease(Lease::renewed(self.ttl)).with_label(label);
+        let mut options = Options::new().with_lease(Lease::renewed(self.ttl)).with_label(label.as_str());
         options.max_hold = self.max_hold;
-        Locks::with_options(backend, options)
+        Client { locks: Locks::with_options(backend, options), label }
     }
 
-    /// Acquires the lock. While it waits, it says which client holds the lock.
+    /// Acquires the locks. While it waits, it says which client holds one.
     ///
     /// It fails with 75 if another client holds the lock for too long, and with 69 if the store cannot be reached.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: after a signal, drop the future and call [`shut_down`], which leaves the queue.
-    pub(crate) async fn acquire(&self, locks: &Locks, key: &LockKey) -> Result<LockGuard, Failure> {
-        let lock = locks.lock(key)?;
+    pub(crate) async fn acquire(&self, client: &Client, keys: &[LockKey]) -> Result<LockSetGuard, Failure> {
+        let locks = &client.locks;
+        let set = locks.all(keys.iter().map(|key| locks.lock(key)).collect::<Result<Vec<_>, _>>()?)?;
         let limit = if self.no_wait { Some(Duration::ZERO) } else { self.wait.or(self.timeout) };
-        let is_nested = enclosing::holds(&**locks.backend(), key).await;
-        let waits = limit != Some(Duration::ZERO);
-        if is_nested && waits {
+        let (backend, waits) = (locks.backend(), limit != Some(Duration::ZERO));
+        let mut enclosed = Vec::new();
+        for key in set.locks().iter().map(Lock::key) {
+            if enclosing::holds(&**backend, key).await {
+                enclosed.push(key);
+            }
+        }
+        for key in enclosed.iter().filter(|_| waits) {
             // It waits all the same, because it may run in the background and outlive the outer command.
             tracing::error!("{}", nested(key));
         }
         let acquired = async {
             match limit {
-                Some(limit) => lock.acquire_within(limit).await,
-                None => lock.acquire().await,
+                Some(limit) => set.acquire_within(limit).await,
+                None => set.acquire().await,
             }
         };
-        let acquired = tokio::select! {
+        let error = tokio::select! {
             biased;
-            acquired = acquired => acquired,
-            never = report_holder(locks.backend(), key) => match never {},
+            acquired = acquired => match acquired {
+                Ok(held) => return Ok(held),
+                Err(error) => error,
+            },
+            never = report_holder(backend, &set, &client.label) => match never {},
         };
-        match acquired {
-            Err(error) if error.kind() == ErrorKind::TimedOut && is_nested => {
+        match error.key().filter(|_| error.kind() == ErrorKind::TimedOut) {
+            Some(key) if enclosed.contains(&key) => {
                 let message = if waits { format!("`{key}` was not free in time") } else { nested(key) };
                 Err(Failure::new(NOT_OBTAINED, message))
             }
-            Err(error) if error.kind() == ErrorKind::TimedOut => Err(self.not_obtained(locks.backend(), key).await),
-            acquired => Ok(acquired?),
+            Some(key) => Err(self.not_obtained(backend, key).await),
+            None => Err(error.into()),
         }
     }
 
@@ -146,25 +161,41 @@ pub(crate) async fn shut_down(locks: &Locks) {
 }
 
 /// Says which client holds the lock: after a second, whenever it has changed, and once a minute.
-async fn report_holder(backend: &Arc<dyn Backend>, key: &LockKey) -> std::convert::Infallible {
+async fn report_holder(backend: &Arc<dyn Backend>, set: &LockSet, label: &str) -> std::convert::Infallible {
     if !tracing::enabled!(Level::INFO) {
         return std::future::pending().await;
     }
     tokio::time::sleep(SILENT).await;
     let mut reported: Option<(String, tokio::time::Instant)> = None;
     loop {
-        let message = match backend.inspect(key).await {
-            Ok(found) if found.held => Some(format!("waiting for `{key}`, held by {}", holder::name(&found))),
-            Ok(_) => None,
-            Err(error) => Some(format!("waiting for `{key}`: {error}")),
-        };
-        if let Some(message) = message
+        if let Some(message) = describe_wait(backend, set, label).await
             && reported.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPEAT)
         {
             tracing::info!("{message}");
             reported = Some((message, tokio::time::Instant::now()));
         }
         tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Names the lock for which `set` waits. It holds those before it, with its own `label`, but not every store keeps one.
+async fn describe_wait(backend: &Arc<dyn Backend>, set: &LockSet, label: &str) -> Option<String> {
+    let mut held = Vec::new();
+    for key in set.locks().iter().map(Lock::key) {
+        match backend.inspect(key).await {
+            Ok(found) if found.held => held.push((key, found)),
+            // A set acquires its locks in this order, so it does not wait for a later one.
+            Ok(_) => break,
+            Err(error) => return Some(format!("waiting for `{key}`: {error}")),
+        }
+    }
+    let is_other = |found: &Inspection| found.label.is_some() && found.label.as_deref() != Some(label);
+    match (held.iter().find(|(_, found)| is_other(found)), &held[..]) {
+        (Some((key, found)), _) | (None, [(key, found)]) => {
+            Some(format!("waiting for `{key}`, held by {}", holder::name(found)))
+        }
+        (None, [(first, _), .., (last, _)]) => Some(format!("waiting for one of the locks from `{first}` to `{last}`")),
+        (None, []) => None,
     }
 }
 

@@ -9,12 +9,21 @@ use lock_core::{LockGuard, LockKey};
 /// and tokens tell whether two URLs lead to the same store.
 const ENCLOSING: &str = "HASP_ENCLOSING";
 
-/// The variable for a command that runs under `guard`.
-pub(crate) fn variable(guard: &LockGuard) -> (&'static str, String) {
-    let token = guard.fencing_token().map(|token| token.to_string()).unwrap_or_default();
-    let label = guard.grant().claim.label.as_deref().unwrap_or_default().to_owned();
-    let own = format!("{}\t{token}\t{label}", guard.key());
-    (ENCLOSING, env::var(ENCLOSING).map_or_else(|_| own.clone(), |outer| format!("{outer}\n{own}")))
+/// Linux starts no program with a variable of more than 128 KiB. Locks beyond this length are left out.
+const LIMIT: usize = 64 * 1024;
+
+/// The variable for a command that runs under `guards`.
+pub(crate) fn variable(guards: &[LockGuard]) -> (&'static str, String) {
+    let own = guards.iter().map(|guard| {
+        let token = guard.fencing_token().map(|token| token.to_string()).unwrap_or_default();
+        format!("{}\t{token}\t{}", guard.key(), guard.grant().claim.label.as_deref().unwrap_or_default())
+    });
+    let mut length = 0;
+    let lines = env::var(ENCLOSING).into_iter().chain(own).take_while(|line| {
+        length += line.len() + 1;
+        length <= LIMIT
+    });
+    (ENCLOSING, lines.collect::<Vec<_>>().join("\n"))
 }
 
 /// Whether an enclosing `hasp run` holds this lock. Asks the store only if one of them has the same key.

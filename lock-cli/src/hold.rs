@@ -3,9 +3,9 @@
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::FileTypeExt;
-use std::process;
 use std::thread;
 use std::time::Duration;
+use std::{process, slice};
 
 use clap::Args;
 use lock_core::{LockGuard, LockKey, Locks, LossReason, Moment, Release};
@@ -68,17 +68,20 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
             backend = store.connect() => backend?,
             reason = end.reached() => return reason.before_the_lock(&options.key),
         };
-        let locks = options.acquire.locks(backend, "hasp hold", process::id());
+        let client = options.acquire.client(backend, "hasp hold", process::id());
+        let locks = &client.locks;
         let acquired = tokio::select! {
-            acquired = options.acquire.acquire(&locks, &options.key) => acquired.map(Ok),
+            acquired = options.acquire.acquire(&client, slice::from_ref(&options.key)) => {
+                acquired.map(|held| Ok(held.into_guards().remove(0)))
+            },
             reason = end.reached() => Ok(Err(reason)),
         };
         let failed = match acquired {
-            Ok(Ok(guard)) => return hold(&locks, guard, options.acquire.max_hold, &mut end).await,
+            Ok(Ok(guard)) => return hold(locks, guard, options.acquire.max_hold, &mut end).await,
             Ok(Err(reason)) => reason.before_the_lock(&options.key),
             Err(failure) => Err(failure),
         };
-        acquire::shut_down(&locks).await;
+        acquire::shut_down(locks).await;
         failed
     });
     options.acquire.with_conflict_code(outcome)

@@ -10,7 +10,9 @@
 mod command;
 mod descendants;
 mod events;
+mod held;
 mod launcher;
+mod once;
 mod script;
 mod signals;
 mod supervisor;
@@ -25,6 +27,7 @@ use clap::{Args, ValueEnum};
 use lock_core::LockKey;
 
 pub(crate) use self::command::ExecuteOptions;
+use self::once::OnceOptions;
 use crate::acquire::AcquireOptions;
 use crate::failure::Failure;
 use crate::store::StoreOptions;
@@ -41,7 +44,10 @@ Examples:
   hasp run backup -- /usr/local/bin/backup --full
 
   # cron starts this on ten machines, and one of them runs it
-  hasp run --no-wait --min-hold 5m nightly-report -- ./report
+  hasp run --at-most-once \"$(date +%F)\" --keep 2d nightly-report -- ./report
+
+  # two locks, without a deadlock
+  hasp run db/old --also db/new -- ./copy
 
   # one leader, and standbys that take over
   hasp run --restart billing-leader -- ./daemon
@@ -53,6 +59,7 @@ Environment of the command:
   HASP_KEY               the name of the lock
   HASP_FENCING_TOKEN     a number that grows with each holder, so that a resource can
                          refuse the late writes of an earlier one
+  HASP_FENCING_TOKENS    the tokens of the key and of each --also, with spaces between
   HASP_DEADLINE_UNIX_MS  when the lock ends if it is never renewed, in Unix milliseconds
   HASP_STORE             the store, without its password
 
@@ -60,7 +67,7 @@ Exit codes:
   64        wrong usage
   69        the store cannot be reached, or refuses the request
   71        the operating system refuses a process or a file that hasp needs
-  75        the lock was not obtained in time; -E changes this code
+  75        the lock was not obtained in time, or the run is skipped; -E changes this code
   76        the lock was lost
   126, 127  the command cannot be executed, or does not exist
   128 + N   signal N has ended the command
@@ -77,10 +84,14 @@ pub(crate) struct Options {
     /// The name of the lock: all commands with the same key exclude each other.
     #[arg(value_parser = key::parse)]
     key: LockKey,
+    /// Also hold this lock; may be repeated. The order of the keys does not matter, and cannot cause a deadlock.
+    #[arg(long, value_name = "KEY", value_parser = key::parse)]
+    also: Vec<LockKey>,
     #[command(flatten)]
     acquire: AcquireOptions,
-    /// Keep the lock for at least this time, even if the command ends sooner. If cron starts a job on several machines
-    /// whose clocks differ a little, only the first one runs it.
+    #[command(flatten)]
+    once: OnceOptions,
+    /// Keep the lock for at least this time, even if the command ends sooner, so that no other run starts within it.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_ttl)]
     min_hold: Option<Duration>,
     /// How long the command has to end after SIGTERM when the lock is about to be lost. At most a third of the ttl.
@@ -125,6 +136,11 @@ impl Options {
         Ok(())
     }
 
+    /// The key, and then those of `--also`.
+    fn keys(&self) -> Vec<LockKey> {
+        [&self.key].into_iter().chain(&self.also).cloned().collect()
+    }
+
     /// The name of the program, for people who look who holds the lock.
     fn program_name(&self) -> String {
         // A whole command line in quotes may stand here by mistake.
@@ -148,8 +164,13 @@ pub(crate) fn run(options: Options) -> Result<u8, Failure> {
     }
     options.check()?;
     let store = options.store.read()?;
-    key::check(&options.key);
-    script::check(&options.words()[0]);
+    options.keys().iter().for_each(key::check);
+    options.once.check();
+    let program = &options.words()[0];
+    script::check(program);
+    if options.once.records_first() {
+        script::check_start(program)?;
+    }
     launcher::run(&store)
 }
 

@@ -45,6 +45,13 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
                 format!("write `--` before the command: hasp run KEY -- {word}")
             }
         }
+        (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(missing)))
+            if missing.iter().any(|name| name.contains("--keep") || name.contains("-once")) =>
+        {
+            "--keep and either --at-most-once or --at-least-once belong together; write both, such as: \
+             --at-most-once 2026-12-01 --keep 2d"
+                .to_owned()
+        }
         (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(missing))) if name == "run" => {
             let missing =
                 missing.iter().map(|name| if name == "<KEY>" { "the name of the lock" } else { "the command" });

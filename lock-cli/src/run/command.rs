@@ -1,7 +1,7 @@
 //! The command: how it starts, and how it gets signals.
 
 use std::ffi::OsString;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::process::CommandExt;
 use std::process;
 
@@ -17,11 +17,8 @@ use crate::failure::Failure;
 use crate::signals::exit_code;
 use crate::store::Store;
 
-/// The exit codes of a shell for a program that cannot be run, and for one that does not exist.
-const NOT_EXECUTABLE: u8 = 126;
-const NOT_FOUND: u8 = 127;
-
 pub(super) const FENCING_TOKEN: &str = "HASP_FENCING_TOKEN";
+pub(super) const FENCING_TOKENS: &str = "HASP_FENCING_TOKENS";
 
 /// The running command. It leads a process group of its own.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +33,7 @@ impl StartedCommand {
         command.arg0("hasp").arg(EXECUTE).args(options.json_log.then_some("--json-log"));
         command.arg(process::id().to_string()).arg(job.to_string()).arg("--").args(options.words());
         // An enclosing `hasp run` may have set a token, and this lock may have none to replace it.
-        for name in Store::PRIVATE.iter().chain(&[LAUNCHER, FENCING_TOKEN]) {
+        for name in Store::PRIVATE.iter().chain(&[LAUNCHER, FENCING_TOKEN, FENCING_TOKENS]) {
             command.env_remove(name);
         }
         command.envs(variables.iter().map(|(name, value)| (name, value)));
@@ -84,11 +81,5 @@ pub(super) fn execute(options: &ExecuteOptions) -> Result<u8, Failure> {
     signals::unblock_inherited().map_err(failed)?;
     let (program, arguments) = options.words.split_first().expect("clap requires a word");
     let error = process::Command::new(program).args(arguments).exec();
-    Err(match error.kind() {
-        ErrorKind::NotFound => Failure::new(NOT_FOUND, script::not_found(program)),
-        _ => {
-            let message = format!("cannot run `{}`: {error}; is it an executable file?", program.display());
-            Failure::new(NOT_EXECUTABLE, message)
-        }
-    })
+    Err(script::failure(program, &error))
 }

@@ -3,17 +3,51 @@
 use std::env;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use nix::unistd::{AccessFlags, access};
+
+use crate::failure::Failure;
+
+/// The exit codes of a shell for a program that cannot be run, and for one that does not exist.
+const NOT_EXECUTABLE: u8 = 126;
+const NOT_FOUND: u8 = 127;
 
 /// Linux reads no more of a script to find its interpreter.
 const FIRST_LINE_LIMIT: u64 = 256;
 
 const CRLF: &str = "its first line ends with CRLF, as on Windows; convert the line ends with `dos2unix`";
 
-/// Explains why the system has not found `program`.
-pub(super) fn not_found(program: &OsStr) -> String {
+/// Explains why the system has not started `program`.
+pub(super) fn failure(program: &OsStr, error: &io::Error) -> Failure {
+    if error.kind() == ErrorKind::NotFound {
+        return Failure::new(NOT_FOUND, not_found(program));
+    }
+    Failure::new(NOT_EXECUTABLE, format!("cannot run `{}`: {error}; is it an executable file?", program.display()))
+}
+
+/// Fails if `program` will certainly not start.
+pub(super) fn check_start(program: &OsStr) -> Result<(), Failure> {
+    // Without PATH, the system has folders of its own.
+    let Some(mut files) = candidates(program) else { return Ok(()) };
+    files.retain(|path| path.exists());
+    let Some(file) = files.iter().find(|path| path.is_file() && access(*path, AccessFlags::X_OK).is_ok()) else {
+        let kind = if files.is_empty() { ErrorKind::NotFound } else { ErrorKind::PermissionDenied };
+        return Err(failure(program, &kind.into()));
+    };
+    let line = first_line_of(file).unwrap_or_default();
+    let interpreter = line.strip_prefix("#!").and_then(|rest| rest.split([' ', '\t']).find(|word| !word.is_empty()));
+    match interpreter {
+        Some(path) if files.len() == 1 && !Path::new(path).exists() => {
+            Err(failure(program, &ErrorKind::NotFound.into()))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn not_found(program: &OsStr) -> String {
     let name = program.display();
     let Some(line) = first_line(program) else {
         let advice = match program.as_bytes() {
@@ -42,16 +76,19 @@ pub(super) fn check(program: &OsStr) {
 
 /// The first line of the file that the system would run.
 fn first_line(program: &OsStr) -> Option<String> {
-    let candidates = if program.as_bytes().contains(&b'/') {
-        vec![PathBuf::from(program)]
-    } else {
-        env::split_paths(&env::var_os("PATH")?).map(|folder| folder.join(program)).collect()
-    };
+    first_line_of(candidates(program)?.iter().find(|path| path.is_file())?)
+}
+
+fn first_line_of(file: &Path) -> Option<String> {
     let mut start = Vec::new();
-    File::open(candidates.iter().find(|path| path.is_file())?)
-        .ok()?
-        .take(FIRST_LINE_LIMIT)
-        .read_to_end(&mut start)
-        .ok()?;
+    File::open(file).ok()?.take(FIRST_LINE_LIMIT).read_to_end(&mut start).ok()?;
     String::from_utf8_lossy(&start).split('\n').next().map(str::to_owned)
+}
+
+/// Where the system looks for `program`.
+fn candidates(program: &OsStr) -> Option<Vec<PathBuf>> {
+    if program.as_bytes().contains(&b'/') {
+        return Some(vec![PathBuf::from(program)]);
+    }
+    Some(env::split_paths(&env::var_os("PATH")?).map(|folder| folder.join(program)).collect())
 }

@@ -6,25 +6,26 @@
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::RawFd;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use humantime::format_duration;
-use lock_core::{LockGuard, Locks, LossReason, Moment, Release, Watch};
+use lock_core::{LockGuard, Locks, LossReason, Moment};
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::{Pid, close, getpgid};
 use tokio::time::{sleep, timeout};
 
-use super::command::{FENCING_TOKEN, StartedCommand};
+use super::command::StartedCommand;
 use super::descendants;
 use super::events::{Event, Events, Exit};
+use super::held::{CLOSE_LIMIT, Held};
 use super::launcher::{CANNOT_SUSPEND, LAUNCHER, release_pipes};
 use super::terminal::Terminal;
 use super::{OnLost, Options};
-use crate::acquire::granted_ttl;
+use crate::acquire::Client;
 use crate::failure::{self, Failure};
 use crate::store::Store;
-use crate::{duration, enclosing, runtime};
+use crate::{duration, runtime};
 
 /// How long before the deadline the command is killed. For a short lease it is a twentieth of the ttl.
 const KILL_MARGIN: Duration = Duration::from_millis(500);
@@ -34,9 +35,6 @@ const GRACE_AFTER_LOSS: Duration = Duration::from_secs(1);
 
 /// How long `--restart` waits after a loss or a failure, so that another client can take over.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// How long the program waits at its end for a store that does not answer.
-const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 
 /// `launcher` is the value of [`LAUNCHER`].
 pub(super) fn run(options: Options, store: Store, launcher: &str) -> Result<u8, Failure> {
@@ -113,12 +111,12 @@ impl Limits {
     }
 
     /// Waits until the command has to be killed, after it got SIGTERM.
-    async fn time_to_kill(&self, watch: &Watch, loss: Option<LossReason>) {
+    async fn time_to_kill(&self, held: &Held, loss: Option<LossReason>) {
         match loss {
             None => {
                 tokio::select! {
                     () = sleep(self.grace) => {}
-                    () = watch.expires_within(self.margin) => {}
+                    _ = held.expires_within(self.margin) => {}
                 }
             }
             // Another client may hold the lock by now.
@@ -142,25 +140,35 @@ impl Supervisor {
             Ok(backend) => backend?,
             Err(exit) => return Ok(exit.code()),
         };
-        let locks = self.options.acquire.locks(backend, &self.options.program_name(), self.launcher.as_raw() as u32);
-        let outcome = self.run_under_lock(&locks).await;
-        if let Err(error) = locks.shutdown_within(CLOSE_LIMIT).await {
+        let client = self.options.acquire.client(backend, &self.options.program_name(), self.launcher.as_raw() as u32);
+        let outcome = self.run_under_lock(&client).await;
+        if let Err(error) = client.locks.shutdown_within(CLOSE_LIMIT).await {
             tracing::debug!(%error, "the connection was not closed cleanly");
         }
         outcome
     }
 
-    async fn run_under_lock(&mut self, locks: &Locks) -> Result<u8, Failure> {
-        let (acquire, key) = (self.options.acquire.clone(), self.options.key.clone());
+    async fn run_under_lock(&mut self, client: &Client) -> Result<u8, Failure> {
+        let (acquire, key, keys) = (self.options.acquire.clone(), self.options.key.clone(), self.options.keys());
+        let record = self.options.once.record(&client.locks, &key)?;
         let mut is_repeated = false;
         loop {
             if is_repeated && let Err(exit) = self.until_ended(sleep(PAUSE)).await {
                 return Ok(exit.code());
             }
-            let guard = match self.until_ended(acquire.acquire(locks, &key)).await {
-                Ok(Ok(guard)) => guard,
+            let acquired = async {
+                let acquiring = async { acquire.acquire(client, &keys).await.map(Held) };
+                match &record {
+                    Some(record) => record.admit(acquiring).await,
+                    None => acquiring.await,
+                }
+            };
+            let held = match self.until_ended(acquired).await {
+                Ok(Ok(held)) => held,
                 // A group needs a leader after an outage, too.
-                Ok(Err(failure)) if self.options.restart && failure.code == failure::UNAVAILABLE => {
+                Ok(Err(failure))
+                    if self.options.restart && matches!(failure.code, failure::UNAVAILABLE | failure::LOST) =>
+                {
                     tracing::warn!("{failure}; trying again");
                     is_repeated = true;
                     continue;
@@ -169,8 +177,14 @@ impl Supervisor {
                 Err(exit) => return Ok(exit.code()),
             };
             let since = Moment::now();
-            match self.run_command(&guard).await? {
-                Outcome::Ended(exit) => return Ok(self.finish(locks, guard, since, exit).await),
+            match self.run_command(&held).await? {
+                Outcome::Ended(exit) => {
+                    if let (Some(record), Exit::Code(0)) = (&record, exit) {
+                        // This takes a few seconds at most, so a signal can wait.
+                        record.succeeded(&held).await;
+                    }
+                    return Ok(self.finish(&client.locks, held, since, exit).await);
+                }
                 // Not beside processes that could not be stopped.
                 Outcome::Lost if self.options.restart && descendants::ids().is_empty() => {
                     if let Some(signal) = self.end_requested {
@@ -214,20 +228,13 @@ impl Supervisor {
         }
     }
 
-    async fn run_command(&mut self, guard: &LockGuard) -> Result<Outcome, Failure> {
-        if !guard.is_held() {
+    async fn run_command(&mut self, held: &Held) -> Result<Outcome, Failure> {
+        if let Some(guard) = held.lost() {
             tracing::error!("the lock `{}` was lost before the command could start", guard.key());
             return Ok(Outcome::Lost);
         }
-        let deadline = SystemTime::now() + guard.remaining();
-        let deadline = deadline.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let mut variables = vec![
-            ("HASP_STORE", self.store.url_for_command()),
-            ("HASP_KEY", self.options.key.as_str().to_owned()),
-            ("HASP_DEADLINE_UNIX_MS", deadline.to_string()),
-            enclosing::variable(guard),
-        ];
-        variables.extend(guard.fencing_token().map(|token| (FENCING_TOKEN, token.value().to_string())));
+        let mut variables = held.variables(&self.options.keys());
+        variables.push(("HASP_STORE", self.store.url_for_command()));
         let command = StartedCommand::start(&self.options, &variables, self.job)
             .map_err(|error| Failure::of_system("cannot start the command", &error))?;
         let mut prepared = self.events.watch_children();
@@ -238,13 +245,12 @@ impl Supervisor {
             descendants::kill_all();
             return Err(Failure::of_system("cannot watch the command", &error));
         }
-        Ok(self.supervise(guard, command).await)
+        Ok(self.supervise(held, command).await)
     }
 
-    /// Waits for the end of the command, and stops it when the lock is about to be lost.
-    async fn supervise(&mut self, guard: &LockGuard, command: StartedCommand) -> Outcome {
-        let (watch, since) = (guard.watch(), Moment::now());
-        let limits = Limits::new(granted_ttl(guard, self.options.acquire.max_hold), self.options.grace);
+    /// Waits for the end of the command, and stops it when a lock is about to be lost.
+    async fn supervise(&mut self, held: &Held, command: StartedCommand) -> Outcome {
+        let limits = Limits::new(held.ttl(self.options.acquire.max_hold), self.options.grace);
         let notice = if self.options.on_lost == OnLost::Warn { Duration::ZERO } else { limits.grace };
         let mut is_lost = false;
         loop {
@@ -266,10 +272,10 @@ impl Supervisor {
                     }
                     event => self.pass_on(event, command),
                 },
-                () = watch.expires_within(notice), if !is_lost => {
+                guard = held.expires_within(notice), if !is_lost => {
                     is_lost = true;
-                    let loss = if watch.is_held() { None } else { Some(watch.lost().await) };
-                    let (key, reason) = (guard.key(), self.reason(loss, since, &watch));
+                    let loss = if guard.is_held() { None } else { Some(guard.lost().await) };
+                    let (key, reason) = (guard.key(), self.reason(loss, guard));
                     if self.options.on_lost == OnLost::Warn {
                         tracing::error!("the lock `{key}` is lost: {reason}; the command runs on without it");
                         continue;
@@ -280,7 +286,7 @@ impl Supervisor {
                     tokio::select! {
                         biased;
                         () = self.all_ended(command) => return Outcome::Lost,
-                        () = limits.time_to_kill(&watch, loss) => {}
+                        () = limits.time_to_kill(held, loss) => {}
                     }
                     self.kill(command).await;
                     return Outcome::Lost;
@@ -304,16 +310,15 @@ impl Supervisor {
     }
 
     /// Explains why the command has to stop. `loss` is `None` if the lock is still held.
-    fn reason(&self, loss: Option<LossReason>, since: Moment, watch: &Watch) -> String {
-        let (held, rest) = (Moment::now().saturating_duration_since(since), watch.remaining());
+    fn reason(&self, loss: Option<LossReason>, guard: &LockGuard) -> String {
+        let (held, rest) = (Moment::now().saturating_duration_since(guard.grant().sent_at), guard.remaining());
+        let error = guard.watch().renewal_error();
         match (loss, self.options.acquire.max_hold) {
             (Some(LossReason::MaxHold), Some(limit)) => format!("--max-hold {} is over", format_duration(limit)),
-            (None, Some(limit)) if limit <= held + rest + KILL_MARGIN => {
+            (None, Some(limit)) if error.is_none() && limit <= held + rest + KILL_MARGIN => {
                 format!("--max-hold {} is almost over", format_duration(limit))
             }
-            (None, _) => watch
-                .renewal_error()
-                .map_or_else(|| "the store does not renew it".to_owned(), |error| error.to_string()),
+            (None, _) => error.map_or_else(|| "the store does not renew it".to_owned(), |error| error.to_string()),
             (Some(reason), _) => reason.to_string(),
         }
     }
@@ -403,34 +408,18 @@ impl Supervisor {
         let _ = kill(self.launcher, signal);
     }
 
-    /// Releases the lock after the command has ended by itself, or leaves it held for the rest of `--min-hold`.
-    async fn finish(&mut self, locks: &Locks, guard: LockGuard, since: Moment, exit: Exit) -> u8 {
-        let (key, deadline) = (guard.key().clone(), guard.deadline());
-        let held = Moment::now().saturating_duration_since(since);
-        let rest = self.options.min_hold.unwrap_or_default().saturating_sub(held);
+    /// Releases the locks after the command has ended by itself, or leaves them held for the rest of `--min-hold`.
+    async fn finish(&mut self, locks: &Locks, held: Held, since: Moment, exit: Exit) -> u8 {
+        let ran = Moment::now().saturating_duration_since(since);
+        let rest = self.options.min_hold.unwrap_or_default().saturating_sub(ran);
         let is_kept_here = !rest.is_zero() && !locks.backend().guarantees().outlives_client;
-        let released = if rest.is_zero() {
-            timeout(CLOSE_LIMIT, guard.release()).await.ok()
-        } else {
-            if is_kept_here {
-                let rest = duration::rounded(rest);
-                tracing::info!("keeping the lock for another {rest}: on this store it would end with this program");
-            }
-            match self.until_ended(guard.release_after(rest)).await {
-                Ok(released) => Some(released),
-                // The shutdown releases the lock.
-                Err(_signal) => return exit.code(),
-            }
-        };
-        match released {
-            Some(Ok(Release::NotHeld)) if !is_kept_here && !deadline.remaining().is_zero() => {
-                tracing::error!("the lock `{key}` was lost while the command ran: the store did not have it any more");
-                return failure::LOST;
-            }
-            Some(Err(error)) => tracing::warn!("{error}; the lock `{key}` is free when its lease ends"),
-            None => tracing::warn!("the store does not answer; the lock `{key}` is free when its lease ends"),
-            Some(Ok(_)) => {}
+        if is_kept_here {
+            let rest = duration::rounded(rest);
+            tracing::info!("keeping the lock for another {rest}: on this store it would end with this program");
         }
-        exit.code()
+        let released = held.release(rest, is_kept_here);
+        // After a signal, the shutdown releases the locks.
+        let was_held = if rest.is_zero() { released.await } else { self.until_ended(released).await.unwrap_or(true) };
+        if was_held { exit.code() } else { failure::LOST }
     }
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
 
+mod also;
 mod certificates;
 mod command_line;
 mod doctor;
@@ -16,6 +17,7 @@ mod local;
 mod loss;
 mod messages;
 mod nested;
+mod once;
 mod postgres;
 mod program;
 mod run;

@@ -1,0 +1,86 @@
+//! The locks under which the command runs: what it learns of them, when they end, and their release.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use lock_core::{LockGuard, LockKey, LockSetGuard, Release};
+use tokio::time::timeout;
+
+use super::command::{FENCING_TOKEN, FENCING_TOKENS};
+use crate::acquire::granted_ttl;
+use crate::enclosing;
+
+/// How long the program waits at its end for a store that does not answer.
+pub(super) const CLOSE_LIMIT: Duration = Duration::from_secs(2);
+
+/// The lock of the key, and those of `--also`.
+pub(super) struct Held(pub(super) LockSetGuard);
+
+impl Held {
+    pub(super) fn check(&self) -> lock_core::Result<()> {
+        self.0.check()
+    }
+
+    /// A lock that is lost, if there is one.
+    pub(super) fn lost(&self) -> Option<&LockGuard> {
+        self.0.guards().iter().find(|guard| !guard.is_held())
+    }
+
+    /// The variables that describe the locks to the command. `keys` are in the order of the command line.
+    pub(super) fn variables(&self, keys: &[LockKey]) -> Vec<(&'static str, String)> {
+        let remaining = self.0.guards().iter().map(LockGuard::remaining).min().unwrap_or_default();
+        let deadline = (SystemTime::now() + remaining).duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let mut variables = vec![
+            ("HASP_KEY", keys[0].to_string()),
+            ("HASP_DEADLINE_UNIX_MS", deadline.to_string()),
+            enclosing::variable(self.0.guards()),
+        ];
+        let token = |key| Some(self.0.guard(key)?.fencing_token()?.value().to_string());
+        if let Some(tokens) = keys.iter().map(token).collect::<Option<Vec<_>>>() {
+            variables.extend([(FENCING_TOKEN, tokens[0].clone()), (FENCING_TOKENS, tokens.join(" "))]);
+        }
+        variables
+    }
+
+    /// The shortest ttl that the store has granted.
+    pub(super) fn ttl(&self, max_hold: Option<Duration>) -> Duration {
+        self.0.guards().iter().map(|guard| granted_ttl(guard, max_hold)).min().unwrap_or_default()
+    }
+
+    /// Waits until a lock has at most `margin` left, and returns it. A lost one comes first, because it is more urgent.
+    pub(super) async fn expires_within(&self, margin: Duration) -> &LockGuard {
+        let ends = self.0.guards().iter().map(async |guard| {
+            guard.watch().expires_within(margin).await;
+            guard
+        });
+        let first = ends.collect::<FuturesUnordered<_>>().next().await.expect("a set is never empty");
+        self.lost().unwrap_or(first)
+    }
+
+    /// Releases the locks after `delay`. Returns false if the store had lost one while the command ran. It cannot tell
+    /// that if the locks are `kept_here` for the delay, because it may have lost them later.
+    pub(super) async fn release(self, delay: Duration, kept_here: bool) -> bool {
+        let releases = self.0.into_guards().into_iter().map(async |guard| {
+            let (key, deadline) = (guard.key().clone(), guard.deadline());
+            let released = match delay {
+                Duration::ZERO => timeout(CLOSE_LIMIT, guard.release()).await.ok(),
+                _ => Some(guard.release_after(delay).await),
+            };
+            match released {
+                Some(Ok(Release::NotHeld)) if !kept_here && !deadline.remaining().is_zero() => {
+                    tracing::error!(
+                        "the lock `{key}` was lost while the command ran: the store did not have it any more"
+                    );
+                    return false;
+                }
+                Some(Err(error)) => tracing::warn!("{error}; the lock `{key}` is free when its lease ends"),
+                None => tracing::warn!("the store does not answer; the lock `{key}` is free when its lease ends"),
+                Some(Ok(_)) => {}
+            }
+            true
+        });
+        !join_all(releases).await.contains(&false)
+    }
+}
