@@ -1,14 +1,17 @@
 //! How does one process of a group lead, and another one take over?
 //!
 //! Every process calls `elect`. The one that gets the lock leads, and the others wait. A leader that loses the lock has
-//! its work cancelled, and stands again. An outage of the store ends no election, but `shutdown` does.
+//! its work cancelled, and stands again. An outage of the store ends no election.
+//!
+//! To stop a process, drop the election first, and call `shutdown` afterwards. Then the work has stopped before the
+//! next leader starts.
 
 use std::time::Duration;
 
-use lock_core::{ErrorKind, FencingToken, Lease, LockGuard, Locks, Options, Result};
+use lock_core::{FencingToken, Lease, LockGuard, Locks, Options, Result};
 use lock_redis::Token;
 use lock_testkit::RedisServer;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
 struct Member {
@@ -19,11 +22,13 @@ struct Member {
 }
 
 impl Member {
-    async fn lead_or_stand_by(&self) -> Result<()> {
-        match self.locks.lock("billing-leader")?.elect(async |guard| self.lead(guard).await).await {
-            Err(error) if error.kind() == ErrorKind::ShutDown => Ok(()),
-            ended => ended,
-        }
+    async fn lead_or_stand_by(&self, sigterm: oneshot::Receiver<()>) -> Result<()> {
+        let leadership = self.locks.lock("billing-leader")?;
+        let ended = tokio::select! {
+            ended = leadership.elect(async |guard| self.lead(guard).await) => ended,
+            _ = sigterm => Ok(()),
+        };
+        ended.and(self.locks.shutdown().await)
     }
 
     async fn lead(&self, guard: &LockGuard) {
@@ -41,9 +46,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for name in ["first process", "second process"] {
         let options = Options::new().with_lease(Lease::renewed(Duration::from_millis(500)));
         let locks = Locks::with_options(Token::connect(&redis.url()).await?, options);
-        let member = Member { name, locks: locks.clone(), leader: sender.clone() };
+        let member = Member { name, locks, leader: sender.clone() };
         println!("{name}: starts, and stands by");
-        members.push((name, locks, tokio::spawn(async move { member.lead_or_stand_by().await })));
+        let (stop, sigterm) = oneshot::channel();
+        members.push((name, stop, tokio::spawn(async move { member.lead_or_stand_by(sigterm).await })));
     }
     let (_, before) = *leader.wait_for(|(_, token)| token.is_some()).await?;
 
@@ -57,9 +63,9 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // An update replaces one process after the other, here the leader first. Its lock is free at once.
     members.sort_by_key(|(name, ..)| *name != leads);
-    for (name, locks, ended) in members {
+    for (name, stop, ended) in members {
         println!("{name}: shuts down");
-        locks.shutdown().await?;
+        drop(stop);
         ended.await??;
         leader.wait_for(|(next, _)| *next != leads).await?;
     }

@@ -215,7 +215,11 @@ impl Lock {
     ///
     /// Every candidate calls it with the same key. If the leader loses the lock, `body` is dropped at its next `await`.
     /// After a pause of about a second, the process stands again with a new clone of `body`. It waits out an outage of
-    /// any length, and logs it once. The leader resigns when `body` returns or the future is dropped.
+    /// any length, and logs it once. The leader resigns when `body` returns or the future is dropped. If that
+    /// release shows that the lock was lost before, it stands again instead.
+    ///
+    /// **To stop a candidate, drop this future before [`Locks::shutdown`](crate::Locks::shutdown).** A shutdown frees
+    /// the lock at once, so the next leader could start before `body` has reached its next `await`.
     ///
     /// Keep state that outlives a term in a borrowed mutex or atomic. Give other tasks a [`watch`](LockGuard::watch).
     /// [`inspect`](crate::backend::Backend::inspect) names the leader, if the candidates have

@@ -71,8 +71,8 @@ impl Locks {
         Ok(Lock::new(&self.handle, LockKey::new(name)?))
     }
 
-    /// Returns a set of locks that are acquired together, without a deadlock. No I/O. Their order does not matter, and a
-    /// key that appears twice counts once.
+    /// Returns a set of locks that are acquired together, without a deadlock. No I/O. Their order does not matter, and
+    /// a key that appears twice counts once.
     ///
     /// # Errors
     ///
@@ -122,7 +122,8 @@ impl Locks {
     /// released, and closes the backend.
     ///
     /// Call it before `main` returns. Otherwise the locks of the last guards may stay in the store until their leases
-    /// expire.
+    /// expire. Stop the guarded work first: the locks are released at once, and work on another thread notices that
+    /// only at its next `await` or check.
     ///
     /// It waits as long as the store keeps answering. It gives up if no answer arrives for twice the backend's request
     /// limit ([`Guarantees::request_limit`](crate::backend::Guarantees::request_limit)), but not before one second

@@ -98,12 +98,14 @@ impl Once {
     /// that must happen and may be repeated, such as rebuilding an index.
     ///
     /// The other machines wait for the lock, so one of them takes over after a failure or a crash. If the record cannot
-    /// be written, the result is still [`Run::Done`]: a warning is logged, and the job may run again.
+    /// be written, the result is still [`Run::Done`]: a warning is logged, and the job may run again. Calls
+    /// with the same [owner](Lock::with_owner) do not wait for each other.
     ///
     /// # Errors
     ///
     /// As for [`is_recorded`](Once::is_recorded) and [`Lock::run`], which cancels `body` if the lock is lost. Call it
-    /// again after `Unavailable` or `Lost`, unless you can rely on another machine.
+    /// again after `Unavailable` or `Lost`, unless you can rely on another machine. That call skips the run if
+    /// `body` had succeeded and was recorded before the loss was noticed.
     ///
     /// # Panics
     ///

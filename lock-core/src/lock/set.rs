@@ -1,7 +1,7 @@
 //! Several locks at once. All clients acquire them in the order of their keys, so they never wait in a circle.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -20,7 +20,7 @@ use crate::{Error, ErrorKind, LockGuard, LossReason, Moment, Release, Result, Wa
 /// should use [`acquire_within`](LockSet::acquire_within).
 ///
 /// While a set waits for one lock, it holds those before it. Each lease counts from its own grant, so a wait uses up a
-/// fixed lease and [`max_hold`](crate::Options::max_hold).
+/// fixed lease and [`max_hold`](crate::Options::max_hold). If it has used more than half of one, the set starts again.
 #[derive(Clone, Debug)]
 #[must_use = "this does not acquire the locks; call `acquire`, `acquire_within`, `try_acquire` or `run`"]
 pub struct LockSet {
@@ -131,17 +131,24 @@ impl LockSet {
     async fn wait(&self, limit: Option<Limit>) -> Result<LockSetGuard> {
         let mut backoff = Backoff::of_outage();
         loop {
+            let first_grant = &OnceLock::new();
             let next = |lock| async move {
-                match limit {
-                    Some(limit) => self.acquire_by(lock, limit).await.map(Some),
-                    None => lock.acquire().await.map(Some),
-                }
+                let guard = match limit {
+                    Some(limit) => self.acquire_by(lock, limit).await?,
+                    None => lock.acquire().await?,
+                };
+                first_grant.get_or_init(Moment::now);
+                Ok(Some(guard))
             };
             match self.acquire_each(next).await {
+                // The work would be cut short by the time that the set has waited.
+                Ok(Some(held)) if first_grant.get().is_some_and(|at| self.is_half_used(*at)) => {
+                    drop(held.finish().await)
+                }
                 Err(error) if error.kind() == ErrorKind::Lost => {}
                 held => return Ok(held?.expect("a wait ends with a guard or an error")),
             }
-            // The first attempt after a loss does not wait. If it loses a lock too, contention is not the cause, and
+            // The next attempt does not wait. If it loses a lock too, contention is not the cause, and
             // the set would start again for ever.
             let attempt = async {
                 sleep_until(Moment::now().saturating_add(backoff.pause())).await;
@@ -157,6 +164,15 @@ impl LockSet {
                 Ok(None) | Err(_) => {}
             }
         }
+    }
+
+    /// Whether a lock that was granted at `first_grant` may have less than half of its fixed lease or `max_hold` left.
+    fn is_half_used(&self, first_grant: Moment) -> bool {
+        let waited = Moment::now().saturating_duration_since(first_grant);
+        self.locks[..self.locks.len() - 1].iter().any(|lock| {
+            let fixed = Some(lock.lease.ttl()).filter(|_| !lock.lease.is_renewed());
+            fixed.into_iter().chain(lock.handle.driver.options.max_hold).any(|most| waited > most / 2)
+        })
     }
 
     /// Acquires one lock within what is left of the limit.

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::store::{Step, Store};
 use super::{TTL, locks, ms, pass, since};
-use crate::{ErrorKind, Lease, LockGuard, LockSet, Locks, LossReason, Moment, Owner, Release, Result, Watch};
+use crate::{ErrorKind, Lease, LockGuard, LockSet, Locks, LossReason, Moment, Options, Owner, Release, Result, Watch};
 
 pub(super) fn set(locks: &Locks, keys: &[&str]) -> LockSet {
     locks.all(keys.iter().map(|key| locks.lock(key).unwrap())).unwrap()
@@ -225,6 +225,20 @@ async fn a_fixed_lease_outwaits_a_holder_but_not_a_store_that_is_too_slow_for_it
     store.always("try_acquire", Step::Slow(ms(20), ms(20)));
     let error = timeout(TTL * 9, set.acquire()).await.expect("it does not start again for ever").unwrap_err();
     assert!(error.kind() == ErrorKind::Lost && error.to_string().contains("longer lease"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_leaves_at_least_half_of_a_fixed_lease_and_of_max_hold() {
+    let lease = |lease| Options::new().with_lease(lease);
+    for options in [lease(Lease::fixed(TTL)), lease(Lease::renewed(TTL * 9)).with_max_hold(TTL)] {
+        for wait in [100, 450, 550, 950, 1_900] {
+            let store = Store::new();
+            store.seize("b", ms(wait));
+            let held = set(&Locks::with_options(store.clone(), options.clone()), &["a", "b"]).acquire().await.unwrap();
+            assert!(held.guards().iter().all(|guard| guard.remaining() > ms(480)), "{wait}: {held:?}");
+            assert_eq!(store.calls("try_acquire").is_empty(), wait < 500);
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
