@@ -106,7 +106,7 @@ impl AcquireOptions {
                 let message = if waits { format!("`{key}` was not free in time") } else { nested(key) };
                 Err(Failure::new(NOT_OBTAINED, message))
             }
-            Some(key) => Err(self.not_obtained(backend, key).await),
+            Some(key) => Err(self.not_obtained(backend, key, set.locks().len()).await),
             None => Err(error.into()),
         }
     }
@@ -115,18 +115,25 @@ impl AcquireOptions {
     pub(crate) fn with_conflict_code(&self, outcome: Result<u8, Failure>) -> Result<u8, Failure> {
         match (outcome, self.conflict_exit_code) {
             (Err(failure), Some(code)) if failure.code == NOT_OBTAINED => {
-                tracing::info!("{failure}");
+                if !failure.message.is_empty() {
+                    tracing::info!("{failure}");
+                }
                 Ok(code)
             }
             (outcome, _) => outcome,
         }
     }
 
-    async fn not_obtained(&self, backend: &Arc<dyn Backend>, key: &LockKey) -> Failure {
+    async fn not_obtained(&self, backend: &Arc<dyn Backend>, key: &LockKey, count: usize) -> Failure {
         // An unknown holder is not worth another error.
         let holder = backend.inspect(key).await.ok().filter(|found| found.held).map(|found| holder::name(&found));
+        let is_known = holder.is_some();
         let holder = holder.unwrap_or_else(|| "another client".to_owned());
         let message = match self.wait.or(self.timeout).filter(|wait| !wait.is_zero()) {
+            // Many free keys take time, too.
+            Some(wait) if count > 1 && !is_known => {
+                format!("the {count} locks were not obtained within {}; use a longer --wait", format_duration(wait))
+            }
             Some(wait) => {
                 format!("`{key}` was not free within {}, held by {holder}; use a longer --wait", format_duration(wait))
             }

@@ -59,7 +59,7 @@ Environment of the command:
   HASP_KEY               the name of the lock
   HASP_FENCING_TOKEN     a number that grows with each holder, so that a resource can
                          refuse the late writes of an earlier one
-  HASP_FENCING_TOKENS    the tokens of the key and of each --also, with spaces between
+  HASP_FENCING_TOKENS    that token, and then one for each --also, with spaces between
   HASP_DEADLINE_UNIX_MS  when the lock ends if it is never renewed, in Unix milliseconds
   HASP_STORE             the store, without its password
 
@@ -84,7 +84,8 @@ pub(crate) struct Options {
     /// The name of the lock: all commands with the same key exclude each other.
     #[arg(value_parser = key::parse)]
     key: LockKey,
-    /// Also hold this lock; may be repeated. The order of the keys does not matter, and cannot cause a deadlock.
+    /// Also hold this lock; may be repeated. No order of the keys can cause a deadlock. The record of a run belongs to
+    /// the first key alone.
     #[arg(long, value_name = "KEY", value_parser = key::parse)]
     also: Vec<LockKey>,
     #[command(flatten)]

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use humantime::format_duration;
 use lock_core::{LockKey, Locks, Moment, Once};
+use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
 use super::held::Held;
@@ -26,8 +27,9 @@ pub(super) struct OnceOptions {
     #[arg(long, value_name = "ID", value_parser = parse_id, group = "once")]
     #[arg(requires = "keep", conflicts_with = "restart")]
     at_least_once: Option<String>,
-    /// How long the store keeps the record of a run: well beyond the latest start on any machine.
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse_limit, requires = "once")]
+    /// How long the store keeps the record of a run: well beyond the latest start on any machine, and its wait for
+    /// the lock.
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_ttl, requires = "once")]
     keep: Option<Duration>,
 }
 
@@ -48,7 +50,8 @@ impl OnceOptions {
     pub(super) fn record(&self, locks: &Locks, key: &LockKey) -> Result<Option<Record>, Failure> {
         let Some((id, keep)) = self.id().zip(self.keep) else { return Ok(None) };
         let once = locks.lock(key)?.once(id, keep)?;
-        Ok(Some(Record { once, run: format!("the run `{id}` of `{key}`"), keep, is_first: self.records_first() }))
+        let (run, latest_start) = (format!("the run `{id}` of `{key}`"), Moment::now().saturating_add(keep));
+        Ok(Some(Record { once, run, keep, latest_start, is_first: self.records_first() }))
     }
 
     fn id(&self) -> Option<&str> {
@@ -60,7 +63,10 @@ fn parse_id(text: &str) -> Result<String, String> {
     if text.trim().is_empty() {
         return Err("the id is empty; write the time for which the run is scheduled, such as 2026-12-01".to_owned());
     }
-    Ok(input::without_line_end(text).to_owned())
+    match input::without_line_end(text) {
+        id if id.contains(char::is_control) => Err("the id contains a control character; remove it".to_owned()),
+        id => Ok(id.to_owned()),
+    }
 }
 
 /// The record of this run.
@@ -69,49 +75,59 @@ pub(super) struct Record {
     /// The run, in words.
     run: String,
     keep: Duration,
+    /// The end of `--at-most-once`. Later, the record of a machine that began at the same time may have come and gone.
+    latest_start: Moment,
     /// Whether it is written before the command.
     is_first: bool,
 }
 
 impl Record {
-    /// Returns the locks from `acquiring` if the command may start, and fails with 75 if the run is skipped.
+    /// Returns the locks from `acquiring`, or fails with 75 if the run is skipped.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it writes no record.
+    pub(super) async fn admit(&self, acquiring: impl Future<Output = Result<Held, Failure>>) -> Result<Held, Failure> {
+        self.skip_if_recorded().await?;
+        if !self.is_first {
+            return acquiring.await;
+        }
+        tokio::select! {
+            biased;
+            () = sleep(self.latest_start.remaining()) => Err(self.too_late()),
+            held = acquiring => held,
+            skipped = self.recorded_by_another() => Err(skipped),
+        }
+    }
+
+    /// The last step before the command, under its locks. Fails with 75 if the run is skipped.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, `--at-most-once` may have recorded the run.
-    pub(super) async fn admit(&self, acquiring: impl Future<Output = Result<Held, Failure>>) -> Result<Held, Failure> {
-        let end = Moment::now().saturating_add(self.keep);
-        self.skip_if_recorded().await?;
+    pub(super) async fn begin(&self, held: &Held) -> Result<(), Failure> {
         if !self.is_first {
-            let held = acquiring.await?;
-            return self.skip_if_recorded().await.map(|()| held);
+            return self.skip_if_recorded().await;
         }
-        // After `keep`, the record of a machine that began at the same time may have come and gone.
-        let held = tokio::select! {
-            biased;
-            () = sleep(end.remaining()) => return Err(self.too_late()),
-            held = acquiring => held?,
-            skipped = self.recorded_by_another() => return Err(skipped),
-        };
-        match self.once.record().await? {
-            false => Err(self.skipped()),
-            true if end.remaining().is_zero() => Err(self.too_late()),
-            true => Ok(held),
-        }
+        let in_time = || if self.latest_start.remaining().is_zero() { Err(self.too_late()) } else { Ok(()) };
+        held.check()?;
+        in_time()?;
+        if self.once.record().await? { in_time() } else { Err(self.skipped()) }
     }
 
-    /// Records a command that has exited with 0, unless that was done before it started.
-    pub(super) async fn succeeded(&self, held: &Held) {
-        if self.is_first {
-            return;
-        }
-        let recorded = async {
-            held.check()?;
-            self.once.record().await
+    /// Records a command that has exited with 0, unless that was done before it started. One that `signal` has asked to
+    /// stop may exit with 0 before its work is done.
+    pub(super) async fn succeeded(&self, held: &Held, signal: Option<Signal>) {
+        let cause = match (signal, held.check()) {
+            _ if self.is_first => return,
+            (Some(signal), _) => format!("the command got {signal}"),
+            (None, Err(lost)) => lost.to_string(),
+            (None, Ok(())) => match self.once.record().await {
+                Ok(_) => return,
+                Err(error) => error.to_string(),
+            },
         };
-        if let Err(error) = recorded.await {
-            tracing::warn!("{} is done, but not recorded, so it may run again: {error}", self.run);
-        }
+        tracing::warn!("{} has ended, but is not recorded, so it may run again: {cause}", self.run);
     }
 
     async fn skip_if_recorded(&self) -> Result<(), Failure> {
@@ -130,14 +146,18 @@ impl Record {
     }
 
     fn skipped(&self) -> Failure {
-        let record = self.once.record_key();
-        let message = format!("skipping {}, which is recorded already; to repeat it, unlock `{record}`", self.run);
-        Failure::new(NOT_OBTAINED, message)
+        let (run, record) = (&self.run, self.once.record_key());
+        let advice = format!("to repeat it, use `hasp unlock --force` with the key `{record}`");
+        Failure::new(NOT_OBTAINED, format!("skipping {run}, which is recorded already; {advice}"))
     }
 
+    /// Perhaps no machine has this run, so even `--quiet` reports it.
     fn too_late(&self) -> Failure {
         let (run, keep) = (&self.run, format_duration(self.keep));
-        let message = format!("skipping {run}, because it could not start within --keep {keep}; use a longer --keep");
-        Failure::new(NOT_OBTAINED, message)
+        tracing::error!(
+            "skipping {run}, because it could not start within --keep {keep}; see what holds the lock with `hasp \
+             status`, or use a longer --keep"
+        );
+        Failure::silent(NOT_OBTAINED)
     }
 }

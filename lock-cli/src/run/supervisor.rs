@@ -176,12 +176,19 @@ impl Supervisor {
                 Ok(Err(failure)) => return Err(failure),
                 Err(exit) => return Ok(exit.code()),
             };
+            // A step of its own, which a suspended job does not reach.
+            if let Some(record) = &record {
+                match self.until_ended(record.begin(&held)).await {
+                    Ok(begun) => begun?,
+                    Err(exit) => return Ok(exit.code()),
+                }
+            }
             let since = Moment::now();
             match self.run_command(&held).await? {
                 Outcome::Ended(exit) => {
                     if let (Some(record), Exit::Code(0)) = (&record, exit) {
                         // This takes a few seconds at most, so a signal can wait.
-                        record.succeeded(&held).await;
+                        record.succeeded(&held, self.end_requested).await;
                     }
                     return Ok(self.finish(&client.locks, held, since, exit).await);
                 }

@@ -13,7 +13,7 @@ fn waiting_for_the_lock_of_an_enclosing_run_is_reported() {
         let store = format!("{}?strategy={strategy}", server.url());
         // Another spelling of the store, and another lock in between.
         let same = store.replace("redis:", "valkey:");
-        let nested = format!("run job -- {HASP} run other -- {HASP} run -q --store {same} job -- true");
+        let nested = format!("run job -- {HASP} run {strategy} -- {HASP} run -q --store {same} job -- true");
         let waiting = Running::start(&mut hasp(&store, &nested));
         waiting.wait_for_message(OWN);
         drop(waiting);

@@ -3,12 +3,14 @@
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
+use lock_testkit::support::block_until;
 use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder, ZooKeeperEnsemble};
 use nix::sys::signal::Signal;
 
-use crate::program::{Running, hasp, outcome, run};
+use crate::program::{Running, hasp, outcome, run, status};
 
 const MODES: [&str; 2] = ["--at-most-once", "--at-least-once"];
 
@@ -16,10 +18,11 @@ fn is_recorded(store: &str, id: &str) -> bool {
     run(store, &format!("status --exit-code job#hasp-once:{id}")).code == 0
 }
 
-/// Starts a command that prints a line, and then exits with the code that it reads.
+/// Starts a command that prints a line, and then exits with the code that it reads, or with 0 after SIGTERM.
 fn started(store: &str, options: &str) -> Running {
     let mut command = hasp(store, &format!("run {options} --keep 10m job -c"));
-    let mut running = Running::start(command.arg("echo started; read code; exit $code").stdin(Stdio::piped()));
+    let mut running =
+        Running::start(command.arg("trap 'exit 0' TERM; echo started; read code; exit $code").stdin(Stdio::piped()));
     assert_eq!(running.line(), "started", "{}", running.messages());
     running
 }
@@ -74,10 +77,10 @@ fn at_most_once_repeats_no_command_that_has_failed_or_was_killed() {
 }
 
 #[test]
-fn a_waiter_repeats_a_command_that_has_failed_was_killed_or_has_lost_its_lock() {
+fn a_waiter_repeats_a_command_that_has_failed_was_stopped_or_has_lost_its_lock() {
     let server = RedisServer::start().unwrap();
     let store = server.url();
-    for fault in ["fails", "killed", "lost"] {
+    for fault in ["fails", "terminated", "killed", "lost"] {
         let options = format!("--ttl 6s --at-least-once {fault}");
         let mut first = started(&store, &options);
         let input = first.take_input();
@@ -86,6 +89,7 @@ fn a_waiter_repeats_a_command_that_has_failed_was_killed_or_has_lost_its_lock() 
         assert!(!is_recorded(&store, fault));
         match fault {
             "fails" => writeln!(&input, "3").unwrap(),
+            "terminated" => first.signal(Signal::SIGTERM),
             "killed" => first.signal(Signal::SIGKILL),
             _ => assert_eq!(run(&store, "unlock --force --yes job").code, 0),
         }
@@ -105,7 +109,7 @@ fn with_at_most_once_a_waiter_skips_when_the_record_appears_or_could_have_ended(
     let ended = waiter.end();
     assert!(ended.code == 75 && ended.messages.contains("recorded already"), "{ended:?}");
 
-    let ended = run(&store, "run --at-most-once 2 --keep 500ms job -- echo ran");
+    let ended = run(&store, "run --quiet --at-most-once 2 --keep 500ms job -- echo ran");
     assert!(ended.code == 75 && ended.messages.contains("could not start within --keep 500ms"), "{ended:?}");
 }
 
@@ -132,13 +136,31 @@ fn a_run_that_does_not_get_its_locks_or_cannot_start_is_not_used_up() {
 }
 
 #[test]
+fn a_suspended_waiter_does_not_use_up_the_run() {
+    let server = RedisServer::start().unwrap();
+    let store = server.url();
+    let (holder, input) = Running::hold(&store, "job");
+    // The kernel does not suspend a process group without a parent in its session.
+    let waiter = Running::start(hasp(&store, "run --at-most-once 1 --keep 10m job -- echo ran").process_group(0));
+    waiter.wait_for_message("waiting for `job`");
+    waiter.signal(Signal::SIGTSTP);
+    let state = format!("/proc/{}/status", waiter.pid());
+    block_until("it is suspended", || fs::read_to_string(&state).unwrap().contains("T (stopped)"));
+    drop(input);
+    holder.end();
+    block_until("it has the lock", || status(&store, "job")["held"] == true);
+    drop(waiter);
+    assert_eq!(run(&store, "run --at-most-once 1 --keep 10m job -- echo ran").output, "ran\n");
+}
+
+#[test]
 fn a_success_that_cannot_be_recorded_is_a_success_with_a_warning() {
     let server = RedisServer::start().unwrap();
     let mut running = started(&server.url(), "--at-least-once 1");
     server.kill().unwrap();
     writeln!(running.take_input(), "0").unwrap();
     let ended = running.end();
-    assert!(ended.code == 0 && ended.messages.contains("is done, but not recorded"), "{ended:?}");
+    assert!(ended.code == 0 && ended.messages.contains("is not recorded"), "{ended:?}");
 }
 
 #[test]
@@ -150,6 +172,7 @@ fn what_cannot_work_is_refused_before_the_command() {
         (&redis, "MODE 1", "belong together"),
         (&redis, "--keep 1h", "belong together"),
         (&redis, "MODE= --keep 1h", "the id is empty"),
+        (&redis, "MODE a\x07b --keep 1h", "control character"),
         (&redis, "MODE 1 --keep 5", "the unit is missing"),
         (&redis, "MODE 1 --keep 1ms", "cannot be kept for 1ms"),
         (&redis, "MODE 1 --keep 2years", "365 days"),
