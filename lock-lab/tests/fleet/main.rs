@@ -1,0 +1,71 @@
+//! Sets, elections, single runs and blocking locks on real servers. Each worker process is this program, started with a
+//! role.
+
+mod blocking;
+mod cron;
+mod election;
+mod pace;
+mod records;
+mod sets;
+mod store;
+mod transfers;
+mod worker;
+
+use std::env;
+
+use libtest_mimic::{Arguments, Trial};
+use lock_stores::Failure;
+use lock_stores::kind::Kind;
+
+use self::cron::Method;
+use self::store::Servers;
+
+type Test = fn(&Servers) -> Result<(), Failure>;
+
+/// The strategies that are played with processes.
+const THREE: &[Kind] = &[Kind::Etcd, Kind::PostgresLease, Kind::Token];
+const WITH_RECORDS: &[Kind] =
+    &[Kind::Etcd, Kind::PostgresLease, Kind::Token, Kind::Reentrant, Kind::Fair, Kind::Redlock, Kind::Local];
+const WITHOUT_RECORDS: &[Kind] = &[Kind::ZooKeeper, Kind::PostgresAdvisory];
+
+fn main() {
+    let arguments: Vec<_> = env::args().collect();
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[1..] {
+        [transfers::ROLE, setup] => worker::play(setup, transfers::work),
+        [election::ROLE, setup] => worker::play(setup, election::stand),
+        [cron::ROLE, setup] => worker::play(setup, cron::work),
+        _ => {
+            let mut arguments = Arguments::from_args();
+            // The first six mostly wait for leases to end, so this leaves three threads for the others.
+            arguments.test_threads.get_or_insert(9);
+            blocking::count_panics();
+            libtest_mimic::run(&arguments, trials()).exit();
+        }
+    }
+}
+
+/// The longest come first, so that the others can run beside them.
+fn trials() -> Vec<Trial> {
+    let all = &[WITHOUT_RECORDS, WITH_RECORDS].concat();
+    let tests: [(&str, &[Kind], Test); 11] = [
+        ("five_candidates_replace_each_leader_in_time_and_never_lead_together", THREE, election::test),
+        ("at_least_once_misses_no_run_although_workers_die", THREE, |at| cron::test(at, Method::AtLeastOnce)),
+        ("transfers_with_keys_in_any_order_lose_nothing_and_never_stall", THREE, transfers::test),
+        ("at_most_once_repeats_no_run_although_workers_die", THREE, |at| cron::test(at, Method::AtMostOnce)),
+        ("the_largest_set_is_acquired_and_released", all, sets::largest),
+        ("a_set_beyond_the_connections_fails_and_holds_nothing", &[Kind::PostgresAdvisory], sets::too_large),
+        ("a_free_set_costs_one_request_for_each_key", &[Kind::Token, Kind::Reentrant, Kind::Fair], sets::requests),
+        ("one_of_five_simultaneous_clients_runs_and_its_record_outlives_it", WITH_RECORDS, records::race),
+        ("a_single_run_is_refused_before_its_body", WITHOUT_RECORDS, records::unsupported),
+        ("a_blocking_lock_is_renewed_while_its_thread_is_blocked", all, blocking::renewal),
+        ("dropping_the_last_blocking_handle_frees_the_lock", all, blocking::last_handle),
+    ];
+    let trial = |name: &str, kind, test: Test| {
+        Trial::test(format!("{name}::{}", store::strategy(kind).name()), move || Ok(test(&Servers::start(kind)?)?))
+    };
+    tests.into_iter().flat_map(|(name, kinds, test)| kinds.iter().map(move |kind| trial(name, *kind, test))).collect()
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime starts").block_on(future)
+}
