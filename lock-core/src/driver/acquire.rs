@@ -198,8 +198,10 @@ impl<'a> Acquisition<'a> {
                     }
                     Event::Closing => return Err(driver.closed_error("acquire")),
                     Event::LimitReached => {
-                        let cause = LimitCause::of(outage.as_ref(), waiting || self.entry().is_contended());
-                        return Err(limits.error(driver, &self.claim.key, cause));
+                        let outage = self.entry().outage();
+                        if let Some(cause) = limits.cause(outage.as_ref(), waiting || self.entry().is_contended()) {
+                            return Err(limits.error(driver, &self.claim.key, cause));
+                        }
                     }
                 },
             }
@@ -412,10 +414,10 @@ async fn wait_behind(driver: &Arc<Driver>, key: &LockKey, limits: Limits, mut wa
         tokio::select! {
             biased;
             () = limits.reached(outage.as_ref()) => {
-                let cause = LimitCause::of(outage.as_ref(), waiter.is_contended());
-                let error = limits.error(driver, key, cause);
-                // This waiter has not sent any request.
-                return Err(error.with_effect(Effect::None));
+                if let Some(cause) = limits.cause(waiter.outage().as_ref(), waiter.is_contended()) {
+                    // This waiter has not sent any request.
+                    return Err(limits.error(driver, key, cause).with_effect(Effect::None));
+                }
             }
             () = waiter.woken() => {}
             never = supervise_ahead(driver, waiter.ahead()) => match never {},

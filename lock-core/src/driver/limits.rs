@@ -25,16 +25,6 @@ pub(super) enum LimitCause<'a> {
     Outage(&'a Outage),
 }
 
-impl<'a> LimitCause<'a> {
-    pub(super) fn of(outage: Option<&'a Outage>, is_contended: bool) -> Self {
-        match outage {
-            _ if is_contended => Self::Contended,
-            Some(outage) => Self::Outage(outage),
-            None => Self::Unanswered,
-        }
-    }
-}
-
 impl Limits {
     pub(super) fn new(driver: &Driver, within: Option<Duration>) -> Self {
         Self {
@@ -50,12 +40,29 @@ impl Limits {
 
     /// Waits until a limit is reached.
     pub(super) async fn reached(self, outage: Option<&Outage>) {
-        let outage_limit = self.outage_limit.and_then(|outage_limit| outage?.since.checked_add(outage_limit));
-        let own = self.own.map(|(moment, _)| moment);
-        match own.or(outage_limit) {
+        match self.own.map(|(moment, _)| moment).or_else(|| self.end_of(outage?)) {
             Some(moment) => sleep_until(moment).await,
             None => std::future::pending().await,
         }
+    }
+
+    /// Returns why the wait ends after [`reached`](Self::reached), given what is known by now. It is `None` if the
+    /// caller has no limit of its own, and the store has answered meanwhile.
+    pub(super) fn cause(self, outage: Option<&Outage>, is_contended: bool) -> Option<LimitCause<'_>> {
+        if self.own.is_none() {
+            return outage
+                .filter(|outage| self.end_of(outage).is_some_and(|end| end <= Moment::now()))
+                .map(LimitCause::Outage);
+        }
+        Some(match outage {
+            _ if is_contended => LimitCause::Contended,
+            Some(outage) => LimitCause::Outage(outage),
+            None => LimitCause::Unanswered,
+        })
+    }
+
+    fn end_of(self, outage: &Outage) -> Option<Moment> {
+        outage.since.checked_add(self.outage_limit?)
     }
 
     /// Returns the error for a reached limit: contention or failure.

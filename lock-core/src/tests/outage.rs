@@ -259,3 +259,27 @@ async fn a_lock_with_the_default_lease_survives_an_outage_of_17_seconds_but_not_
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_that_begins_during_the_wait_is_no_contention_for_the_tasks_in_the_queue() {
+    let store = Store::new();
+    let lock = locks(&store).lock("k").unwrap();
+    store.seize("k", TTL);
+    store.script("acquire", [Step::Answer]);
+    store.always("acquire", Step::Refused);
+    let (second, first) = tokio::join!(biased; async { settle().await; lock.acquire().await }, lock.acquire());
+    assert_eq!([first, second].map(|guard| guard.unwrap_err().kind()), [ErrorKind::Unavailable; 2]);
+}
+
+/// The store answers a task with an owner, which does not queue, while the call of the first task is still on its way.
+#[tokio::test(start_paused = true)]
+async fn acquire_without_a_limit_waits_on_if_another_task_finds_the_outage_over() {
+    let store = Store::new();
+    let lock = locks(&store).lock("k").unwrap().with_lease(crate::Lease::renewed(TTL * 60));
+    store.script("acquire", [Step::Refused, Step::Slow(TTL * 6, ms(0))]);
+    let (first, second) = tokio::join!(lock.acquire(), async {
+        pass(TTL).await;
+        lock.clone().with_owner(&Owner::random()).run(async |_| ()).await
+    });
+    assert!(first.is_ok() && second.is_ok(), "{first:?}");
+}
