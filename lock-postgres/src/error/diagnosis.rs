@@ -145,7 +145,11 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str)
         "57014" => (Unavailable, "the statement took too long or was cancelled, so check the server's load"),
         "55P03" => (Unavailable, "another transaction has locked our tables (see pg_locks)"),
         "40001" | "40P01" => (Unavailable, "another transaction was in the way, so try again"),
-        "53300" => (Unavailable, "raise max_connections, or use fewer connections (`LeaseOptions::with_connections`)"),
+        "53300" => {
+            let advice = "raise max_connections, or use fewer connections (`LeaseOptions::with_connections`; `Advisory` \
+                          needs one for each lock)";
+            (Unavailable, advice)
+        }
         "55000" if message.contains("accepting connections") => {
             (Unavailable, "the database is closed, so try again later")
         }
