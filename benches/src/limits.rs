@@ -46,6 +46,7 @@ const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "memory", Figure("p50_us"), AtMost(2.0)),
     limit(Uncontended, None, "local", RatioTo("raw-set-nx"), AtMost(2.0)),
     limit(Uncontended, None, "redis-token", RatioTo("raw-set-nx"), AtMost(1.05)),
+    limit(Uncontended, None, "redis-token-blocking", RelativeTo("redis-token", None), AtMost(1.5)),
     limit(Uncontended, None, "redlock", RatioTo("raw-quorum"), AtMost(1.0)),
     limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.05)),
     limit(Uncontended, None, "zookeeper", RatioTo("raw-zookeeper-nodes"), AtMost(1.3)),

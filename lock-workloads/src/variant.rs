@@ -1,26 +1,36 @@
-//! Variants of our strategies that only `./x bench` measures: other options, and `lock-core` without a store. The lab
-//! plays no faults with them.
+//! Variants of our strategies that only `./x bench` measures: other options, blocking calls, and `lock-core` without a
+//! store. The lab plays no faults with them.
 
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use lock_core::backend::Backend;
-use lock_lab::strategy::Strategy;
 use lock_lab::strategy::kind::Kind;
+use lock_lab::strategy::{Strategy, ours};
 use lock_stores::redis::variant::{token_over_a_pool, unfenced_token};
 use lock_testkit::Immediate;
 
 use crate::workload::Workload;
 
+/// The name of the variant that is called through `lock_core::blocking`.
+pub(crate) const BLOCKING: &str = "redis-token-blocking";
+
 /// These strategies, and the variants of them that take part in the workload.
 pub fn with_variants(workload: Workload, strategies: &[Strategy]) -> Vec<Strategy> {
     let variants = match workload {
-        Workload::Uncontended | Workload::Throughput => vec![unfenced_token(), token_over_a_pool()],
+        Workload::Uncontended => vec![unfenced_token(), token_over_a_pool(), blocking_token()],
+        Workload::Throughput => vec![unfenced_token(), token_over_a_pool()],
         Workload::Leases => vec![core()],
         _ => Vec::new(),
     };
     let is_of_one = |variant: &Strategy| strategies.iter().any(|strategy| strategy.kind() == variant.kind());
     strategies.iter().copied().chain(variants.into_iter().filter(is_of_one)).collect()
+}
+
+/// The backend of `redis-token`. Its subject puts blocking locks on top of it.
+fn blocking_token() -> Strategy {
+    let summary = "as redis-token, with blocking calls";
+    Strategy::new(BLOCKING, "hasp-Token-blocking", summary, Kind::Token, |at| ours::of(Kind::Token, at))
 }
 
 /// `lock-core` alone: the store answers at once.

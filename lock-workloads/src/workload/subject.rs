@@ -5,18 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use lock_core::{Lock, LockGuard, Locks, Release};
+use lock_core::{Lock, LockGuard, Locks, Release, blocking};
 use lock_lab::failure::Failure;
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::endpoint::Endpoint;
 use lock_lab::strategy::kind::Store;
 use lock_stores::redis::handover::{Waker, WokenLock};
 use lock_stores::yardstick::{self, Floor, PeerRelease};
+use tokio::task::spawn_blocking;
 
 use crate::floor::{FloorKey, FloorKind};
 use crate::measure::{Samples, Stopwatch};
 use crate::peer::Peer;
 use crate::stores::Stores;
+use crate::variant::BLOCKING;
 
 /// The subject of a measurement.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +71,10 @@ impl Subject {
     /// Connects a new client.
     pub(super) async fn connect(&self, at: &Endpoint) -> Result<Connected, Failure> {
         Ok(match self {
+            &Self::Strategy(strategy) if strategy.name() == BLOCKING => {
+                let at = at.clone();
+                Connected::Blocking(spawn_blocking(move || blocking::Locks::connect(strategy.backend(&at))).await??)
+            }
             Self::Strategy(strategy) => Connected::Locks(strategy.connect(at).await?),
             Self::Peer(peer) => Connected::Peer(lock_stores::client(peer.store())?.peer(at).await?),
             Self::Floor(kind) => Connected::Floor(kind.connect(at).await?),
@@ -95,6 +101,7 @@ pub(super) const NO_PEERS: &str = "`Workload::has_peers` is false";
 /// A connected subject.
 pub(super) enum Connected {
     Locks(Locks),
+    Blocking(blocking::Locks),
     Peer(Arc<dyn yardstick::Peer>),
     Floor(Arc<dyn Floor>),
 }
@@ -127,6 +134,10 @@ impl Connected {
         let task = |name: &String| {
             let (client, name) = (Arc::clone(self), name.clone());
             on_a_worker(async move {
+                if let Self::Blocking(locks) = &*client {
+                    let lock = locks.lock(&name)?;
+                    return spawn_blocking(move || blocking_pairs(&lock, watch, duration)).await?;
+                }
                 let key = client.key(&name)?;
                 let mut samples = Samples::default();
                 let mut started = watch.elapsed();
@@ -151,15 +162,16 @@ impl Connected {
     fn key(&self, name: &str) -> Result<ConnectedKey, Failure> {
         Ok(match self {
             Self::Floor(floor) => ConnectedKey::Floor(FloorKey::new(floor, name)),
-            Self::Locks(_) | Self::Peer(_) => ConnectedKey::Lock(self.lock(name)?),
+            Self::Locks(_) | Self::Blocking(_) | Self::Peer(_) => ConnectedKey::Lock(self.lock(name)?),
         })
     }
 
-    /// The lock with this name. The client of a floor has none.
+    /// The lock with this name. The client of a floor has none, and neither has a blocking one.
     fn lock(&self, name: &str) -> Result<AnyLock, Failure> {
         match self {
             Self::Locks(locks) => Ok(AnyLock::Ours(locks.lock(name)?)),
             Self::Peer(client) => Ok(AnyLock::Peer(Arc::clone(client), name.to_owned())),
+            Self::Blocking(_) => Err("a task cannot wait for a blocking lock".into()),
             Self::Floor(_) => Err("raw commands cannot wait for a lock".into()),
         }
     }
@@ -192,10 +204,7 @@ impl AnyLock {
 impl AnyGuard {
     pub(super) async fn release(self) -> Result<(), Failure> {
         match self {
-            Self::Ours(guard) => match guard.release().await? {
-                Release::Released => Ok(()),
-                Release::NotHeld => Err("a lock was lost during the measurement".into()),
-            },
+            Self::Ours(guard) => released(guard.release().await?),
             Self::Peer(release) => release.await,
             Self::Raw(lock) => lock.release().await,
         }
@@ -207,4 +216,26 @@ pub(super) async fn on_a_worker<T: Send + 'static>(
     work: impl Future<Output = Result<T, Failure>> + Send + 'static,
 ) -> Result<T, Failure> {
     tokio::spawn(work).await?
+}
+
+/// What a task of [`Connected::pairs`] does, on a thread that runs no tasks.
+fn blocking_pairs(lock: &blocking::Lock, watch: Stopwatch, duration: Duration) -> Result<Samples, Failure> {
+    let mut samples = Samples::default();
+    let mut started = watch.elapsed();
+    loop {
+        released(lock.acquire()?.release()?)?;
+        let ended = watch.elapsed();
+        samples.record(ended.saturating_sub(started));
+        if ended >= duration {
+            return Ok(samples);
+        }
+        started = ended;
+    }
+}
+
+fn released(answer: Release) -> Result<(), Failure> {
+    match answer {
+        Release::Released => Ok(()),
+        Release::NotHeld => Err("a lock was lost during the measurement".into()),
+    }
 }
