@@ -14,6 +14,13 @@
 //! | `expiry` | a fixed lease ends, and a waiter takes the lock and renews it |
 //! | `missing-vote` | a minority of the servers refuses the acquisition, and the holder restores those votes |
 //! | `fence`, `late-fence` | a transaction fenced before the deadline, or after the next grant, tries to commit |
+//! | `all` | two clients take turns with a set of two keys, which they name in opposite orders |
+//! | `at-most-once` | two clients and the rival call it with one id; the rival goes on until the lease is long over |
+//! | `at-least-once` | a job fails, a waiter takes over and succeeds, and the first client waits to try again |
+//!
+//! `missing-vote` needs a target [with votes](Target::has_votes), and the two fences need its
+//! [transactions](Target::transactions). The last two plots need a store that
+//! [keeps a lock without its client](lock_core::backend::Guarantees::outlives_client). Other targets leave them out.
 //!
 //! | disturbance | what happens |
 //! | --- | --- |

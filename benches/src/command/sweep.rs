@@ -26,8 +26,9 @@ pub(crate) struct Sweep {
     /// also pooler.
     #[arg(long, value_name = "WAY")]
     via: Option<String>,
-    /// Only this plot: free, queue, extend, cancel, release-after or expiry; for postgres-lease also fence or
-    /// late-fence; for Redlock also missing-vote.
+    /// Only this plot: free, queue, extend, cancel, release-after, expiry or all (a set of two keys); except for
+    /// zookeeper and postgres-advisory also at-most-once or at-least-once; for postgres-lease also fence or late-fence;
+    /// for Redlock also missing-vote.
     #[arg(long, value_name = "NAME", conflicts_with = "case")]
     plot: Option<Case>,
     /// How many disturbances a run has at most: 1 or 2 [default: 1].

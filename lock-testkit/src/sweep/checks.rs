@@ -10,8 +10,11 @@ use tokio::time::sleep;
 use super::timeline::{Timeline, lock};
 use crate::history::{Anomaly, History, Hold};
 
-/// Records what the guards of a run promise, and finds the promises that are broken.
+/// Records what the guards of one key promise, and finds the promises that are broken.
 pub(super) struct Checks {
+    pub(super) key: LockKey,
+    /// What the time line calls the key, such as "the lock".
+    pub(super) name: &'static str,
     timeline: Timeline,
     history: History,
     /// One for each grant, in their order; `None` after its end.
@@ -23,21 +26,22 @@ struct Promise {
     client: &'static str,
     token: Option<FencingToken>,
     hold: Hold,
-    watch: Watch,
-    /// The end of a delayed release, which replaces the guard's deadline.
+    /// `None` for a record, whose guard the sweep never sees.
+    watch: Option<Watch>,
+    /// The end of a delayed release or of a record, which replaces the guard's deadline.
     until: Option<Moment>,
 }
 
 impl Checks {
-    pub(super) fn new(timeline: Timeline) -> Self {
-        Self { timeline, history: History::new(), promises: Mutex::default(), violations: Mutex::default() }
+    pub(super) fn new(key: LockKey, name: &'static str, timeline: Timeline) -> Self {
+        Self { key, name, timeline, history: History::new(), promises: Mutex::default(), violations: Mutex::default() }
     }
 
     /// Records a new guard, and returns its number.
     pub(super) fn granted(&self, client: &'static str, guard: &LockGuard) -> usize {
         let (token, left) = (guard.fencing_token(), guard.remaining());
         let value = token.map(FencingToken::value);
-        self.timeline.note(client, format_args!("holds the lock for {left:.1?}, with the token {value:?}"));
+        self.timeline.note(client, format_args!("holds {} for {left:.1?}, with the token {value:?}", self.name));
         let mut promises = lock(&self.promises);
         update(&mut promises);
         // Valid guards follow each other, so their tokens must grow even if they were requested at the same time.
@@ -46,10 +50,20 @@ impl Checks {
             client,
             token,
             hold: hold(),
-            watch: guard.watch(),
+            watch: Some(guard.watch()),
             until: None,
         }));
         promises.len() - 1
+    }
+
+    /// Records that the store has confirmed a record of this client, which lasts at least until `until`.
+    pub(super) fn recorded(&self, client: &'static str, until: Moment) {
+        let mut promises = lock(&self.promises);
+        update(&mut promises);
+        promises.push((until > Moment::now()).then(|| {
+            let hold = self.history.actor(client).acquiring("lock").granted(None, until);
+            Promise { client, token: None, hold, watch: None, until: Some(until) }
+        }));
     }
 
     /// Records that the holder stops relying on its lock at `until`, whatever its guard says.
@@ -76,17 +90,18 @@ impl Checks {
 
     /// Checks that the store keeps the holder's entry until its deadline. A replica may answer with an old state, so a
     /// finding counts only if it lasts.
-    pub(super) async fn entry(&self, store: &dyn Backend, key: &LockKey) {
+    pub(super) async fn entry(&self, store: &dyn Backend) {
         for pause in [0, 50, 100, 200] {
             sleep(Duration::from_millis(pause)).await;
             let Some(before) = self.holder() else { return };
-            let found = store.inspect(key).await;
+            let found = store.inspect(&self.key).await;
             let Some(after) = self.holder().filter(|after| after.number == before.number) else { return };
             let (client, needed) = (before.client, before.deadline.min(after.deadline).remaining());
             match found {
                 Ok(found) if before.has(&found, needed.saturating_sub(store.guarantees().ttl_step)) => return,
                 Ok(found) if pause == 200 => {
-                    self.violated(format!("{client} relies on the lock for {needed:.1?}, but the store has {found:?}"));
+                    let name = self.name;
+                    self.violated(format!("{client} relies on {name} for {needed:.1?}, but the store has {found:?}"));
                 }
                 Ok(found) => self.timeline.note("rival", format_args!("finds {found:?}")),
                 Err(error) => self.timeline.note("rival", error),
@@ -109,7 +124,7 @@ impl Checks {
 
 impl Promise {
     fn deadline(&self) -> Moment {
-        self.until.unwrap_or_else(|| self.watch.deadline())
+        self.until.or_else(|| self.watch.as_ref().map(Watch::deadline)).expect("a promise has a guard or an end")
     }
 }
 
@@ -117,12 +132,13 @@ impl Promise {
 fn update(promises: &mut [Option<Promise>]) {
     for slot in promises {
         let Some(promise) = slot else { continue };
-        if promise.until.map_or_else(|| promise.watch.is_held(), |until| until > Moment::now()) {
+        let watch = promise.watch.as_ref();
+        if promise.until.map_or_else(|| watch.is_some_and(Watch::is_held), |until| until > Moment::now()) {
             promise.hold.renewed(promise.deadline());
             promise.hold.affirmed(promise.deadline());
             continue;
         }
-        if promise.watch.lost().now_or_never() == Some(LossReason::NotHeld) {
+        if watch.and_then(|watch| watch.lost().now_or_never()) == Some(LossReason::NotHeld) {
             promise.hold.renewal_lost();
         }
         promise.hold.stopped();
@@ -133,7 +149,7 @@ fn update(promises: &mut [Option<Promise>]) {
 /// A valid hold at one moment.
 pub(super) struct Holder {
     number: usize,
-    client: &'static str,
+    pub(super) client: &'static str,
     token: Option<FencingToken>,
     pub(super) deadline: Moment,
 }

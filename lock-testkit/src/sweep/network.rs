@@ -72,8 +72,7 @@ impl Network {
     pub(super) fn begin(&self, number: usize, step: Step) {
         let mut traffic = lock(&self.traffic);
         traffic.step = Some(number);
-        // The request of a waiter is still to come when its step returns.
-        traffic.last.take_if(|_| matches!(step, Step::Wait(_)));
+        traffic.last.take_if(|_| step.is_in_background());
     }
 
     /// Waits until the clients have reacted to what happened last. If they are slower, the run has another order of

@@ -1,19 +1,28 @@
-use std::collections::{BTreeMap, VecDeque};
+//! One run of a case: its clients, its rival, and the checks of its end.
+
+mod once;
+mod set;
+mod steps;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::{self, Display};
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::{ErrorKind, Lease, Lock, LockGuard, LockKey, Locks, Moment, Options, Release};
+use lock_core::{ErrorKind, Lease, Lock, LockKey, Locks, Moment, Options};
 use tokio::sync::Notify;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use self::once::Jobs;
+use self::set::HeldSet;
+use self::steps::Held;
 use super::case::{Case, Disturbance};
 use super::checks::Checks;
 use super::network::{Network, Recorded, reserve_ports};
-use super::plot::Step;
+use super::plot::Topic;
 use super::target::Target;
 use super::timeline::{Timeline, lock};
 use crate::fault::Scripts;
@@ -46,18 +55,21 @@ impl Display for Outcome {
     }
 }
 
-/// One case, with its own key and its own clients.
+/// One case, with its own keys and its own clients.
 pub(super) struct Run {
     case: Case,
     target: Arc<dyn Target>,
-    key: LockKey,
     ttl: Duration,
     clients: BTreeMap<&'static str, Client>,
     rival: Locks,
     pub(super) network: Network,
     pub(super) timeline: Timeline,
     checks: Checks,
+    /// Those of the set's second key, or of the job's record.
+    second: Option<Checks>,
     guards: Mutex<VecDeque<Held>>,
+    sets: Mutex<VecDeque<HeldSet>>,
+    jobs: Jobs,
     errors: Mutex<usize>,
     /// Whether another client had been granted the lock when the fenced transaction began to commit.
     is_write_stale: OnceLock<bool>,
@@ -66,12 +78,6 @@ pub(super) struct Run {
 struct Client {
     locks: Locks,
     cancel: Notify,
-}
-
-struct Held {
-    client: &'static str,
-    number: usize,
-    guard: LockGuard,
 }
 
 impl Run {
@@ -98,9 +104,32 @@ impl Run {
             clients.insert(name, Client { locks, cancel: Notify::new() });
         }
         // All keys have one hash tag, so that one event in a Redis Cluster meets all runs.
-        let key = LockKey::new(format!("{{sweep}}{:016x}", fastrand::u64(..))).map_err(io::Error::other)?;
-        let (checks, (guards, errors, is_write_stale)) = (Checks::new(timeline.clone()), Default::default());
-        Ok(Self { case, target, key, ttl, clients, rival, network, timeline, checks, guards, errors, is_write_stale })
+        let name = format!("{{sweep}}{:016x}", fastrand::u64(..));
+        let key_of = |end: &str| LockKey::new(format!("{name}{end}")).map_err(io::Error::other);
+        let (key, jobs) = (key_of("")?, Jobs::new(ttl));
+        let second = match case.plot.topic() {
+            Topic::Lock => None,
+            Topic::Set => Some((key_of("-2")?, "the second lock")),
+            Topic::AtMostOnce | Topic::AtLeastOnce => {
+                Some((jobs.once(&rival, &key).record_key().clone(), "the record"))
+            }
+        };
+        Ok(Self {
+            checks: Checks::new(key, "the lock", timeline.clone()),
+            second: second.map(|(key, name)| Checks::new(key, name, timeline.clone())),
+            case,
+            target,
+            ttl,
+            clients,
+            rival,
+            network,
+            timeline,
+            jobs,
+            guards: Mutex::default(),
+            sets: Mutex::default(),
+            errors: Mutex::default(),
+            is_write_stale: OnceLock::new(),
+        })
     }
 
     /// Plays the plot beside the rival.
@@ -116,7 +145,7 @@ impl Run {
         let done = Notify::new();
         let rival = async {
             while timeout(PAUSE, done.notified()).await.is_err() {
-                self.rival_tries().await;
+                self.rival_acts().await;
             }
         };
         let steps = async {
@@ -131,22 +160,12 @@ impl Run {
 
     /// Checks the end of the run while its clients still live, because their sessions may keep what they have left.
     pub(super) async fn finish(self: Arc<Self>) -> io::Result<Outcome> {
-        let mut left = "the rival is not served".to_owned();
-        let cleared = timeout(LIMIT, async {
-            while !self.rival_tries().await {
-                sleep(PAUSE).await;
-            }
-            loop {
-                match self.rival.backend().inspect(&self.key).await {
-                    Ok(found) if !found.held && found.waiters.unwrap_or(0) == 0 => return,
-                    found => left = format!("the store has {found:?}"),
-                }
-                sleep(PAUSE).await;
-            }
-        });
-        if cleared.await.is_err() {
-            self.checks.violated(format_args!("{LIMIT:?} after the end, {left}"));
+        if self.case.plot.has_record() {
+            self.finish_jobs().await;
         }
+        // A record that is written now, or by a request that was held until now, lasts for all of its time.
+        let limit = if self.case.plot.has_record() { LIMIT + self.jobs.keep } else { LIMIT };
+        join_all(self.keys().map(|checks| self.check_cleared(checks, limit))).await;
         let run = Arc::clone(&self);
         spawn_blocking(move || run.check_store()).await??;
         for (name, client) in &self.clients {
@@ -157,19 +176,44 @@ impl Run {
         Ok(Outcome {
             case: self.case.clone(),
             is_reached: self.network.happened().count() == self.case.faults.len(),
-            violations: self.checks.violations(),
+            violations: self.keys().flat_map(Checks::violations).collect(),
             timeline: self.timeline.text(),
             errors: *lock(&self.errors),
             later: self.network.messages_after(&self.case),
         })
     }
 
+    /// Checks that the rival gets this key, and that no holder or waiter is left then.
+    async fn check_cleared(&self, checks: &Checks, limit: Duration) {
+        let mut left = format!("the rival does not get {}", checks.name);
+        let cleared = timeout(limit, async {
+            while !self.rival_tries(checks).await {
+                sleep(PAUSE).await;
+            }
+            loop {
+                match self.rival.backend().inspect(&checks.key).await {
+                    Ok(found) if !found.held && found.waiters.unwrap_or(0) == 0 => return,
+                    found => left = format!("the store has {found:?} for {}", checks.name),
+                }
+                sleep(PAUSE).await;
+            }
+        });
+        if cleared.await.is_err() {
+            checks.violated(format_args!("{limit:?} after the end, {left}"));
+        }
+    }
+
     fn check_store(&self) -> io::Result<()> {
-        for left in self.target.leftovers(self.key.as_str())? {
+        // The second key begins with the first, so a target may report its leftovers for both.
+        let mut leftovers = BTreeSet::new();
+        for checks in self.keys() {
+            leftovers.extend(self.target.leftovers(checks.key.as_str())?);
+        }
+        for left in leftovers {
             self.checks.violated(format_args!("{left} stays in the store for ever"));
         }
         if let Some((transactions, &is_stale)) = self.target.transactions().zip(self.is_write_stale.get()) {
-            match (is_stale, transactions.is_written(self.key.as_str())?) {
+            match (is_stale, transactions.is_written(self.checks.key.as_str())?) {
                 (true, true) => self.checks.violated("a fenced transaction committed after the next grant"),
                 (false, false) => self.failed("", "the holder's transaction is not committed"),
                 _ => {}
@@ -178,104 +222,22 @@ impl Run {
         Ok(())
     }
 
-    async fn steps(self: &Arc<Self>) {
-        let mut waiters = JoinSet::new();
-        for (number, &step) in (1..).zip(self.case.plot.steps) {
-            self.timeline.note("", format_args!("STEP {number}: {step:?}"));
-            self.network.begin(number, step);
-            if timeout(LIMIT, self.step(step, &mut waiters)).await.is_err() {
-                self.checks.violated(format_args!("step {number} did not end within {LIMIT:?}"));
-                break;
-            }
-            self.network.settle().await;
-            self.checks.entry(&**self.rival.backend(), &self.key).await;
-            if self.network.deliver(number).await {
-                self.checks.entry(&**self.rival.backend(), &self.key).await;
-            }
+    /// What the rival does again and again during the plot. It never takes a record as a lock, because the clients
+    /// would skip their job then.
+    async fn rival_acts(&self) {
+        match self.case.plot.topic() {
+            Topic::Lock | Topic::AtLeastOnce => drop(self.rival_tries(&self.checks).await),
+            Topic::Set => drop(join_all(self.keys().map(|checks| self.rival_tries(checks))).await),
+            Topic::AtMostOnce => self.rival_calls_at_most_once().await,
         }
-        waiters.shutdown().await;
-        while let Some(held) = self.oldest() {
-            self.release(held).await;
-        }
-    }
-
-    async fn step(self: &Arc<Self>, step: Step, waiters: &mut JoinSet<()>) -> Option<()> {
-        let renewed = Lease::renewed(self.ttl);
-        match step {
-            Step::Acquire(client) => Arc::clone(self).acquire(client, renewed).await,
-            Step::AcquireFixed(client) => Arc::clone(self).acquire(client, Lease::fixed(self.ttl)).await,
-            Step::Wait(client) => drop(waiters.spawn(Arc::clone(self).acquire(client, renewed))),
-            Step::Try(client) => {
-                let wanted = self.lock_of(&self.clients[client].locks, renewed);
-                self.keep(client, self.call(client, wanted.try_acquire()).await??);
-            }
-            Step::GiveUp(client) => self.clients[client].cancel.notify_waiters(),
-            Step::Serve => {
-                while !lock(&self.guards).iter().any(|held| held.guard.is_held()) {
-                    waiters.join_next().await?.expect("an acquisition does not panic");
-                }
-            }
-            Step::Extend => {
-                let held = self.oldest()?;
-                self.call(held.client, held.guard.extend(self.ttl * 2)).await;
-                lock(&self.guards).push_front(held);
-            }
-            Step::Expire => sleep(self.checks.holder()?.deadline.remaining()).await,
-            Step::Write => self.write().await?,
-            Step::Occupy | Step::Vacate => {
-                let run = Arc::clone(self);
-                let done = spawn_blocking(move || run.target.occupy_minority(run.key.as_str(), step == Step::Occupy));
-                if let Err(error) = done.await.expect("the target does not panic") {
-                    self.checks.violated(format_args!("{step:?} failed: {error}"));
-                }
-            }
-            Step::Release => self.release(self.oldest()?).await,
-            Step::ReleaseAfter => {
-                let (Held { client, number, guard }, delay) = (self.oldest()?, self.ttl * 3 / 2);
-                // The store's clock may be 1 % faster than ours.
-                let end = Moment::now().saturating_add(delay - delay / 100);
-                self.checks.ends(number, end.min(guard.deadline()));
-                if self.call(client, guard.release_after(delay)).await? == Release::Released {
-                    self.checks.ends(number, end);
-                }
-            }
-        }
-        Some(())
-    }
-
-    async fn acquire(self: Arc<Self>, client: &'static str, lease: Lease) {
-        if let Some(guard) = self.call(client, self.lock_of(&self.clients[client].locks, lease).acquire()).await {
-            self.keep(client, guard);
-        }
-    }
-
-    async fn release(&self, Held { client, number, guard }: Held) {
-        self.checks.ends(number, Moment::now());
-        if let Some(answer) = self.call(client, guard.release()).await {
-            self.timeline.note(client, format_args!("{answer:?}"));
-        }
-    }
-
-    async fn write(&self) -> Option<()> {
-        let (transactions, held) = (self.target.transactions()?, self.oldest()?);
-        let pause = Box::pin(async {
-            sleep(held.guard.remaining().min(self.ttl) + PAUSE * 2).await;
-            self.is_write_stale.get_or_init(|| !self.checks.is_latest(held.number));
-        });
-        let write = transactions.write(self.network.addrs(held.client), &held.guard, pause);
-        if let Some(answer) = self.call(held.client, timeout(self.ttl * 2, write)).await {
-            self.timeline.note(held.client, format_args!("the transaction ends with {answer:?}"));
-        }
-        lock(&self.guards).push_front(held);
-        Some(())
     }
 
     /// Returns whether the rival got the lock. It releases the lock at once.
-    async fn rival_tries(&self) -> bool {
+    async fn rival_tries(&self, checks: &Checks) -> bool {
         let attempt = async {
-            let wanted = self.lock_of(&self.rival, Lease::renewed(self.ttl));
+            let wanted = lock_of(&self.rival, &checks.key, Lease::renewed(self.ttl));
             let Some(guard) = wanted.try_acquire().await? else { return Ok(false) };
-            self.checks.ends(self.checks.granted("rival", &guard), Moment::now());
+            checks.ends(checks.granted("rival", &guard), Moment::now());
             guard.release().await.map(|_| true)
         };
         attempt.await.inspect_err(|error| self.timeline.note("rival", error)).unwrap_or(false)
@@ -297,16 +259,16 @@ impl Run {
         *lock(&self.errors) += 1;
     }
 
-    fn lock_of(&self, locks: &Locks, lease: Lease) -> Lock {
-        locks.lock(self.key.as_str()).expect("the key is valid").with_lease(lease)
+    /// The checks of each key.
+    fn keys(&self) -> impl Iterator<Item = &Checks> {
+        [Some(&self.checks), self.second.as_ref()].into_iter().flatten()
     }
 
-    fn keep(&self, client: &'static str, guard: LockGuard) {
-        let number = self.checks.granted(client, &guard);
-        lock(&self.guards).push_back(Held { client, number, guard });
+    fn second(&self) -> &Checks {
+        self.second.as_ref().expect("a plot with a set or a job has a second key")
     }
+}
 
-    fn oldest(&self) -> Option<Held> {
-        lock(&self.guards).pop_front()
-    }
+fn lock_of(locks: &Locks, key: &LockKey, lease: Lease) -> Lock {
+    locks.lock(key.as_str()).expect("the key is valid").with_lease(lease)
 }

@@ -43,6 +43,11 @@ impl Runner {
         Ok(Arc::new(Self { target, scripts, rival, proxies, turn: Mutex::new(()) }))
     }
 
+    /// Whether the store can keep the record of a job.
+    pub(super) fn keeps_records(&self) -> bool {
+        self.rival.backend().guarantees().outlives_client
+    }
+
     /// Plays a case without a planned event.
     pub(super) async fn play(self: Arc<Self>, case: Case) -> io::Result<Outcome> {
         let run = self.connect(case).await?;

@@ -72,8 +72,9 @@ impl Sweep {
         let plots = PLOTS.iter().filter(|plot| has_transactions || !plot.steps.contains(&Step::Write));
         let plots = plots.filter(|plot| target.has_votes() || !plot.steps.contains(&Step::Occupy));
         let only = self.plot.as_deref().map(Plot::named).transpose().map_err(invalid)?;
-        let plots: Vec<_> = plots.filter(|plot| only.is_none_or(|only| only == *plot)).collect();
+        let mut plots: Vec<_> = plots.filter(|plot| only.is_none_or(|only| only == *plot)).collect();
         let runner = Runner::start(target).await?;
+        plots.retain(|plot| runner.keeps_records() || !plot.has_record());
         let mut search = Search { sweep: self, runner: &runner, report: Report::default(), next: Vec::new() };
         for outcome in try_join_all(plots.into_iter().map(|plot| record(&runner, plot))).await? {
             search.add(outcome);
@@ -95,13 +96,20 @@ impl Sweep {
     ///
     /// # Errors
     ///
-    /// `InvalidInput` if a disturbance cannot happen on this target; otherwise as for [`run`](Self::run).
+    /// `InvalidInput` if a disturbance cannot happen on this target, or if its store cannot keep the plot's record;
+    /// otherwise as for [`run`](Self::run).
     ///
     /// # Cancel safety
     ///
     /// As for [`run`](Self::run).
     pub async fn repeat(target: Arc<dyn Target>, case: Case) -> io::Result<Outcome> {
         let runner = Runner::start(target).await?;
+        if case.plot.has_record() && !runner.keeps_records() {
+            let name = case.plot.name;
+            return Err(invalid(format!(
+                "`{name}` needs a store that keeps a lock without its client; choose another plot"
+            )));
+        }
         record(&runner, case.plot).await?;
         let (events, known): (Vec<_>, _) = (case.events().collect(), runner.target.events());
         match events[..] {

@@ -1,0 +1,147 @@
+//! The steps of a plot, and what the clients do with a single lock.
+
+use std::sync::Arc;
+
+use lock_core::{Lease, LockGuard, Moment, Release};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
+
+use super::once::Stage;
+use super::{LIMIT, PAUSE, Run, lock_of};
+use crate::sweep::plot::{Step, Topic};
+use crate::sweep::timeline::lock;
+
+pub(super) struct Held {
+    client: &'static str,
+    number: usize,
+    guard: LockGuard,
+}
+
+impl Run {
+    pub(super) async fn steps(self: &Arc<Self>) {
+        let mut waiters = JoinSet::new();
+        for (number, &step) in (1..).zip(self.case.plot.steps) {
+            self.timeline.note("", format_args!("STEP {number}: {step:?}"));
+            self.network.begin(number, step);
+            if timeout(LIMIT, self.step(step, &mut waiters)).await.is_err() {
+                self.checks.violated(format_args!("step {number} did not end within {LIMIT:?}"));
+                break;
+            }
+            self.network.settle().await;
+            self.check_entries().await;
+            if self.network.deliver(number).await {
+                self.check_entries().await;
+            }
+        }
+        waiters.shutdown().await;
+        while let Some(held) = self.oldest() {
+            self.release(held).await;
+        }
+        while self.release_all().await.is_some() {}
+    }
+
+    async fn check_entries(&self) {
+        for checks in self.keys() {
+            checks.entry(&**self.rival.backend()).await;
+        }
+        if self.case.plot.topic() == Topic::AtLeastOnce {
+            self.check_record().await;
+        }
+    }
+
+    async fn step(self: &Arc<Self>, step: Step, waiters: &mut JoinSet<()>) -> Option<()> {
+        let renewed = Lease::renewed(self.ttl);
+        match step {
+            Step::Acquire(client) => Arc::clone(self).acquire(client, renewed).await,
+            Step::AcquireFixed(client) => Arc::clone(self).acquire(client, Lease::fixed(self.ttl)).await,
+            Step::Wait(client) => drop(waiters.spawn(Arc::clone(self).acquire(client, renewed))),
+            Step::Try(client) => {
+                let wanted = lock_of(&self.clients[client].locks, &self.checks.key, renewed);
+                self.keep(client, self.call(client, wanted.try_acquire()).await??);
+            }
+            Step::GiveUp(client) => self.clients[client].cancel.notify_waiters(),
+            Step::Serve => {
+                while !lock(&self.guards).iter().any(|held| held.guard.is_held()) && !self.holds_a_set() {
+                    waiters.join_next().await?.expect("an acquisition does not panic");
+                }
+            }
+            Step::Extend => {
+                let held = self.oldest()?;
+                self.call(held.client, held.guard.extend(self.ttl * 2)).await;
+                lock(&self.guards).push_front(held);
+            }
+            Step::Expire => sleep(self.checks.holder()?.deadline.remaining()).await,
+            Step::Write => self.write().await?,
+            Step::Occupy | Step::Vacate => {
+                let run = Arc::clone(self);
+                let done =
+                    spawn_blocking(move || run.target.occupy_minority(run.checks.key.as_str(), step == Step::Occupy));
+                if let Err(error) = done.await.expect("the target does not panic") {
+                    self.checks.violated(format_args!("{step:?} failed: {error}"));
+                }
+            }
+            Step::Release => self.release(self.oldest()?).await,
+            Step::ReleaseAfter => {
+                let (Held { client, number, guard }, delay) = (self.oldest()?, self.ttl * 3 / 2);
+                // The store's clock may be 1 % faster than ours.
+                let end = Moment::now().saturating_add(delay - delay / 100);
+                self.checks.ends(number, end.min(guard.deadline()));
+                if self.call(client, guard.release_after(delay)).await? == Release::Released {
+                    self.checks.ends(number, end);
+                }
+            }
+            Step::WaitForAll(client, order) => drop(waiters.spawn(Arc::clone(self).acquire_all(client, order))),
+            Step::ReleaseAll => self.release_all().await?,
+            Step::AtMostOnce(client) => drop(waiters.spawn(Arc::clone(self).call_at_most_once(client))),
+            Step::AtLeastOnce(client, result) => {
+                waiters.spawn(Arc::clone(self).call_at_least_once(client, result));
+            }
+            Step::Fail => self.jobs.enter(Stage::Failing),
+            Step::Finish => {
+                self.jobs.enter(Stage::Finishing);
+                while let Some(call) = waiters.join_next().await {
+                    call.expect("a call does not panic");
+                }
+            }
+            Step::Outlast => sleep(self.ttl).await,
+        }
+        Some(())
+    }
+
+    async fn acquire(self: Arc<Self>, client: &'static str, lease: Lease) {
+        let wanted = lock_of(&self.clients[client].locks, &self.checks.key, lease);
+        if let Some(guard) = self.call(client, wanted.acquire()).await {
+            self.keep(client, guard);
+        }
+    }
+
+    async fn release(&self, Held { client, number, guard }: Held) {
+        self.checks.ends(number, Moment::now());
+        if let Some(answer) = self.call(client, guard.release()).await {
+            self.timeline.note(client, format_args!("{answer:?}"));
+        }
+    }
+
+    async fn write(&self) -> Option<()> {
+        let (transactions, held) = (self.target.transactions()?, self.oldest()?);
+        let pause = Box::pin(async {
+            sleep(held.guard.remaining().min(self.ttl) + PAUSE * 2).await;
+            self.is_write_stale.get_or_init(|| !self.checks.is_latest(held.number));
+        });
+        let write = transactions.write(self.network.addrs(held.client), &held.guard, pause);
+        if let Some(answer) = self.call(held.client, timeout(self.ttl * 2, write)).await {
+            self.timeline.note(held.client, format_args!("the transaction ends with {answer:?}"));
+        }
+        lock(&self.guards).push_front(held);
+        Some(())
+    }
+
+    fn keep(&self, client: &'static str, guard: LockGuard) {
+        let number = self.checks.granted(client, &guard);
+        lock(&self.guards).push_back(Held { client, number, guard });
+    }
+
+    fn oldest(&self) -> Option<Held> {
+        lock(&self.guards).pop_front()
+    }
+}
