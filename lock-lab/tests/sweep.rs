@@ -1,5 +1,6 @@
 //! A fixed part of the sweep finds nothing in the sound strategies, and the sweep finds the flaws of others.
 
+use std::io::ErrorKind;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt;
@@ -71,6 +72,32 @@ async fn no_subscription_stays_after_a_failed_request_or_a_slot_move() {
         passes("redis-token", "cluster", &["cancel,b/MULTI/1/error:loading", "queue,b/EXEC/1/late:7"]),
         passes("redis-token", "cluster-unsharded", &["queue,a/EVALSHA/2/event:slot-move"]),
     );
+}
+
+/// `b` comes between the two requests of `a`, where a set without an order would deadlock.
+#[tokio::test(flavor = "multi_thread")]
+async fn sets_in_opposite_orders_do_not_deadlock() {
+    passes("redis-token", "direct", &["all,a/EVALSHA/2/late:2"]).await;
+}
+
+/// The write of the record has an unknown effect, or arrives after another one. Or the record cannot be read.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_request_for_a_record_neither_repeats_nor_skips_a_job_wrongly() {
+    let cases = ["at-most-once,a/EVALSHA/1/reply-lost", "at-most-once,a/EVALSHA/1/late:4", "at-least-once,b/GET/1/cut"];
+    passes("redis-token", "direct", &cases).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_without_records_plays_no_jobs() {
+    let target = Subject::of(named::one("postgres-advisory").unwrap())[0].start().await.unwrap();
+    for plot in ["at-most-once", "at-least-once"] {
+        let mut sweep = Sweep::new();
+        sweep.plot = Some(plot.to_owned());
+        let report = sweep.run(Arc::clone(&target)).await.unwrap();
+        assert_eq!((report.runs, report.failures.len()), (vec![0], 0), "{plot}");
+        let error = Sweep::repeat(Arc::clone(&target), plot.parse().unwrap()).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
+    }
 }
 
 /// Plays cases that the fixed part need not select.
