@@ -123,23 +123,30 @@ impl Once {
         if self.is_recorded().await? {
             return Ok(Run::Skipped);
         }
-        let run = self.job.run(async move |guard| {
+        let guard = self.job.acquire().await?;
+        let work = async {
             if self.is_recorded().await? {
                 return Ok(Run::Skipped);
             }
             guard.check()?;
-            let value = match body(guard).await {
-                Ok(value) => value,
-                Err(error) => return Ok(Run::Failed(error)),
-            };
-            // Work that has outlived its lock may have been refused by a fence.
-            guard.check()?;
-            if let Err(error) = self.record().await {
-                self.driver().report.run_unrecorded(&self.job.key, &error);
-            }
-            Ok(Run::Done(value))
-        });
-        run.await?
+            Ok(body(&guard).await.map_or_else(Run::Failed, Run::Done))
+        };
+        let run = tokio::select! {
+            biased;
+            _ = guard.lost() => return Err(guard.check().expect_err("a lost lock stays lost")),
+            run = work => run?,
+        };
+        // Work that has outlived its lock may have been refused by a fence. A later loss does not undo a success.
+        guard.check()?;
+        if matches!(run, Run::Done(_))
+            && let Err(error) = self.record().await
+        {
+            self.driver().report.run_unrecorded(&self.job.key, &error);
+        }
+        if guard.is_held() {
+            guard.run(async |_| ()).await?;
+        }
+        Ok(run)
     }
 
     /// Returns whether the store has the record. With [`record`](Once::record), it lets you build the steps of

@@ -247,9 +247,13 @@ async fn work_that_has_lost_its_lock_is_not_recorded() {
 async fn a_success_that_cannot_be_recorded_keeps_its_value_and_is_logged() {
     let (store, log) = (Store::new(), Log::new(Level::WARN));
     let _logging = log.start();
-    store.always("try_acquire", Step::Rejected);
-    assert_eq!(at_least_once(&job(&store), &Body::default()).await.unwrap(), Run::Done(1));
-    assert!(log.take().concat().contains("a run is done, but not recorded"));
+    store.always("renew", Step::Refused);
+    // The lease ends while the refused request is repeated.
+    for step in [Step::Rejected, Step::Refused] {
+        store.always("try_acquire", step);
+        assert_eq!(at_least_once(&job(&store), &Body::default()).await.unwrap(), Run::Done(1));
+        assert!(log.take().concat().contains("a run is done, but not recorded"));
+    }
 }
 
 #[tokio::test(start_paused = true)]
