@@ -27,11 +27,13 @@
 //!   too. So a return from `main` needs no [`Locks::shutdown`], but `process::exit` and a `static` do.
 //! - Sets, elections and `once` are only async.
 //!
-//! Inside an async runtime, a call blocks its thread but does not panic.
+//! Inside an async runtime, a call blocks its thread but does not panic. While the store answers within 200 µs, the
+//! calling thread yields instead of sleeping, so it uses the processor for that time.
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fmt, io, thread};
 
 use futures_util::FutureExt;
@@ -45,6 +47,9 @@ use crate::{
 
 /// How long dropping the last handle waits for the store.
 const DROP_LIMIT: Duration = Duration::from_secs(1);
+
+/// If a store answers within this time, waking the caller would be much of a call's cost, so it stays awake instead.
+const QUICK: Duration = Duration::from_micros(200);
 
 /// The locks in one store, like [`crate::Locks`]. Cheap to clone; all clones share one background thread.
 #[derive(Clone, Debug)]
@@ -81,7 +86,7 @@ impl Locks {
             connecting.map_err(refused)?.join().unwrap_or_else(|panic| resume_unwind(panic))
         })?;
         let locks = Some(crate::Locks::with_options(backend, options.with_keeper_on(runtime.clone())));
-        Ok(Self { background: Arc::new(Background { locks, runtime, _stop: stop }) })
+        Ok(Self { background: Arc::new(Background { locks, runtime, was_quick: AtomicBool::new(false), _stop: stop }) })
     }
 
     /// Like [`crate::Locks::lock`].
@@ -342,6 +347,8 @@ struct Background {
     /// `None` only during the drop.
     locks: Option<crate::Locks>,
     runtime: Handle,
+    /// Whether the last call took less than [`QUICK`].
+    was_quick: AtomicBool,
     _stop: oneshot::Sender<()>,
 }
 
@@ -357,7 +364,14 @@ impl Background {
             let answer = AssertUnwindSafe(call).catch_unwind().await;
             sender.send(answer).is_ok()
         });
-        receiver.recv().expect("the runtime lives as long as `self`").unwrap_or_else(|panic| resume_unwind(panic))
+        let (start, mut answer) = (Instant::now(), None);
+        while answer.is_none() && self.was_quick.load(Ordering::Relaxed) && start.elapsed() < QUICK {
+            thread::yield_now();
+            answer = receiver.try_recv().ok();
+        }
+        let answer = answer.unwrap_or_else(|| receiver.recv().expect("the runtime lives as long as `self`"));
+        self.was_quick.store(start.elapsed() < QUICK, Ordering::Relaxed);
+        answer.unwrap_or_else(|panic| resume_unwind(panic))
     }
 }
 
