@@ -143,7 +143,7 @@ impl LockSet {
             match self.acquire_each(next).await {
                 // The work would be cut short by the time that the set has waited.
                 Ok(Some(held)) if first_grant.get().is_some_and(|at| self.is_half_used(*at)) => {
-                    drop(held.finish().await)
+                    let _lost = held.finish().await;
                 }
                 Err(error) if error.kind() == ErrorKind::Lost => {}
                 held => return Ok(held?.expect("a wait ends with a guard or an error")),
