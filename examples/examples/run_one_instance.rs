@@ -6,7 +6,8 @@
 //! Choose what a crash or a failure may do. With `at_most_once` the run is missed. With `at_least_once` another machine
 //! repeats it. If the store loses the record, both may run the job again.
 
-use std::cell::Cell;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use lock_core::{Locks, Result, Run};
@@ -19,8 +20,8 @@ const KEEP: Duration = Duration::from_secs(48 * 60 * 60);
 /// What the jobs have done.
 #[derive(Default)]
 struct Work {
-    reports: Cell<u32>,
-    mails: Cell<u32>,
+    reports: AtomicU32,
+    mails: AtomicU32,
 }
 
 async fn nightly_jobs(machine: &str, locks: &Locks, date: &str, work: &Work) -> Result<()> {
@@ -37,8 +38,8 @@ async fn nightly_jobs(machine: &str, locks: &Locks, date: &str, work: &Work) -> 
 
     // A second mail is worse than none.
     let mail = locks.lock("mail")?.once(date, KEEP)?;
-    match mail.at_most_once(async || work.mails.set(work.mails.get() + 1)).await? {
-        Run::Done(()) => println!("{machine}: has sent the mail"),
+    match mail.at_most_once(async || work.mails.fetch_add(1, Relaxed)).await? {
+        Run::Done(_) => println!("{machine}: has sent the mail"),
         Run::Skipped => println!("{machine}: another machine sends the mail"),
     }
     Ok(())
@@ -49,7 +50,7 @@ async fn write_report(machine: &str, work: &Work) -> Result<(), &'static str> {
     if machine == "machine 1" {
         return Err("the disk is full");
     }
-    work.reports.set(work.reports.get() + 1);
+    work.reports.fetch_add(1, Relaxed);
     Ok(())
 }
 
@@ -70,7 +71,7 @@ async fn main() -> Result<()> {
             machine("machine 2, 50 ms late", 50),
             machine("machine 3, 5 s late", 5_000)
         )?;
-        assert_eq!((work.reports.get(), work.mails.get()), (1, 1));
+        assert_eq!((work.reports.load(Relaxed), work.mails.load(Relaxed)), (1, 1));
     }
     Ok(())
 }

@@ -100,7 +100,7 @@ fn a_shutdown_ends_the_waits_of_other_threads_and_no_body_starts_after_it() {
         assert_eq!(waiter.join().unwrap(), ErrorKind::ShutDown);
         assert_eq!(watcher.join().unwrap(), Some(LossReason::ShutDown));
     });
-    assert_eq!(guard.run(|_| panic!("it starts")).map(|()| ()).unwrap_err().kind(), ErrorKind::ShutDown);
+    assert_eq!(guard.run::<()>(|_| panic!("it starts")).unwrap_err().kind(), ErrorKind::ShutDown);
     assert!(!store.holds("held") && locks.shutdown_within(LONG).is_ok());
 }
 
@@ -112,7 +112,7 @@ fn the_last_handle_releases_its_lock_and_ends_the_thread() {
         let alive = Arc::clone(&alive);
         Handle::current().spawn(async move {
             std::future::pending::<()>().await;
-            drop(alive)
+            drop(alive);
         });
         Ok(store.clone())
     };

@@ -1,5 +1,7 @@
 //! Elections.
 
+#![allow(clippy::future_not_send, reason = "a trial runs on one thread")]
+
 use std::cell::{Cell, RefCell};
 use std::future::pending;
 

@@ -1,5 +1,7 @@
 //! Sets, elections and single runs as people write them by hand, each with one flaw. The trials of ours must detect it.
 
+#![allow(clippy::future_not_send, reason = "a trial runs on one thread")]
+
 use super::once::{Body, once};
 use super::set::Work;
 use super::{election, once, set};

@@ -1,5 +1,7 @@
 //! Single runs and their records.
 
+#![allow(clippy::future_not_send, reason = "a trial runs on one thread")]
+
 use std::cell::Cell;
 use std::time::Duration;
 

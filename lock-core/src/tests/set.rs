@@ -1,5 +1,7 @@
 //! Sets of locks. The trials that take the call as an argument also judge the [mutants](super::mutants).
 
+#![allow(clippy::future_not_send, reason = "a trial runs on one thread")]
+
 use std::cell::Cell;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -95,7 +97,7 @@ async fn a_loss_stops_the_work_before_the_other_locks_are_released() {
     loss_during_the_work(async |set, was_held| {
         set.run(async |held| {
             let _work = Work(held.guard("b").unwrap().watch(), was_held);
-            std::future::pending().await
+            std::future::pending::<()>().await;
         })
         .await
     })
