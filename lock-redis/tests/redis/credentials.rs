@@ -39,7 +39,10 @@ fn sessions(server: &RedisServer) -> Vec<(String, String)> {
     let clients = server.command::<String>(&["CLIENT", "LIST"]).unwrap();
     let field = |line: &str, name| line.split(' ').find_map(|field| field.strip_prefix(name)).unwrap().to_owned();
     let ours = clients.lines().filter(|line| line.contains(" name=hasp "));
-    ours.map(|line| (field(line, "id="), field(line, "user="))).collect()
+    let mut sessions: Vec<_> = ours.map(|line| (field(line, "id="), field(line, "user="))).collect();
+    // The order of CLIENT LIST can change between two calls.
+    sessions.sort();
+    sessions
 }
 
 async fn until_all_are(server: &RedisServer, user: &str) {
@@ -200,7 +203,8 @@ async fn connections_to_the_master_under_sentinel_change_the_user_also_after_a_f
     until_all_are(first, "new").await;
     redis.servers().iter().for_each(|server| delete_user(server, "old"));
     assert!(backend.try_acquire(&fixed_claim("next", millis(60_000))).await.unwrap().is_some());
-    assert!(sessions(first).iter().map(|(id, _)| id).eq(before.iter().map(|(id, _)| id)), "the same connections");
+    let ids = |sessions: Vec<(String, String)>| sessions.into_iter().map(|(id, _)| id).collect::<Vec<_>>();
+    assert_eq!(ids(sessions(first)), ids(before), "the same connections");
 
     redis.fail_over().unwrap();
     eventually("the replica is the master", async || redis.master().unwrap().addr() == second.addr()).await;
