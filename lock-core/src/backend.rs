@@ -25,7 +25,7 @@
 //!     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
 //!         self.0.try_acquire(claim).await
 //!     }
-//! // and so on: no method has a default
+//! // and so on: only `supports` has a default
 //! #   fn guarantees(&self) -> Guarantees { self.0.guarantees() }
 //! #   async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> { self.0.acquire(claim, stop).await }
 //! #   async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> { self.0.renew(batch).await }
@@ -40,8 +40,8 @@
 //!
 //! # Versions
 //!
-//! No method of [`Backend`] and no field of [`Guarantees`] has a default: a default that is wrong for a store would go
-//! unnoticed. Later releases keep a backend working, so a method that they add must have a default, and
+//! A default that is wrong for a store would go unnoticed. So only [`Backend::supports`] has one, which is safe for
+//! every store. Later releases keep a backend working, so a method that they add must have a default too, and
 //! [`Guarantees`] gets no further field. A new variant of a `#[non_exhaustive]` enum breaks no backend.
 
 mod claim;
@@ -66,7 +66,8 @@ pub use self::timeout::{Elapsed, timeout};
 pub use self::yielding::yielding;
 use crate::flag::Flag;
 pub use crate::lease::drift;
-use crate::{FencingToken, LockKey, Release, Result};
+pub use crate::mode::Predecessors;
+use crate::{FencingToken, LockKey, Mode, Release, Result};
 
 /// A way of keeping locks in a store. [`Locks`](crate::Locks) calls it. Users call only [`inspect`](Backend::inspect),
 /// [`list`](Backend::list) and [`force_release`](Backend::force_release), on [`Locks::backend`](crate::Locks::backend).
@@ -91,6 +92,27 @@ pub trait Backend: Debug + Send + Sync + 'static {
 
     /// Returns what this backend promises, as it is configured. This must not change after the first grant.
     fn guarantees(&self) -> Guarantees;
+
+    /// Returns whether this backend, as it is configured, grants claims with this mode. No I/O. By default it has only
+    /// exclusive locks. A backend that wraps another one must forward this call.
+    ///
+    /// The driver sends no claim with another mode. A backend that gets one all the same refuses it with
+    /// [`Mode::check`], or grants it exclusively.
+    ///
+    /// # Contract
+    ///
+    /// For each mode that it supports:
+    ///
+    /// - A claim is granted only if its [predecessors admit it](Predecessors::admit). If they do and none of them
+    ///   waits, it is granted at once.
+    /// - One release admits all waiters that then fit. With shared locks, neither readers nor writers starve.
+    /// - Each hold has its own lease. Its end, renewal, release or `abandon` leaves the others as they are.
+    /// - The token of a hold is greater than those of earlier writers, and less than those of later ones.
+    /// - [`inspect`](Backend::inspect) counts the holds, [`list`](Backend::list) names their key once, and
+    ///   [`force_release`](Backend::force_release) ends them all.
+    fn supports(&self, mode: Mode) -> bool {
+        mode.is_exclusive()
+    }
 
     /// Tries once to acquire the lock.
     ///
@@ -329,6 +351,8 @@ pub struct Inspection {
     pub held: bool,
     /// The holder, in the format of the store.
     pub holder: Option<String>,
+    /// The number of readers and permits that hold the lock. `None` if it is free or held exclusively.
+    pub holders: Option<u64>,
     /// The holder's label.
     pub label: Option<String>,
     /// The holder's fencing token.

@@ -42,7 +42,8 @@ use tokio::sync::oneshot;
 
 use crate::backend::{Backend, Grant, Inspection};
 use crate::{
-    Effect, Error, ErrorKind, FencingToken, Lease, LockKey, LossReason, Moment, Options, Owner, Release, Result, Watch,
+    Effect, Error, ErrorKind, FencingToken, Lease, LockKey, LossReason, Mode, Moment, Options, Owner, Release, Result,
+    Watch,
 };
 
 /// How long dropping the last handle waits for the store.
@@ -96,6 +97,15 @@ impl Locks {
     /// `InvalidInput` if `name` is not a valid [`LockKey`].
     pub fn lock(&self, name: impl AsRef<str>) -> Result<Lock> {
         Ok(Lock { lock: self.background.locks().lock(name)?, background: Arc::clone(&self.background) })
+    }
+
+    /// Like [`crate::Locks::semaphore`].
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` if `name` is not a valid [`LockKey`], or `permits` is not between 1 and [`Mode::MAX_PERMITS`].
+    pub fn semaphore(&self, name: impl AsRef<str>, permits: usize) -> Result<Lock> {
+        Ok(Lock { lock: self.background.locks().semaphore(name, permits)?, background: Arc::clone(&self.background) })
     }
 
     /// Reads the state of a lock.
@@ -166,6 +176,22 @@ impl Lock {
     /// Like [`crate::Lock::with_owner`].
     pub fn with_owner(self, owner: &Owner) -> Self {
         Self { lock: self.lock.with_owner(owner), ..self }
+    }
+
+    /// Like [`crate::Lock::shared`].
+    pub fn shared(self) -> Self {
+        self.with_mode(Mode::Shared)
+    }
+
+    /// Like [`crate::Lock::with_mode`].
+    pub fn with_mode(self, mode: Mode) -> Self {
+        Self { lock: self.lock.with_mode(mode), ..self }
+    }
+
+    /// Returns the mode in which the lock is acquired.
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        self.lock.mode()
     }
 
     /// Returns the key of the lock.

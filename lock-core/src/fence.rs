@@ -72,15 +72,28 @@ impl Fence {
     ///
     /// [`ErrorKind::Lost`] if the fence has admitted a greater token, which belongs to a newer holder.
     pub fn admit(&self, token: FencingToken) -> Result<()> {
-        let greatest = self.greatest.fetch_max(token.0, Ordering::AcqRel);
-        if greatest <= token.0 {
-            return Ok(());
-        }
-        let message = format!(
-            "token {token} is older than {greatest}, which a newer holder has used; the lock is lost, so stop the work"
-        );
-        Err(Error::new(ErrorKind::Lost, Effect::None, "fence", "admit", message))
+        compare(token, self.greatest.fetch_max(token.0, Ordering::AcqRel), "admit")
     }
+
+    /// Like [`admit`](Fence::admit), but does not remember `token`. For the holder of a [shared
+    /// lock](crate::Lock::shared), which would otherwise shut out the other readers with smaller tokens.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::Lost`] if the fence has admitted a greater token, which belongs to a later writer.
+    pub fn check(&self, token: FencingToken) -> Result<()> {
+        compare(token, self.greatest.load(Ordering::Acquire), "check")
+    }
+}
+
+fn compare(token: FencingToken, greatest: u64, operation: &'static str) -> Result<()> {
+    if greatest <= token.0 {
+        return Ok(());
+    }
+    let message = format!(
+        "token {token} is older than {greatest}, which a newer holder has used; the lock is lost, so stop the work"
+    );
+    Err(Error::new(ErrorKind::Lost, Effect::None, "fence", operation, message))
 }
 
 #[cfg(test)]
@@ -97,5 +110,15 @@ mod tests {
                 assert_eq!(error.kind(), ErrorKind::Lost);
             }
         }
+    }
+
+    #[test]
+    fn a_check_refuses_a_token_from_before_the_last_writer_and_does_not_raise_the_fence() {
+        let fence = Fence::new();
+        fence.admit(FencingToken::new(5)).unwrap();
+        for token in [9, 6, 5] {
+            fence.check(FencingToken::new(token)).unwrap();
+        }
+        assert_eq!(fence.check(FencingToken::new(4)).unwrap_err().kind(), ErrorKind::Lost);
     }
 }

@@ -12,7 +12,7 @@ use crate::backend::{
     Stop, Undone, WakeUp, async_trait, timeout,
 };
 use crate::driver::panic_message;
-use crate::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
+use crate::{Effect, Error, ErrorKind, LockKey, Mode, Moment, Release, Result};
 
 /// A backend that connects on first use, for a program that must start while its store is down.
 ///
@@ -144,11 +144,18 @@ impl Lazy {
         self.backend().await.map_err(|error| error.with_key(key))
     }
 
+    async fn backend_to_grant(&self, claim: &Claim) -> Result<&Arc<dyn Backend>> {
+        let backend = self.backend_for(&claim.key).await?;
+        claim.mode.check(&**backend, "acquire").map_err(|error| error.with_key(&claim.key))?;
+        Ok(backend)
+    }
+
     fn failed(&self) -> MutexGuard<'_, Option<(Moment, Error)>> {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Backend for Lazy {
     fn name(&self) -> &str {
@@ -159,12 +166,17 @@ impl Backend for Lazy {
         self.backend.get().map_or(UNKNOWN, Backend::guarantees)
     }
 
+    /// Refuses nothing before there is a connection. The claim is checked again then.
+    fn supports(&self, mode: Mode) -> bool {
+        self.backend.get().is_none_or(|backend| backend.supports(mode))
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        self.backend_for(&claim.key).await?.try_acquire(claim).await
+        self.backend_to_grant(claim).await?.try_acquire(claim).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        self.backend_for(&claim.key).await?.acquire(claim, stop).await
+        self.backend_to_grant(claim).await?.acquire(claim, stop).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {

@@ -32,10 +32,12 @@
 //! | [`Lease`], [`Options`] | how long a lock lives without renewal, and the other settings |
 //! | [`Error`] | why a call failed; [`ErrorKind`] describes how a service should react to each kind |
 //!
-//! # Built on a lock
+//! # More than one lock, or one holder
 //!
 //! | | |
 //! | --- | --- |
+//! | [`Lock::shared`] | any number of readers, or one writer |
+//! | [`Locks::semaphore`] | at most a given number of holders |
 //! | [`Locks::all`] | several keys without a deadlock, with one guard and one limit |
 //! | [`Lock::elect`] | a leader that stands again after a loss or an outage |
 //! | [`Lock::once`] | one run of a scheduled job, although every machine starts it |
@@ -94,6 +96,7 @@ mod lease;
 mod lock;
 mod locks;
 mod loss;
+mod mode;
 mod options;
 mod owner;
 mod release;
@@ -112,6 +115,7 @@ pub use lease::Lease;
 pub use lock::{Lock, LockSet, LockSetGuard, Once, Run};
 pub use locks::Locks;
 pub use loss::LossReason;
+pub use mode::Mode;
 pub use options::Options;
 pub use owner::Owner;
 pub use release::Release;

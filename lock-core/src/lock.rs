@@ -9,7 +9,7 @@ use std::time::Duration;
 pub use self::once::{Once, Run};
 pub use self::set::{LockSet, LockSetGuard};
 use crate::driver::{Acquisition, KeeperRef, LockRequest};
-use crate::{Lease, LockGuard, LockKey, Owner, Result};
+use crate::{Lease, LockGuard, LockKey, Mode, Owner, Result};
 
 /// One lock: a key, and how to acquire it. Cheap to clone. A `Lock` does not hold anything itself; its guards do.
 ///
@@ -49,11 +49,12 @@ pub struct Lock {
     key: LockKey,
     lease: Lease,
     owner: Option<Owner>,
+    mode: Mode,
 }
 
 impl Lock {
     pub(crate) fn new(handle: &Arc<KeeperRef>, key: LockKey) -> Self {
-        Self { lease: handle.driver.options.lease, handle: Arc::clone(handle), key, owner: None }
+        Self { lease: handle.driver.options.lease, handle: Arc::clone(handle), key, owner: None, mode: Mode::Exclusive }
     }
 
     /// Returns the same lock with another lease.
@@ -65,7 +66,7 @@ impl Lock {
     /// Returns the same lock for an explicit owner. The owner may acquire a lock that it already holds (re-entrance).
     /// The lock is free when every guard is released.
     ///
-    /// On a backend that is not re-entrant, acquiring fails with
+    /// On a backend that is not re-entrant, and for a shared lock or a permit, acquiring fails with
     /// [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported). Tasks of one owner do not queue in this process,
     /// because they do not exclude each other.
     ///
@@ -87,6 +88,46 @@ impl Lock {
     pub fn with_owner(mut self, owner: &Owner) -> Self {
         self.owner = Some(*owner);
         self
+    }
+
+    /// Returns the same lock for a reader. Any number of readers hold it together, but none beside a writer, which is
+    /// whoever acquires the key without this call. A reader waits behind a writer that has come earlier.
+    ///
+    /// Each guard has its own lease. Pass its token to [`Fence::check`](crate::Fence::check), not to `admit`. A task
+    /// that holds the lock must not acquire it again, in any mode: it could wait for a writer that waits for the task.
+    ///
+    /// Acquiring fails with [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) unless the backend
+    /// [supports](crate::backend::Backend::supports) the mode.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
+    /// let write = locks.lock("config")?;
+    /// let read = write.clone().shared();
+    /// let _reader = read.acquire().await?;
+    /// assert!(read.try_acquire().await?.is_some());
+    /// assert!(write.try_acquire().await?.is_none());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn shared(self) -> Self {
+        self.with_mode(Mode::Shared)
+    }
+
+    /// Returns the same lock with another mode, for a program that chooses it at run time. Otherwise use
+    /// [`shared`](Lock::shared) or [`Locks::semaphore`](crate::Locks::semaphore).
+    pub fn with_mode(mut self, mode: Mode) -> Self {
+        self.mode = mode;
+        self
+    }
+
+    /// Returns the mode in which the lock is acquired.
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        self.mode
     }
 
     /// Returns the key of the lock.
@@ -134,8 +175,8 @@ impl Lock {
 
     /// Tries once to acquire the lock; returns `None` if another client holds it.
     ///
-    /// If this process holds or is releasing the lock, the call returns `None` without a request to the store. It does
-    /// not wait behind other tasks that want the key.
+    /// If this process holds or is releasing the lock, and that holder or this call is exclusive, it returns `None`
+    /// without a request to the store. It does not wait behind other tasks that want the key.
     ///
     /// **Bind the guard to a name.** Both lines below release the lock before the next line, so the work after them
     /// runs unlocked:
@@ -269,6 +310,7 @@ impl Lock {
     ///
     /// `InvalidInput` if `id` is blank or contains a control character or `#hasp-once:`, if the key and `id` together
     /// have more than 501 bytes, or if `keep` is below the backend's minimum ttl or above [`Lease::MAX_TTL`].
+    /// `Unsupported` for a shared lock or a semaphore, whose holders could all run the job.
     ///
     /// # Examples
     ///
@@ -295,7 +337,7 @@ impl Lock {
     }
 
     fn request(&self) -> LockRequest<'_> {
-        LockRequest { key: &self.key, owner: self.owner, lease: self.lease }
+        LockRequest { key: &self.key, owner: self.owner, lease: self.lease, mode: self.mode }
     }
 }
 
@@ -305,6 +347,7 @@ impl fmt::Debug for Lock {
             .field("key", &self.key)
             .field("lease", &self.lease)
             .field("owner", &self.owner)
+            .field("mode", &self.mode)
             .field("locks", &self.handle.driver)
             .finish()
     }

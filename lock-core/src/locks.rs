@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::backend::Backend;
 use crate::driver::{Driver, KeeperRef, Shutdown};
-use crate::{Lock, LockKey, LockSet, Options, Result};
+use crate::{Lock, LockKey, LockSet, Mode, Options, Result};
 
 /// The locks in one store, and the entry point of this crate. Cheap to clone; all clones share one keeper, the
 /// background task that renews leases and sends releases.
@@ -71,13 +71,45 @@ impl Locks {
         Ok(Lock::new(&self.handle, LockKey::new(name)?))
     }
 
+    /// Returns a lock that at most `permits` guards hold together, in all processes. No I/O.
+    ///
+    /// Each permit has its own lease, so that of a crashed holder is free after its ttl. The store does not keep the
+    /// size: each claim applies its own, and the largest size in use is the bound. Tokens do not enforce it, so a
+    /// holder that works on after a loss is one too many. [`Locks::lock`] with the same name waits for all permits.
+    ///
+    /// Acquiring fails with [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) unless the backend
+    /// [supports](Backend::supports) the mode.
+    ///
+    /// # Errors
+    ///
+    /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) if `name` is not a valid [`LockKey`], or `permits`
+    /// is not between 1 and [`Mode::MAX_PERMITS`].
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
+    /// let mail = locks.semaphore("mail", 2)?;
+    /// let _permits = [mail.acquire().await?, mail.acquire().await?];
+    /// assert!(mail.try_acquire().await?.is_none());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn semaphore(&self, name: impl AsRef<str>, permits: usize) -> Result<Lock> {
+        let lock = self.lock(name)?;
+        let mode = Mode::permit(permits).map_err(|error| error.with_key(lock.key()))?;
+        Ok(lock.with_mode(mode))
+    }
+
     /// Returns a set of locks that are acquired together, without a deadlock. No I/O. Their order does not matter, and
     /// a key that appears twice counts once.
     ///
     /// # Errors
     ///
     /// [`ErrorKind::InvalidInput`](crate::ErrorKind::InvalidInput) for an empty set, more than [`LockSet::MAX_KEYS`]
-    /// keys, a lock of another `Locks`, or one key with different leases or owners.
+    /// keys, a lock of another `Locks`, or one key with different leases, owners or modes.
     ///
     /// # Examples
     ///

@@ -8,6 +8,7 @@ use std::fmt;
 ///
 /// Keep it secret: whoever knows an owner can enter its locks. So `Debug` prints only the first four hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[repr(Rust, packed(8))] // as `ClaimId`
 pub struct Owner(u128);
 
 impl Owner {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
-use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Release, Result};
 
 use crate::endpoint::Endpoint;
 use crate::kind::Kind;
@@ -91,6 +91,7 @@ impl Debug for Flawed {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl Backend for Flawed {
     fn name(&self) -> &str {
@@ -99,6 +100,10 @@ impl Backend for Flawed {
 
     fn guarantees(&self) -> Guarantees {
         self.inner.guarantees()
+    }
+
+    fn supports(&self, mode: Mode) -> bool {
+        self.inner.supports(mode)
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

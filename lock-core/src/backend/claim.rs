@@ -2,7 +2,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::owner::random_bits;
-use crate::{Lease, LockKey, Owner};
+use crate::{Lease, LockKey, Mode, Owner};
 
 /// One attempt to acquire a lock, with everything that a backend needs to know about it. Cheap to clone.
 ///
@@ -21,13 +21,15 @@ pub struct Claim {
     pub lease: Lease,
     /// A description of the client for people, such as host and pid. Backends do not interpret it.
     pub label: Option<Arc<str>>,
+    /// With whom the claim would share the lock.
+    pub mode: Mode,
 }
 
 impl Claim {
-    /// Creates a claim with a new id and no label.
+    /// Creates an exclusive claim with a new id and no label.
     #[must_use]
     pub fn new(key: LockKey, owner: Owner, lease: Lease) -> Self {
-        Self { key, owner, id: ClaimId::random(), lease, label: None }
+        Self { key, owner, id: ClaimId::random(), lease, label: None, mode: Mode::Exclusive }
     }
 
     /// Returns the same claim with a label.
@@ -36,10 +38,18 @@ impl Claim {
         self.label = Some(label.into());
         self
     }
+
+    /// Returns the same claim with another mode.
+    #[must_use]
+    pub fn with_mode(mut self, mode: Mode) -> Self {
+        self.mode = mode;
+        self
+    }
 }
 
 /// Identifies a claim: 128 random bits, or a number of a sequence if the locks are in the memory of this process.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[repr(Rust, packed(8))] // The alignment of `u128` would cost each lease 16 bytes of padding.
 pub struct ClaimId(u128);
 
 impl ClaimId {

@@ -1,9 +1,10 @@
 use std::sync::Arc;
 
 use crate::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
-use crate::{LockKey, Release, Result};
+use crate::{LockKey, Mode, Release, Result};
 
 /// Makes a shared backend a backend too, such as an `Arc<dyn Backend>` that is chosen at run time.
+#[deny(clippy::missing_trait_methods)]
 #[async_trait]
 impl<B: Backend + ?Sized> Backend for Arc<B> {
     fn name(&self) -> &str {
@@ -12,6 +13,10 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
 
     fn guarantees(&self) -> Guarantees {
         (**self).guarantees()
+    }
+
+    fn supports(&self, mode: Mode) -> bool {
+        (**self).supports(mode)
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

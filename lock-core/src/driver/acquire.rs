@@ -15,7 +15,7 @@ use super::report::Reporter;
 use super::{BoxFuture, Driver, HeldLease, InFlight, LATE, supervision};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
-use crate::{Effect, Error, ErrorKind, Lease, LockKey, Moment, Owner, Result, lease, options};
+use crate::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Result, lease, options};
 
 /// An acquisition: its claim, its entry in the local queue, and the backend call in flight.
 ///
@@ -43,6 +43,7 @@ pub(crate) struct LockRequest<'a> {
     pub(crate) key: &'a LockKey,
     pub(crate) owner: Option<Owner>,
     pub(crate) lease: Lease,
+    pub(crate) mode: Mode,
 }
 
 impl<'a> Acquisition<'a> {
@@ -82,7 +83,7 @@ impl<'a> Acquisition<'a> {
         held.map_err(|error| acquisition.with_effect(error))
     }
 
-    /// Tries once. Needs no request if this process holds or is releasing the lock.
+    /// Tries once. Needs no request if a holder in this process excludes the claim.
     pub(crate) async fn try_acquire(
         driver: &'a Arc<Driver>,
         request: &LockRequest<'_>,
@@ -103,7 +104,7 @@ impl<'a> Acquisition<'a> {
         check(driver, request, operation)?;
         driver.supervisor().ensure_keeper();
         let entry = match request.owner {
-            None => try_for_turn(driver, request.key),
+            None => try_for_turn(driver, request.key, request.mode),
             Some(_) => Some(driver.queue.bypass(request.key)),
         };
         let Some(entry) = entry else { return Ok(None) };
@@ -119,7 +120,7 @@ impl<'a> Acquisition<'a> {
     fn new(driver: &'a Arc<Driver>, in_flight: InFlight<'a>, request: &LockRequest<'_>, entry: QueueEntry) -> Self {
         Self {
             driver,
-            claim: claim(driver, request.key, request.owner, request.lease),
+            claim: claim(driver, request),
             owner: request.owner,
             stop: Stop::new(),
             call: None,
@@ -280,7 +281,8 @@ impl<'a> Acquisition<'a> {
         self.has_effect = true;
         self.driver.add_pending_release(PendingRelease::of_grant(grant, std::mem::take(&mut self.uncertain)));
         self.driver.supervisor().ensure_keeper();
-        self.claim = claim(self.driver, &self.claim.key, self.owner, self.claim.lease);
+        let Claim { ref key, lease, mode, .. } = self.claim;
+        self.claim = claim(self.driver, &LockRequest { key, owner: self.owner, lease, mode });
     }
 
     fn entry(&self) -> &QueueEntry {
@@ -331,7 +333,8 @@ impl Drop for Acquisition<'_> {
     }
 }
 
-fn claim(driver: &Driver, key: &LockKey, owner: Option<Owner>, lease: Lease) -> Claim {
+fn claim(driver: &Driver, request: &LockRequest<'_>) -> Claim {
+    let &LockRequest { key, owner, lease, mode } = request;
     let [new_owner, id] = driver.new_identity();
     Claim {
         key: key.clone(),
@@ -339,6 +342,7 @@ fn claim(driver: &Driver, key: &LockKey, owner: Option<Owner>, lease: Lease) -> 
         id: ClaimId::from_bits(id),
         lease,
         label: driver.options.label.clone(),
+        mode,
     }
 }
 
@@ -368,7 +372,12 @@ fn check(driver: &Driver, request: &LockRequest<'_>, operation: &'static str) ->
     let (name, guarantees) = (driver.backend.name(), driver.guarantees());
     lease::check_ttl(request.lease.ttl(), guarantees.min_ttl, name, operation)
         .and_then(|()| options::check(&driver.options, name, operation))
+        .and_then(|()| request.mode.check(&*driver.backend, operation))
         .map_err(|error| error.with_key(request.key))?;
+    if request.owner.is_some() && !request.mode.is_exclusive() {
+        let message = "shared locks and semaphores are not re-entrant; remove `with_owner`";
+        return Err(driver.error(ErrorKind::Unsupported, operation, message).with_key(request.key));
+    }
     if request.owner.is_some() && !guarantees.reentrant {
         return Err(not_reentrant(driver, operation).with_key(request.key));
     }
@@ -381,15 +390,15 @@ fn not_reentrant(driver: &Driver, operation: &'static str) -> Error {
     driver.error(ErrorKind::Unsupported, operation, message)
 }
 
-/// Returns a queue entry for one attempt, unless this process holds or is releasing the lock.
-fn try_for_turn(driver: &Driver, key: &LockKey) -> Option<QueueEntry> {
+/// Returns a queue entry for one attempt, unless a holder in this process excludes it.
+fn try_for_turn(driver: &Driver, key: &LockKey, mode: Mode) -> Option<QueueEntry> {
     driver
         .queue
-        .try_join(key)
+        .try_join(key, mode)
         .or_else(|holders| {
             // The keeper may be late to notice that a lease is lost.
             let lost = holders.iter().filter(|held| driver.finish_if_lost(held)).count();
-            if lost > 0 { driver.queue.try_join(key) } else { Err(holders) }
+            if lost > 0 { driver.queue.try_join(key, mode) } else { Err(holders) }
         })
         .ok()
 }

@@ -63,7 +63,8 @@ impl HeldLease {
         uncertain: bool,
         report: &Arc<Reporter>,
     ) -> Arc<Self> {
-        let (queue, has_turn) = entry.into_parts();
+        let (queue, had_turn) = entry.into_parts();
+        let has_turn = had_turn && grant.claim.mode.is_exclusive();
         let state = HeldState {
             lease: LeaseState::new(&grant, max_hold, uncertain),
             queue: Some(Arc::clone(&queue)),
@@ -74,7 +75,7 @@ impl HeldLease {
         };
         let report = Arc::downgrade(report);
         let held = Arc::new(Self { id, grant, granted_at, state: Mutex::new(state), changed: Notify::new(), report });
-        queue.hold(&held);
+        queue.hold(&held, had_turn && !has_turn);
         held
     }
 

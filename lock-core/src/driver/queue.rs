@@ -1,5 +1,6 @@
 //! The local queue: tasks of one `Locks` that want the same key wait in memory, first come, first served, and only the
-//! first contends at the store.
+//! first contends at the store. A writer keeps this turn until it has released the lock. A reader or a permit passes it
+//! on at its grant.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::HeldLease;
 use crate::backend::Stop;
-use crate::{Error, LockKey, Moment};
+use crate::{Error, LockKey, Mode, Moment};
 
 /// One queue per key that a task of this process wants or holds. Other keys use no memory.
 #[derive(Debug, Default)]
@@ -24,6 +25,8 @@ struct Slot {
     entries: u32,
     /// How many answers of the store were seen, for any task.
     answers: u32,
+    /// How many of the holders are exclusive.
+    writers: u32,
     /// Whether an entry has the turn: the right to contend for the lock.
     turn_taken: bool,
     /// Whether the store has answered the entry that has the turn.
@@ -90,11 +93,11 @@ impl LocalQueue {
     }
 
     /// Returns an entry for one attempt, with the turn if it is free. Fails with the holders if this process holds or
-    /// is releasing the lock.
-    pub(super) fn try_join(self: &Arc<Self>, key: &LockKey) -> Result<QueueEntry, Vec<Arc<HeldLease>>> {
+    /// is releasing the lock, and either a holder or `mode` is exclusive.
+    pub(super) fn try_join(self: &Arc<Self>, key: &LockKey, mode: Mode) -> Result<QueueEntry, Vec<Arc<HeldLease>>> {
         let mut slots = self.slots();
         let slot = slots.entry(key.clone()).or_default();
-        if slot.holder.is_some() {
+        if slot.writers > 0 || (mode.is_exclusive() && slot.holder.is_some()) {
             return Err(slot.holders().filter_map(Weak::upgrade).collect());
         }
         slot.entries += 1;
@@ -105,10 +108,13 @@ impl LocalQueue {
 
     /// Records that the store has granted the lock. From now on, attempts in this process know without a request that
     /// it is held.
-    pub(super) fn hold(&self, held: &Arc<HeldLease>) {
+    pub(super) fn hold(&self, held: &Arc<HeldLease>, passes_turn: bool) {
         if let Some(slot) = self.slots().get_mut(&held.grant.claim.key) {
             slot.add_holder(held);
             slot.note_answer();
+            if passes_turn {
+                slot.pass_turn();
+            }
             slot.wake_first();
         }
     }
@@ -159,6 +165,7 @@ impl Slot {
     }
 
     fn add_holder(&mut self, held: &Arc<HeldLease>) {
+        self.writers += u32::from(held.grant.claim.mode.is_exclusive());
         match self.holder {
             None => self.holder = Some(Arc::downgrade(held)),
             Some(_) => drop(self.crowd().holders.insert(held.id, Arc::downgrade(held))),
@@ -166,6 +173,7 @@ impl Slot {
     }
 
     fn remove_holder(&mut self, held: &HeldLease) {
+        self.writers -= u32::from(held.grant.claim.mode.is_exclusive());
         let further = self.crowd.as_mut().map(|crowd| &mut crowd.holders);
         if self.holder.take_if(|holder| std::ptr::eq(holder.as_ptr(), held)).is_some() {
             self.holder = further.and_then(BTreeMap::pop_first).map(|(_, next)| next);
@@ -277,6 +285,9 @@ impl Waiter {
         if !slot.is_first(self.ticket) {
             return Ahead::Waiters;
         }
+        if slot.writers == 0 {
+            return Ahead::Contender;
+        }
         slot.holders().find_map(Weak::upgrade).map_or(Ahead::Contender, Ahead::Holder)
     }
 
@@ -288,7 +299,7 @@ impl Waiter {
     /// Whether the lock is known to be held, here or elsewhere, or the store has answered other tasks since this one
     /// arrived.
     pub(super) fn is_contended(&self) -> bool {
-        let contended = |slot: &Slot| slot.answered || slot.holder.is_some() || slot.has_answered_since(self.answers);
+        let contended = |slot: &Slot| slot.answered || slot.writers > 0 || slot.has_answered_since(self.answers);
         self.queue.slots().get(&self.key).is_some_and(contended)
     }
 }

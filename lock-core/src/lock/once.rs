@@ -49,6 +49,10 @@ pub enum Run<T, E = Infallible> {
 
 impl Once {
     pub(super) fn new(job: &Lock, id: &str, keep: Duration) -> Result<Self> {
+        if !job.mode.is_exclusive() {
+            let message = "several holders of a shared lock or a semaphore could run the job; use an exclusive lock";
+            return Err(job.handle.driver.error(ErrorKind::Unsupported, "once", message).with_key(&job.key));
+        }
         let (key, most) = (&job.key, LockKey::MAX_BYTES - SEPARATOR.len());
         let bytes = key.as_str().len() + id.len();
         let fault = if id.trim().is_empty() {

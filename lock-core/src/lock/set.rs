@@ -41,8 +41,8 @@ impl LockSet {
                 return Err(refused(message).with_key(&lock.key));
             }
             let first: &Lock = sorted.entry(lock.key.clone()).or_insert_with(|| lock.clone());
-            if (first.lease, first.owner) != (lock.lease, lock.owner) {
-                let message = "the set has this key twice, with different leases or owners; pass it once";
+            if (first.lease, first.owner, first.mode) != (lock.lease, lock.owner, lock.mode) {
+                let message = "the set has this key twice, with different leases, owners or modes; pass it once";
                 return Err(refused(message).with_key(&lock.key));
             }
             if sorted.len() > Self::MAX_KEYS {

@@ -1,5 +1,6 @@
 use std::sync::Arc;
 
+use lock_core::Mode;
 use lock_core::backend::{Backend, Guarantees, async_trait};
 
 /// A store with a backend, against which the trials run.
@@ -10,6 +11,12 @@ pub trait Fixture: Send + Sync + 'static {
 
     /// The guarantees of the backend in this configuration.
     fn guarantees(&self) -> Guarantees;
+
+    /// What [`Backend::supports`] answers in this configuration. It selects the trials of shared locks and semaphores,
+    /// which are listed before any client connects.
+    fn supports(&self, mode: Mode) -> bool {
+        mode.is_exclusive()
+    }
 
     /// The clock of the trials.
     fn clock(&self) -> Clock;

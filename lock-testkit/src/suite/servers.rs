@@ -1,13 +1,14 @@
+use std::num::NonZeroU16;
 use std::sync::Arc;
 
-use lock_core::Result;
 use lock_core::backend::{Backend, Guarantees, async_trait};
+use lock_core::{Mode, Result};
 
 use super::fixture::{Clock, Fixture};
 
 /// A fixture for a backend on real servers. `connect` creates each client from `urls`.
 ///
-/// It connects once immediately, to read the backend's guarantees.
+/// It connects once immediately, to read the backend's guarantees and modes.
 ///
 /// # Panics
 ///
@@ -21,12 +22,16 @@ where
 {
     let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime starts");
     let backend = runtime.block_on(connect(urls.clone())).expect("the servers are running");
-    Arc::new(OnServers { name, guarantees: backend.guarantees(), urls, connect })
+    let modes = [Mode::Shared, Mode::Permit { of: NonZeroU16::MIN }];
+    let [has_shared, has_permits] = modes.map(|mode| backend.supports(mode));
+    Arc::new(OnServers { name, guarantees: backend.guarantees(), has_shared, has_permits, urls, connect })
 }
 
 struct OnServers<U, C> {
     name: &'static str,
     guarantees: Guarantees,
+    has_shared: bool,
+    has_permits: bool,
     urls: U,
     connect: C,
 }
@@ -45,6 +50,14 @@ where
 
     fn guarantees(&self) -> Guarantees {
         self.guarantees
+    }
+
+    fn supports(&self, mode: Mode) -> bool {
+        match mode {
+            Mode::Shared => self.has_shared,
+            Mode::Permit { .. } => self.has_permits,
+            _ => mode.is_exclusive(),
+        }
     }
 
     fn clock(&self) -> Clock {
