@@ -1,18 +1,20 @@
-//! The hold of one owner on a lock.
+//! The claims that hold a lock.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use lock_core::backend::{Claim, ClaimId, Grant, Inspection};
+use lock_core::backend::{Claim, ClaimId, Grant, Inspection, Predecessors};
 use lock_core::{FencingToken, Moment, Owner};
 
-/// The hold of one owner on a lock: one claim, or several if the owner has acquired the lock again. Each claim has its
-/// own ttl. After a claim with a long ttl is released, the hold therefore ends with the shorter ttls of the others.
+/// The claims that hold a lock: those of one writer, which may have acquired the lock again, or a group of readers and
+/// permits. Each claim has its own ttl. After a claim with a long ttl is released, the hold therefore ends with the
+/// shorter ttls of the others.
 ///
-/// One owner may have thousands of claims, so each operation takes logarithmic time.
+/// There may be thousands of claims, so each operation takes logarithmic time.
 #[derive(Debug)]
 pub(crate) struct Hold {
-    owner: Owner,
+    /// `None` for a group.
+    writer: Option<Owner>,
     token: FencingToken,
     claims: HashMap<ClaimId, HeldClaim>,
     by_end: BTreeSet<(Moment, ClaimId)>,
@@ -25,13 +27,31 @@ struct HeldClaim {
 }
 
 impl Hold {
-    /// A hold without a claim yet.
-    pub(crate) fn new(owner: Owner, token: FencingToken) -> Self {
-        Self { owner, token, claims: HashMap::new(), by_end: BTreeSet::new() }
+    /// A hold to which `first` can be added.
+    pub(crate) fn new(first: &Claim, token: FencingToken) -> Self {
+        let writer = first.mode.is_exclusive().then_some(first.owner);
+        Self { writer, token, claims: HashMap::new(), by_end: BTreeSet::new() }
     }
 
-    pub(crate) const fn owner(&self) -> Owner {
-        self.owner
+    pub(crate) const fn writer(&self) -> Option<Owner> {
+        self.writer
+    }
+
+    /// Whether the claim is a repetition or a re-entry, and so never waits.
+    pub(crate) fn knows(&self, claim: &Claim) -> bool {
+        match self.writer {
+            Some(writer) => claim.mode.is_exclusive() && claim.owner == writer,
+            None => self.claims.contains_key(&claim.id),
+        }
+    }
+
+    /// Whether the claim may hold the lock beside these.
+    pub(crate) fn admits(&self, claim: &Claim) -> bool {
+        let holders = match self.writer {
+            Some(_) => Predecessors { writers: 1, others: 0 },
+            None => Predecessors { writers: 0, others: self.claims.len() },
+        };
+        holders.admit(claim.mode)
     }
 
     /// Adds a claim. If the claim is already part of the hold, its ttl restarts, and it still counts once.
@@ -75,11 +95,17 @@ impl Hold {
         self.by_end.last().map(|&(ends, _)| ends)
     }
 
+    /// When a waiter may be admitted if no claim is renewed. In a group, the end of any claim makes room.
+    pub(crate) fn makes_room_at(&self) -> Option<Moment> {
+        if self.writer.is_some() { self.ends() } else { self.by_end.first().map(|&(ends, _)| ends) }
+    }
+
     pub(crate) fn inspect(&self, now: Moment) -> Inspection {
         let mut seen = Inspection::default();
         let latest_first = self.by_end.iter().rev().filter_map(|(_, id)| self.claims.get(id));
         seen.held = true;
-        seen.holder = Some(format!("{:032x}", self.owner.bits()));
+        seen.holder = self.writer.map(|writer| format!("{:032x}", writer.bits()));
+        seen.holders = u64::try_from(self.claims.len()).ok().filter(|_| self.writer.is_none());
         seen.label = latest_first.filter_map(|held| held.claim.label.as_deref()).next().map(str::to_owned);
         seen.fencing_token = Some(self.token);
         seen.remaining = self.ends().map(|ends| ends.saturating_duration_since(now));

@@ -8,7 +8,7 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Moment, Release, Result};
 
 use crate::table::{Joined, Queued, Table};
 
@@ -28,6 +28,8 @@ const BACKSTOP: Duration = Duration::from_secs(10);
 ///
 /// Waiters form a queue, and a release hands the lock to the first waiter. A free lock therefore has no waiters, and
 /// [`try_acquire`](Backend::try_acquire) cannot overtake a waiter: while one waits, the lock is held.
+///
+/// Readers and permits wait in the same queue. Those that follow each other get the lock together, as far as they fit.
 ///
 /// An owner can acquire a lock again that it already holds, even if other clients are waiting. Each of its claims has
 /// its own ttl, and the lock is free when the last claim has ended. Fencing tokens come from one counter for the whole
@@ -86,6 +88,11 @@ impl Memory {
         Self { table: Arc::new(Mutex::new(Table::new())) }
     }
 
+    fn check(&self, claim: &Claim) -> Result<()> {
+        check_ttl(claim.lease.ttl(), "acquire", &claim.key)?;
+        claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))
+    }
+
     /// Locks the table. A poisoned mutex is no problem, because the table is consistent wherever a panic can happen.
     pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
@@ -114,13 +121,17 @@ impl Backend for Memory {
         Self::GUARANTEES
     }
 
+    fn supports(&self, mode: Mode) -> bool {
+        matches!(mode, Mode::Exclusive | Mode::Shared | Mode::Permit { .. })
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        check_ttl(claim.lease.ttl(), "acquire", &claim.key)?;
+        self.check(claim)?;
         Ok(self.table().try_join(claim, Moment::now()))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        check_ttl(claim.lease.ttl(), "acquire", &claim.key)?;
+        self.check(claim)?;
         let joined = self.table().join(claim, Moment::now());
         let queued = match joined {
             Joined::Granted(grant) => return Ok(Some(grant)),

@@ -72,15 +72,15 @@ impl Queue {
         }
     }
 
-    /// Removes and returns the first waiter.
-    pub(crate) fn pop(&mut self) -> Option<Waiter> {
-        let ticket = *self.waiters.first_key_value()?.0;
+    /// Removes and returns the first waiter, if its claim is admitted.
+    pub(crate) fn pop_if(&mut self, is_admitted: impl FnOnce(&Claim) -> bool) -> Option<Waiter> {
+        let (&ticket, _) = self.waiters.first_key_value().filter(|(_, first)| is_admitted(&first.claim))?;
         self.leave(ticket)
     }
 
-    /// Removes and returns the first waiter of an owner.
+    /// Removes and returns the first exclusive waiter of an owner.
     pub(crate) fn pop_of(&mut self, owner: Owner) -> Option<Waiter> {
-        let ticket = self.of(owner).next()?;
+        let ticket = self.of(owner).find(|ticket| self.waiters[ticket].claim.mode.is_exclusive())?;
         self.leave(ticket)
     }
 

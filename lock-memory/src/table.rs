@@ -1,10 +1,11 @@
 //! The algorithm of [`Memory`](crate::Memory): a FIFO queue lock with leases. It follows no published algorithm.
 //!
 //! 1. **Acquire.** If the lock is free, the claim gets it, with the next fencing token. If its owner holds the lock,
-//!    the claim joins that hold. Otherwise it joins the end of the queue.
+//!    the claim joins that hold. So does a reader or a permit, if the holders admit it and nobody waits. Otherwise it
+//!    joins the end of the queue.
 //! 2. **Renew.** A claim that still holds the lock gets a new end.
-//! 3. **Release.** The claim leaves the hold, as it does at the end of its ttl. After the last claim, the first waiter
-//!    gets the lock in the same step.
+//! 3. **Release.** The claim leaves the hold, as it does at the end of its ttl. In the same step, the waiters get
+//!    the lock in their order, until one is not admitted.
 //!
 //! No I/O and no clock: time is an argument.
 
@@ -61,7 +62,7 @@ impl Table {
         Self { entries: HashMap::new(), last_token: 0, last_ticket: Ticket::default(), sweep_at: SWEEP_FLOOR }
     }
 
-    /// Grants the lock if it is free and has no waiters, or if the claim's owner already holds it.
+    /// Grants the lock if the claim is admitted and nobody waits, or if it is a repetition or a re-entry.
     pub(crate) fn try_join(&mut self, claim: &Claim, now: Moment) -> Option<Grant> {
         self.update(&claim.key, now, |entry, last_token| entry.grant(claim, now, last_token))
     }
@@ -90,11 +91,11 @@ impl Table {
         self.update(&claim.key, now, |entry, _| entry.end(claim))
     }
 
-    /// Hands the lock over if the hold has ended. If `ticket` is the first waiter, returns when the current hold ends.
+    /// Hands the lock over if the hold has ended. If `ticket` is the first waiter, returns when it may be admitted.
     /// That waiter must call this again at that time.
     pub(crate) fn watch(&mut self, key: &LockKey, ticket: Ticket, now: Moment) -> Option<Moment> {
         self.update(key, now, |entry, _| {
-            let ends = entry.hold.as_ref()?.ends()?;
+            let ends = entry.hold.as_ref()?.makes_room_at()?;
             entry.queue.watch(ticket, ends).then_some(ends)
         })
     }
@@ -159,11 +160,16 @@ impl Table {
 
 impl Entry {
     fn grant(&mut self, claim: &Claim, now: Moment, last_token: &mut u64) -> Option<Grant> {
+        let may_join = |hold: &Hold| hold.knows(claim) || (self.queue.is_empty() && hold.admits(claim));
+        self.hold.as_ref().is_none_or(may_join).then(|| self.add(claim, now, last_token))
+    }
+
+    fn add(&mut self, claim: &Claim, now: Moment, last_token: &mut u64) -> Grant {
         let hold = self.hold.get_or_insert_with(|| {
             *last_token += 1;
-            Hold::new(claim.owner, FencingToken::new(*last_token))
+            Hold::new(claim, FencingToken::new(*last_token))
         });
-        (hold.owner() == claim.owner).then(|| hold.add(claim, now))
+        hold.add(claim, now)
     }
 
     /// Removes the claim from the hold. The hold ends with its last claim.
@@ -173,24 +179,22 @@ impl Entry {
         ended
     }
 
-    /// Removes expired claims. If the lock is then free, grants it to the first waiter and to all other waiters of the
-    /// same owner. Then makes sure that the first remaining waiter has a timer for the end of the hold.
+    /// Removes expired claims. Grants the lock to the first waiters while they are admitted, and with a writer to all
+    /// other waiters of its owner. Then makes sure that the first remaining waiter has a timer.
     fn serve(&mut self, now: Moment, last_token: &mut u64) {
         if let Some(hold) = &mut self.hold {
             hold.expire(now);
         }
         self.hold.take_if(|hold| hold.ends().is_none());
-        while self.hold.is_none() {
-            let Some(first) = self.queue.pop() else { return };
-            let owner = first.claim.owner;
+        while let Some(first) = self.queue.pop_if(|claim| self.hold.as_ref().is_none_or(|hold| hold.admits(claim))) {
             self.deliver(first, now, last_token);
-            while self.hold.is_some()
-                && let Some(next) = self.queue.pop_of(owner)
+            while let Some(writer) = self.hold.as_ref().and_then(Hold::writer)
+                && let Some(next) = self.queue.pop_of(writer)
             {
                 self.deliver(next, now, last_token);
             }
         }
-        if let Some(ends) = self.hold.as_ref().and_then(Hold::ends) {
+        if let Some(ends) = self.hold.as_ref().and_then(Hold::makes_room_at) {
             self.queue.ensure_watched(ends);
         }
     }
@@ -199,8 +203,7 @@ impl Entry {
     /// again.
     fn deliver(&mut self, waiter: Waiter, now: Moment, last_token: &mut u64) {
         let Waiter { claim, grant: sender, .. } = waiter;
-        let delivered = self.grant(&claim, now, last_token).is_some_and(|grant| sender.send(grant).is_ok());
-        if !delivered {
+        if sender.send(self.add(&claim, now, last_token)).is_err() {
             self.end(&claim);
         }
     }

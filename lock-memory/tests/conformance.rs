@@ -4,8 +4,8 @@ use std::collections::HashMap;
 use std::future::ready;
 use std::sync::{Arc, Mutex};
 
-use lock_core::Lazy;
 use lock_core::backend::{Backend, Guarantees, async_trait};
+use lock_core::{Lazy, Mode};
 use lock_memory::Memory;
 use lock_testkit::suite::{self, Clock, Fixture};
 use tokio::runtime::{Handle, Id};
@@ -28,6 +28,10 @@ impl Fixture for MemoryFixture {
 
     fn guarantees(&self) -> Guarantees {
         Memory::new().guarantees()
+    }
+
+    fn supports(&self, mode: Mode) -> bool {
+        Memory::new().supports(mode)
     }
 
     fn clock(&self) -> Clock {

@@ -17,10 +17,10 @@
 //! }
 //! ```
 //!
-//! The [guarantees](Fixture::guarantees) determine which trials are listed. A backend must keep every guarantee that it
-//! claims. If it claims no owner check, the trials verify that the resulting damage occurs. Trials that do not apply
-//! are not listed, and no trial is ever skipped. Each trial uses its own keys, so many trials can run at once on one
-//! store.
+//! The [guarantees](Fixture::guarantees) and the [modes](Fixture::supports) determine which trials are listed. A
+//! backend must keep every guarantee that it claims. If it claims no owner check, the trials verify that the resulting
+//! damage occurs. Trials that do not apply are not listed, and no trial is ever skipped. Each trial uses its own keys,
+//! so many trials can run at once on one store.
 //!
 //! A trial has one process, one wall clock and a store that stays up. So it does not test `trusts_client_clock` and
 //! `node_failure`, nor what depends on chance: `Exclusion::BestEffort`, `fair: false`, and the race of
@@ -45,15 +45,18 @@ mod expect;
 mod fencing;
 mod fixture;
 mod force_release;
+mod group;
 mod inspect;
 mod key;
 mod last_renewal;
 mod lease;
 mod list;
 mod locks;
+mod permit;
 mod release;
 mod renew;
 mod servers;
+mod shared;
 mod steps;
 mod trial;
 mod wait;
@@ -98,7 +101,7 @@ pub fn try_one(fixture: &dyn Fixture, name: &str) -> Result<(), Failed> {
 }
 
 fn applying_to(fixture: &dyn Fixture) -> Vec<Trial> {
-    let mut suite = Suite::new(&fixture.guarantees());
+    let mut suite = Suite::new(fixture);
     acquire::trials(&mut suite);
     wait::trials(&mut suite);
     renew::trials(&mut suite);
@@ -114,5 +117,8 @@ fn applying_to(fixture: &dyn Fixture) -> Vec<Trial> {
     fencing::trials(&mut suite);
     lease::trials(&mut suite);
     locks::trials(&mut suite);
+    group::trials(&mut suite);
+    shared::trials(&mut suite);
+    permit::trials(&mut suite);
     suite.trials
 }

@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use lock_core::backend::{Backend, Claim, Grant, Renew, Stop};
-use lock_core::{ErrorKind, FencingToken, Lease, LockKey, Moment, Owner, Release, Result};
+use lock_core::backend::{Backend, Claim, Grant, Predecessors, Renew, Stop};
+use lock_core::{ErrorKind, FencingToken, Lease, LockKey, Mode, Moment, Owner, Release, Result};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
@@ -46,6 +46,7 @@ fn steps() -> impl Strategy<Value = Step> {
 
 #[derive(Default)]
 struct Model {
+    modes: [Mode; CLAIMS.len()],
     now: u64,
     /// Until when each claim holds its lock. It does not if that time has come.
     ends: [u64; CLAIMS.len()],
@@ -64,12 +65,16 @@ impl Model {
         (0..CLAIMS.len()).filter(|claim| CLAIMS[*claim].0 == key && self.holds(*claim)).collect()
     }
 
-    /// Returns the token if the lock is granted.
+    /// Returns the token if the lock is granted. All of `queue` has waited longer.
     fn try_acquire(&mut self, claim: usize, ttl: u64) -> Option<u64> {
-        let key = CLAIMS[claim].0;
-        match self.holders(key).first() {
+        let (key, mode) = (CLAIMS[claim].0, self.modes[claim]);
+        let holders = self.holders(key);
+        let is_first = self.queue.iter().all(|(waiter, _)| CLAIMS[*waiter].0 != key);
+        let is_admitted = holders.iter().map(|holder| self.modes[*holder]).collect::<Predecessors>().admit(mode);
+        match holders.first() {
             None => self.tokens[key] = self.tokens.iter().max()? + 1,
-            Some(holder) if CLAIMS[*holder] == CLAIMS[claim] => {}
+            Some(_) if self.holds(claim) || (is_first && is_admitted) => {}
+            Some(&holder) if CLAIMS[holder] == CLAIMS[claim] && [self.modes[holder], mode] == [Mode::Exclusive; 2] => {}
             Some(_) => return None,
         }
         self.ends[claim] = self.now + ttl;
@@ -78,9 +83,11 @@ impl Model {
 
     /// Lets each waiter of the key try, in the order of the queue.
     fn serve(&mut self, key: usize) {
-        let mut queue = std::mem::take(&mut self.queue);
-        queue.retain(|&(claim, ttl)| CLAIMS[claim].0 != key || self.try_acquire(claim, ttl).is_none());
-        self.queue = queue;
+        for (claim, ttl) in std::mem::take(&mut self.queue) {
+            if CLAIMS[claim].0 != key || self.try_acquire(claim, ttl).is_none() {
+                self.queue.push((claim, ttl));
+            }
+        }
     }
 
     fn waits(&self, claim: usize) -> bool {
@@ -98,17 +105,17 @@ fn token(grant: Option<Grant>) -> Option<u64> {
     grant?.fencing_token.map(FencingToken::value)
 }
 
-async fn run(steps: Vec<Step>) {
+async fn run(modes: [Mode; CLAIMS.len()], steps: Vec<Step>) {
     let ms = Duration::from_millis;
     let keys = KEYS.map(|key| LockKey::new(key).unwrap());
     let claims = CLAIMS.map(|(key, owner)| Claim::new(keys[key].clone(), Owner::from_bits(owner), Lease::default()));
     let claim_of = |claim: usize, ttl| {
-        let mut claim = claims[claim].clone();
+        let mut claim = claims[claim].clone().with_mode(modes[claim]);
         claim.lease = Lease::fixed(ms(ttl));
         claim
     };
     let grants = claims.clone().map(|claim| Grant::new(claim, Moment::now(), Duration::ZERO));
-    let (memory, mut model) = (Memory::new(), Model::default());
+    let (memory, mut model) = (Memory::new(), Model { modes, ..Model::default() });
     let mut waits: [Option<Wait>; CLAIMS.len()] = Default::default();
     for step in steps {
         match step {
@@ -168,7 +175,9 @@ async fn run(steps: Vec<Step>) {
             let (seen, holders) = (memory.inspect(name).await.unwrap(), model.holders(key));
             let waiters = model.queue.iter().filter(|(claim, _)| CLAIMS[*claim].0 == key).count();
             assert_eq!((seen.held, seen.waiters), (!holders.is_empty(), Some(waiters as u64)));
-            assert_eq!(seen.holder, holders.first().map(|claim| format!("{:032x}", CLAIMS[*claim].1)));
+            let writer = holders.first().filter(|claim| modes[**claim].is_exclusive());
+            assert_eq!(seen.holder, writer.map(|claim| format!("{:032x}", CLAIMS[*claim].1)));
+            assert_eq!(seen.holders, (writer.is_none() && seen.held).then_some(holders.len() as u64));
             assert_eq!(seen.fencing_token, holders.first().map(|_| FencingToken::new(model.tokens[key])));
             assert_eq!(seen.remaining, holders.iter().map(|claim| ms(model.ends[*claim] - model.now)).max());
         }
@@ -189,9 +198,20 @@ fn seeded() -> ProptestConfig {
 
 #[test]
 fn memory_follows_its_model() {
+    follows_its_model(Just(Mode::Exclusive));
+}
+
+#[test]
+fn memory_follows_its_model_with_readers_and_permits() {
+    follows_its_model(
+        select(&[None, Some(0), Some(0), Some(1), Some(2), Some(2), Some(3)][..]).prop_map(Mode::from_stored_size),
+    );
+}
+
+fn follows_its_model(modes: impl Strategy<Value = Mode>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     // Without a budget, so that a wait is pending only if it has no grant.
-    proptest!(seeded(), |(steps in prop::collection::vec(steps(), 0..60))| {
-        runtime.block_on(tokio::task::unconstrained(run(steps)));
+    proptest!(seeded(), |(modes in prop::array::uniform(modes), steps in prop::collection::vec(steps(), 0..60))| {
+        runtime.block_on(tokio::task::unconstrained(run(modes, steps)));
     });
 }

@@ -1,14 +1,16 @@
 //! Mutual exclusion: many contenders increment one counter.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
-use lock_core::backend::{Backend, Claim, Stop};
-use lock_core::{FencingToken, LockKey, Result};
+use lock_core::backend::{Backend, Claim, Predecessors, Stop};
+use lock_core::{FencingToken, LockKey, Mode, Result};
 use tokio::task::JoinSet;
 
 use super::expect::{expect, expect_so, expect_some, output, release_held};
-use super::steps::{assert_free, claim, key, long};
+use super::fixture::Fixture;
+use super::steps::{assert_free, claim, claim_as, key, long};
 use super::trial::Suite;
 
 pub(super) const CONTENDERS: usize = 8;
@@ -44,6 +46,40 @@ async fn contend(client: Arc<dyn Backend>, claims: Vec<Claim>, counter: Arc<Coun
         let step = format!("wait for `{}`, without a stop", claim.key);
         let grant = expect_some(step, client.acquire(&claim, &Stop::new()).await?, "a grant");
         counter.add_one(&claim.key, grant.fencing_token).await;
+        release_held(&*client, &grant).await?;
+    }
+    Ok(())
+}
+
+/// One contender for each mode acquires one key again and again. Those at work must admit each that enters.
+pub(super) async fn contend_in_modes(fixture: &dyn Fixture, modes: &[Mode]) -> Result<()> {
+    let (clients, key) = ([fixture.connect().await, fixture.connect().await], key("contend"));
+    let at_work = Arc::new(Mutex::new(Vec::new()));
+    let mut contenders = JoinSet::new();
+    for (client, &mode) in clients.iter().cycle().zip(modes) {
+        let claims: Vec<_> = (0..ROUNDS).map(|_| claim_as(fixture, &key, mode)).collect();
+        contenders.spawn(work_beside(Arc::clone(client), claims, Arc::clone(&at_work)));
+    }
+    while let Some(ended) = contenders.join_next().await {
+        output(ended)?;
+    }
+    assert_free(fixture, &*clients[0], &key).await
+}
+
+async fn work_beside(client: Arc<dyn Backend>, claims: Vec<Claim>, at_work: Arc<Mutex<Vec<Claim>>>) -> Result<()> {
+    let at_work = || at_work.lock().unwrap_or_else(PoisonError::into_inner);
+    for claim in claims {
+        let step = format!("wait for `{}` ({})", claim.key, claim.mode);
+        let grant = expect_some(&step, client.acquire(&claim, &Stop::new()).await?, "a grant");
+        let others = {
+            let mut at_work = at_work();
+            let others: Predecessors = at_work.iter().map(|other| other.mode).collect();
+            at_work.push(claim.clone());
+            others
+        };
+        expect_so(step, others.admit(claim.mode), "holders that admit it", others);
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        at_work().retain(|other| other.id != claim.id);
         release_held(&*client, &grant).await?;
     }
     Ok(())

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{Backend, Grant, Renew, Renewal};
-use lock_core::{Lease, Moment, Release, Result};
+use lock_core::{Lease, Moment, Release};
 
 use super::expect::{MARGIN, expect, expect_so, release_held, soon};
 use super::steps::{
     Waiter, another, assert_free, assert_held, claim, deadline, hold, hold_after, hold_soon, key, locks, long, renew,
-    steady, take,
+    renew_last, steady, take,
 };
 use super::trial::Suite;
 
@@ -92,11 +91,4 @@ pub(super) fn trials(suite: &mut Suite) {
         expect_so(format!("acquire of `{key}` by another"), early.is_zero(), "none before the delay has passed", early);
         release_held(&*others, &next?).await
     });
-}
-
-/// Sends the last renewal of a grant.
-async fn renew_last(client: &dyn Backend, grant: &Grant, ttl: Duration) -> Result<Renewal> {
-    let mut answers = client.renew(&[Renew::last(grant, ttl)]).await;
-    expect(format!("number of answers to the last renewal of `{}`", grant.claim.key), &answers.len(), &1);
-    answers.remove(0)
 }

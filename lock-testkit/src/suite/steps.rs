@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::{Backend, Claim, ClaimId, Grant, Renew, Renewal, Stop};
-use lock_core::{Lease, LockKey, Locks, Moment, Options, Owner, Result};
+use lock_core::{Lease, LockKey, Locks, Mode, Moment, Options, Owner, Result};
 use tokio::task::JoinHandle;
 
 use super::expect::{MARGIN, expect, expect_so, expect_some, output, release_held, soon};
@@ -62,6 +62,46 @@ pub(super) fn claim(fixture: &dyn Fixture, key: &LockKey, ttl: Duration) -> Clai
 /// Another claim of the same owner.
 pub(super) fn another(claim: &Claim) -> Claim {
     Claim::new(claim.key.clone(), claim.owner, claim.lease)
+}
+
+/// The mode of a permit with a valid size.
+pub(super) fn permit(of: usize) -> Mode {
+    Mode::permit(of).expect("a trial's sizes are valid")
+}
+
+/// A claim of a new owner with this mode. The lease does not end during the trial.
+pub(super) fn claim_as(fixture: &dyn Fixture, key: &LockKey, mode: Mode) -> Claim {
+    claim(fixture, key, long(fixture)).with_mode(mode)
+}
+
+/// Acquires a lock in a mode that its holders must admit. The lease does not end during the trial.
+pub(super) async fn hold_as(fixture: &dyn Fixture, client: &dyn Backend, key: &LockKey, mode: Mode) -> Result<Grant> {
+    let granted = client.try_acquire(&claim_as(fixture, key, mode)).await?;
+    Ok(expect_some(format!("acquire of `{key}` ({mode}), which has room"), granted, "a grant"))
+}
+
+/// Checks that a claim with this mode is refused.
+pub(super) async fn assert_refused(
+    fixture: &dyn Fixture,
+    client: &dyn Backend,
+    key: &LockKey,
+    mode: Mode,
+    when: &str,
+) -> Result<()> {
+    let granted = client.try_acquire(&claim_as(fixture, key, mode)).await?;
+    expect_so(format!("acquire of `{key}` ({mode}) {when}"), granted.is_none(), "no grant", &granted);
+    Ok(())
+}
+
+/// Checks how many readers and permits the store counts.
+pub(super) async fn assert_holders(client: &dyn Backend, key: &LockKey, when: &str, wanted: u64) -> Result<()> {
+    let seen = client.inspect(key).await?;
+    expect(
+        format!("held and holders in an inspect of `{key}` {when}"),
+        &(seen.held, seen.holders),
+        &(true, Some(wanted)),
+    );
+    Ok(())
 }
 
 /// Acquires a lock that must be free, or held by the same owner.
@@ -145,6 +185,13 @@ pub(super) async fn renew(client: &dyn Backend, grant: &Grant, ttl: Duration) ->
     answers.remove(0)
 }
 
+/// Sends the last renewal of a grant.
+pub(super) async fn renew_last(client: &dyn Backend, grant: &Grant, ttl: Duration) -> Result<Renewal> {
+    let mut answers = client.renew(&[Renew::last(grant, ttl)]).await;
+    expect(format!("number of answers to the last renewal of `{}`", grant.claim.key), &answers.len(), &1);
+    answers.remove(0)
+}
+
 /// A wait that runs in a background task.
 #[derive(Debug)]
 pub(super) struct Waiter {
@@ -165,6 +212,17 @@ impl Waiter {
         let reports = format!("the wait for `{}` is reported to the driver", waiter.claim.key);
         eventually(&reports, async || waiter.stop.is_waiting()).await;
         waiter.assert_waiting();
+        waiter
+    }
+
+    /// Like [`start`](Self::start), and returns when the store counts `count` waiters, if it counts them.
+    pub(super) async fn start_in_place(client: Arc<dyn Backend>, claim: Claim, count: u64) -> Self {
+        let waiter = Self::start(Arc::clone(&client), claim).await;
+        let key = &waiter.claim.key;
+        eventually(&format!("{count} waiters for `{key}` are counted"), async || {
+            client.inspect(key).await.is_ok_and(|seen| seen.waiters.is_none_or(|waiters| waiters == count))
+        })
+        .await;
         waiter
     }
 

@@ -1,15 +1,17 @@
+use std::any::type_name;
 use std::pin::Pin;
 use std::time::Duration;
 
 use libtest_mimic::Failed;
-use lock_core::Result;
-use lock_core::backend::{Exclusion, Expiry, Fencing, Guarantees, OwnerCheck, WakeUp};
+use lock_core::backend::{Exclusion, Expiry, Fencing, OwnerCheck, WakeUp};
+use lock_core::{Mode, Result};
 
 use super::fixture::{Clock, Fixture};
+use super::steps::permit;
 
 pub(super) struct Trial {
     /// The file and a sentence, such as `release::a_second_one_answers_not_held`.
-    pub(super) name: &'static str,
+    pub(super) name: String,
     pub(super) run: Run,
 }
 
@@ -39,10 +41,13 @@ pub(super) struct Suite {
     /// The store notifies waiters.
     pub(super) notified: bool,
     pub(super) excludes: bool,
+    pub(super) shared: bool,
+    pub(super) permits: bool,
 }
 
 impl Suite {
-    pub(super) fn new(guarantees: &Guarantees) -> Self {
+    pub(super) fn new(fixture: &dyn Fixture) -> Self {
+        let guarantees = fixture.guarantees();
         Self {
             trials: Vec::new(),
             entry: guarantees.expiry == Expiry::Entry,
@@ -58,6 +63,8 @@ impl Suite {
             checked_renewal: guarantees.renew_check != OwnerCheck::None,
             notified: guarantees.wake_up != WakeUp::Poll,
             excludes: guarantees.exclusion != Exclusion::BestEffort,
+            shared: fixture.supports(Mode::Shared),
+            permits: fixture.supports(permit(1)),
         }
     }
 
@@ -74,11 +81,26 @@ impl Suite {
     pub(super) fn when(
         &mut self,
         applies: bool,
-        name: &'static str,
+        name: impl Into<String>,
         trial: impl AsyncFnOnce(&dyn Fixture) -> Result<()> + Send + 'static,
     ) {
         if applies {
+            let name = name.into();
             self.trials.push(Trial { name, run: Box::new(|fixture| run(fixture, Box::pin(trial(fixture)))) });
+        }
+    }
+
+    /// Adds a trial for readers and one for three permits, as far as the backend has these modes. They are named after
+    /// the function `trial`.
+    pub(super) fn in_both_modes<T>(&mut self, applies: bool, trial: T)
+    where
+        T: AsyncFnOnce(&dyn Fixture, Mode) -> Result<()> + Copy + Send + 'static,
+    {
+        let name = type_name::<T>().rsplit("::").next().unwrap_or_default();
+        for (is_supported, group, mode) in [(self.shared, "shared", Mode::Shared), (self.permits, "permit", permit(3))]
+        {
+            let name = format!("{group}::{name}");
+            self.when(applies && is_supported, name, async move |fixture| trial(fixture, mode).await);
         }
     }
 }

@@ -1,0 +1,66 @@
+//! Shared locks: readers and writers wait in one queue, so neither starves.
+
+use std::sync::Arc;
+
+use lock_core::Mode;
+
+use super::exclusion::contend_in_modes;
+use super::expect::release_held;
+use super::steps::{Waiter, assert_free, assert_holders, assert_refused, claim_as, hold, hold_as, key, permit};
+use super::trial::Suite;
+
+pub(super) fn trials(suite: &mut Suite) {
+    let &mut Suite { shared, permits, .. } = suite;
+
+    suite.when(shared, "shared::a_reader_does_not_overtake_a_waiting_writer", async |fixture| {
+        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("overtake"));
+        let first = hold_as(fixture, &*ours, &key, Mode::Shared).await?;
+        let writer = Waiter::start_in_place(Arc::clone(&theirs), claim_as(fixture, &key, Mode::Exclusive), 1).await;
+        assert_refused(fixture, &*ours, &key, Mode::Shared, "behind a waiting writer").await?;
+        let reader = Waiter::start_in_place(Arc::clone(&ours), claim_as(fixture, &key, Mode::Shared), 2).await;
+        release_held(&*ours, &first).await?;
+        let writer = writer.granted().await?;
+        reader.assert_waiting();
+        release_held(&*theirs, &writer).await?;
+        release_held(&*ours, &reader.granted().await?).await
+    });
+
+    suite.when(shared, "shared::a_reader_does_not_wait_for_a_later_writer", async |fixture| {
+        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("later"));
+        let first = hold(fixture, &*ours, &key).await?;
+        let one = Waiter::start_in_place(Arc::clone(&theirs), claim_as(fixture, &key, Mode::Shared), 1).await;
+        let two = Waiter::start_in_place(Arc::clone(&ours), claim_as(fixture, &key, Mode::Shared), 2).await;
+        let writer = Waiter::start_in_place(Arc::clone(&ours), claim_as(fixture, &key, Mode::Exclusive), 3).await;
+        release_held(&*ours, &first).await?;
+        let (one, two) = (one.granted().await?, two.granted().await?);
+        writer.assert_waiting();
+        release_held(&*theirs, &one).await?;
+        release_held(&*ours, &two).await?;
+        release_held(&*ours, &writer.granted().await?).await
+    });
+
+    suite.when(shared, "shared::a_reader_joins_when_the_writer_before_it_gives_up", async |fixture| {
+        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("gives-up"));
+        let first = hold_as(fixture, &*ours, &key, Mode::Shared).await?;
+        let writer = Waiter::start_in_place(Arc::clone(&theirs), claim_as(fixture, &key, Mode::Exclusive), 1).await;
+        let reader = Waiter::start_in_place(Arc::clone(&ours), claim_as(fixture, &key, Mode::Shared), 2).await;
+        writer.stop();
+        writer.ended_empty().await?;
+        release_held(&*ours, &reader.granted().await?).await?;
+        release_held(&*ours, &first).await?;
+        assert_free(fixture, &*theirs, &key).await
+    });
+
+    suite.when(shared && permits, "shared::readers_use_up_permits_but_have_no_limit", async |fixture| {
+        let (client, key) = (fixture.connect().await, key("mixed"));
+        let _holds =
+            [hold_as(fixture, &*client, &key, Mode::Shared).await?, hold_as(fixture, &*client, &key, permit(2)).await?];
+        assert_refused(fixture, &*client, &key, permit(2), "beside a reader and a permit").await?;
+        let _reader = hold_as(fixture, &*client, &key, Mode::Shared).await?;
+        assert_holders(&*client, &key, "with two readers and a permit", 3).await
+    });
+
+    suite.when(shared, "shared::six_readers_and_two_writers_never_overlap", async |fixture| {
+        contend_in_modes(fixture, &[[Mode::Shared; 6].as_slice(), &[Mode::Exclusive; 2]].concat()).await
+    });
+}
