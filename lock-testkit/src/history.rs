@@ -5,8 +5,8 @@
 //!
 //! | anomaly | what it finds |
 //! | --- | --- |
-//! | [`RawOverlap`](Anomaly::RawOverlap) | two holders at once |
-//! | [`InLeaseOverlap`](Anomaly::InLeaseOverlap) | two holders at once, both within their leases |
+//! | [`RawOverlap`](Anomaly::RawOverlap) | two holders at once, unless their modes allow it |
+//! | [`InLeaseOverlap`](Anomaly::InLeaseOverlap) | the same, with all of them within their leases |
 //! | [`TokenRegression`](Anomaly::TokenRegression) | a later grant without a greater fencing token |
 //! | [`LostUpdate`](Anomaly::LostUpdate) | a write that overwrote another client's update |
 //! | [`StaleWriteAccepted`](Anomaly::StaleWriteAccepted) | a former holder's write, accepted after a later one |

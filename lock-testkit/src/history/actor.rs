@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::{Effect, FencingToken, Moment, Release};
+use lock_core::{Effect, FencingToken, Mode, Moment, Release};
 
 use super::event::{Event, Op, Phase, nanos};
 use super::log::Log;
@@ -16,12 +16,17 @@ pub struct Actor {
 impl Actor {
     /// The actor starts to acquire `key`. Call this before the request is sent.
     pub fn acquiring(&self, key: impl Into<Arc<str>>) -> Attempt {
-        self.attempt(key.into(), None)
+        self.acquiring_in(key, Mode::Exclusive)
+    }
+
+    /// The actor starts to acquire `key` in this mode, such as for a reader.
+    pub fn acquiring_in(&self, key: impl Into<Arc<str>>, mode: Mode) -> Attempt {
+        self.attempt(key.into(), None, mode)
     }
 
     /// The actor starts to acquire `key` for an owner that may hold it more than once.
     pub fn acquiring_for(&self, key: impl Into<Arc<str>>, owner: impl Into<Arc<str>>) -> Attempt {
-        self.attempt(key.into(), Some(owner.into()))
+        self.attempt(key.into(), Some(owner.into()), Mode::Exclusive)
     }
 
     /// A new client starts to acquire `key`, and must succeed within `bound`.
@@ -46,9 +51,9 @@ impl Actor {
         self.record(&resource.into(), Op::Write, verdict(accepted), |event| event.token = Some(token.value()));
     }
 
-    fn attempt(&self, key: Arc<str>, owner: Option<Arc<str>>) -> Attempt {
+    fn attempt(&self, key: Arc<str>, owner: Option<Arc<str>>, mode: Mode) -> Attempt {
         let number = self.log.next_hold();
-        let hold = Hold { actor: self.clone(), key, owner, number, token: None };
+        let hold = Hold { actor: self.clone(), key, owner, mode, number, token: None };
         hold.record(Op::Acquire, Phase::Invoke, |_| {});
         Attempt(hold)
     }
@@ -96,6 +101,7 @@ pub struct Hold {
     actor: Actor,
     key: Arc<str>,
     owner: Option<Arc<str>>,
+    mode: Mode,
     number: u64,
     token: Option<u64>,
 }
@@ -184,6 +190,7 @@ impl Hold {
         self.actor.record(&self.key, op, phase, |event| {
             event.hold = Some(self.number);
             event.owner.clone_from(&self.owner);
+            event.mode = self.mode;
             fill(event);
         });
     }

@@ -14,14 +14,21 @@ use super::{busy, count, outcome, overlap, token, wake_up, write};
 /// The checks assume that events are recorded at the right time: the start of an acquisition or a release before its
 /// request is sent, and an answer after it has arrived. A hold then lasted at least as long as its recorded interval,
 /// so every overlap that is found was real. Further assumptions are documented with each anomaly.
+///
+/// # Readers and permits
+///
+/// Record them with [`Actor::acquiring_in`](super::Actor::acquiring_in). Holders overlap only if there is no order in
+/// which each is [admitted](lock_core::backend::Predecessors::admit) by those before it. So an overlap is a writer
+/// beside any other holder, or a permit too many. The tokens, writes and releases of readers and permits are compared
+/// only with those of writers. A lock is free only if it has no holder in any mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Anomaly {
     /// Two clients held the lock at once. A hold lasts from the grant until the start of the release or the end of the
     /// actor, regardless of its deadline. No lease can prevent this, because a holder may be paused.
     ///
-    /// Holds of the same owner do not overlap, because an owner may hold a lock more than once. This applies to all
-    /// checks.
+    /// Holds of the same owner do not overlap, because an owner may hold an exclusive lock more than once. This applies
+    /// to all checks.
     RawOverlap,
     /// Two clients held the lock at once, and both were within their deadlines. A renewal moves the deadline unless it
     /// arrived after the deadline. If a holder [affirmed](super::Hold::affirmed) that it held the lock, it counts as
@@ -66,7 +73,8 @@ pub enum Anomaly {
     /// Another client can have had it in three cases: its hold was not known to be gone, its attempt was pending (and
     /// may have had a queue entry), or its attempt had an unknown effect. If a hold is not known to be gone, for
     /// example because its actor was killed, it counts until the lock is [found free](super::History::found_free). It
-    /// may outlast its deadline, because the store decides how long it keeps an entry.
+    /// may outlast its deadline, because the store decides how long it keeps an entry. Other readers and permits
+    /// count only while they wait, or if together they do not admit the attempt.
     ///
     /// Assumption: every client that uses the key is recorded, and a refused attempt leaves nothing in the store.
     UnjustifiedBusy,
@@ -124,7 +132,8 @@ impl Anomaly {
         !matches!(self, Self::Stuck | Self::LostWakeup | Self::UnjustifiedBusy)
     }
 
-    /// Searches the events, which may be in any order. It takes O(n log n) steps.
+    /// Searches the events, which may be in any order. It takes O(n log n) steps, and for each permit one more
+    /// for each size that is in use.
     ///
     /// There is one violation for each hold, write or answer that is wrong, together with the earlier event that it
     /// conflicts with. There is not one for each conflicting pair.
@@ -173,8 +182,11 @@ pub struct Violation {
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:", self.anomaly)?;
-        for Event { t_ns, actor, key, op, phase, token, deadline_ns, value, position, .. } in &self.events {
+        for Event { t_ns, actor, key, op, phase, mode, token, deadline_ns, value, position, .. } in &self.events {
             write!(f, " [{t_ns} ns, {actor}: {op:?} `{key}` {phase:?}")?;
+            if !mode.is_exclusive() {
+                write!(f, ", {mode}")?;
+            }
             for (name, number) in
                 [("token", token), ("deadline", deadline_ns), ("value", value), ("position", position)]
             {

@@ -1,6 +1,8 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
+use lock_core::Mode;
+
 use super::event::{Event, Op, Phase};
 
 /// The events of one acquisition.
@@ -27,6 +29,11 @@ impl<'a> Claim<'a> {
     /// The owner of the claim. A claim without an owner shares its owner with no other claim.
     pub(super) fn owner(&self) -> Option<&'a str> {
         self.answer.unwrap_or(self.first).owner.as_deref()
+    }
+
+    /// The mode, which the start or the answer may name.
+    pub(super) fn mode(&self) -> Mode {
+        self.answer.filter(|_| self.first.mode.is_exclusive()).unwrap_or(self.first).mode
     }
 
     pub(super) fn is_of_same_owner_as(&self, other: &Self) -> bool {

@@ -2,7 +2,7 @@ use std::io::{self, BufRead, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::Moment;
+use lock_core::{Mode, Moment};
 use serde::{Deserialize, Serialize};
 
 /// An event. As a line of JSON: `{"t_ns":1200,"actor":"a","key":"k","op":"acquire","phase":"ok","hold":7}`.
@@ -30,6 +30,10 @@ pub struct Event {
     /// The owner, if an owner may hold the lock more than once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Arc<str>>,
+    /// The mode of an acquisition. In JSON it is `size`: left out for a writer, 0 for a reader, or the size of the
+    /// semaphore.
+    #[serde(default, rename = "size", with = "size", skip_serializing_if = "size::is_none")]
+    pub mode: Mode,
     /// The fencing token of a grant or of a write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
@@ -57,6 +61,7 @@ impl Event {
             phase,
             hold: None,
             owner: None,
+            mode: Mode::Exclusive,
             token: None,
             deadline_ns: None,
             value: None,
@@ -161,4 +166,23 @@ pub fn read_jsonl(from: impl BufRead) -> io::Result<Vec<Event>> {
 
 pub(super) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// A mode in JSON.
+#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes references")]
+mod size {
+    use lock_core::Mode;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn is_none(mode: &Mode) -> bool {
+        mode.is_exclusive()
+    }
+
+    pub(super) fn serialize<S: Serializer>(mode: &Mode, to: S) -> Result<S::Ok, S::Error> {
+        mode.stored_size().serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Mode, D::Error> {
+        Option::deserialize(from).map(Mode::from_stored_size)
+    }
 }

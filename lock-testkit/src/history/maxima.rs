@@ -1,3 +1,5 @@
+use lock_core::Mode;
+
 /// Keeps two entries: the one with the greatest value, and the one with the greatest value of another owner. One owner
 /// may hold a lock more than once, so a check compares a hold only with those of other owners.
 #[derive(Debug)]
@@ -41,6 +43,31 @@ impl<O: Copy + PartialEq, T: Copy> Maxima<O, T> {
     pub(super) fn excluding(&self, owner: Option<O>) -> Option<(u64, T)> {
         let found = [self.first, self.of_others].into_iter().flatten().find(|entry| !is_same(entry.owner, owner));
         found.map(|entry| (entry.value, entry.item))
+    }
+}
+
+/// The [`Maxima`] of holders with modes. A writer is compared with all others, a reader or permit only with writers.
+#[derive(Debug)]
+pub(super) struct Rivals<O, T> {
+    all: Maxima<O, T>,
+    writers: Maxima<O, T>,
+}
+
+impl<O: Copy + PartialEq, T: Copy> Rivals<O, T> {
+    pub(super) const fn new() -> Self {
+        Self { all: Maxima::new(), writers: Maxima::new() }
+    }
+
+    pub(super) fn add(&mut self, value: u64, mode: Mode, owner: Option<O>, item: T) {
+        self.all.add(value, owner, item);
+        if mode.is_exclusive() {
+            self.writers.add(value, owner, item);
+        }
+    }
+
+    /// The greatest value among the rivals of such a holder, with its item.
+    pub(super) fn of(&self, mode: Mode, owner: Option<O>) -> Option<(u64, T)> {
+        if mode.is_exclusive() { &self.all } else { &self.writers }.excluding(owner)
     }
 }
 

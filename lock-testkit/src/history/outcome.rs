@@ -2,7 +2,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::claims::{Hold, by_key, holds};
 use super::event::{Event, Evidence, Op, Phase};
-use super::maxima::Maxima;
+use super::maxima::Rivals;
 
 /// Probes that did not succeed by their deadline.
 pub(super) fn stuck<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
@@ -71,23 +71,23 @@ fn released_again<'a>(key: &[&Hold<'a>]) -> Vec<Evidence<'a>> {
 }
 
 /// "Released" for a holder past its deadline, while another client held the lock from before the release until after
-/// it.
+/// it. One of the two must be a writer: a store may keep a reader or a permit beyond its deadline, beside others.
 fn released_anothers_lock<'a>(key: &[&Hold<'a>]) -> Vec<Evidence<'a>> {
     let released = |hold: &&'_ Hold<'a>| hold.claim.releases.iter().copied().find(|answer| answer.phase == Phase::Ok);
     let mut releases: Vec<_> = key.iter().filter_map(|hold| Some((hold, released(hold)?))).collect();
     releases.sort_by_key(|(hold, _)| hold.claim.stopped_ns());
 
     let mut found = Vec::new();
-    let mut before = Maxima::new();
+    let mut before = Rivals::new();
     let mut holds = key.iter().peekable();
     for (hold, released) in releases {
         let sent_at = hold.claim.stopped_ns();
         while let Some(other) = holds.next_if(|other| other.granted.t_ns < sent_at) {
             let stopped = other.claim.stopped_ns();
-            before.add(stopped.min(other.deadline_at(stopped)), other.claim.owner(), other);
+            before.add(stopped.min(other.deadline_at(stopped)), other.claim.mode(), other.claim.owner(), other);
         }
         if hold.deadline_at(sent_at) < sent_at
-            && let Some((other_end, other)) = before.excluding(hold.claim.owner())
+            && let Some((other_end, other)) = before.of(hold.claim.mode(), hold.claim.owner())
             && other_end > released.t_ns
         {
             let mut evidence = vec![hold.granted, other.granted, released];

@@ -1,8 +1,10 @@
 use std::collections::HashMap;
 
-use super::claims::{by_key, holds};
+use lock_core::Mode;
+
+use super::claims::{Hold, by_key, holds};
 use super::event::{Event, Evidence, Op, Phase};
-use super::maxima::Maxima;
+use super::maxima::Rivals;
 
 /// Writes after a read by the same actor, with another actor's write in between. That write is lost.
 pub(super) fn lost_updates<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
@@ -32,7 +34,7 @@ pub(super) fn lost_updates<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
 }
 
 /// Accepted writes after a write with a newer token. If not all writes have a token: accepted writes after one of a
-/// later holder.
+/// later holder. Readers and permits have no order among themselves.
 ///
 /// If every write has a position, the positions determine the order; otherwise the times of the events do.
 pub(super) fn stale_writes<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
@@ -40,9 +42,9 @@ pub(super) fn stale_writes<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
         (event.op, event.phase) == (Op::Write, Phase::Ok) && (event.token.is_some() || event.hold.is_some())
     };
     let writes: Vec<&Event> = events.iter().copied().filter(is_judged).collect();
-    let mut grants: HashMap<u64, &Event> = HashMap::new();
-    if writes.iter().any(|write| write.token.is_none()) {
-        grants = holds(events).into_iter().filter_map(|hold| Some((hold.granted.hold?, hold.granted))).collect();
+    let mut grants: HashMap<u64, Hold<'a>> = HashMap::new();
+    if writes.iter().any(|write| write.token.is_none()) || events.iter().any(|event| !event.mode.is_exclusive()) {
+        grants = holds(events).into_iter().filter_map(|hold| Some((hold.granted.hold?, hold))).collect();
     }
     let mut found = Vec::new();
     for mut writes in by_key(&writes, |write| &write.key) {
@@ -50,21 +52,22 @@ pub(super) fn stale_writes<'a>(events: &[&'a Event]) -> Vec<Evidence<'a>> {
             writes.sort_by_key(|write| write.position);
         }
         let has_tokens = writes.iter().all(|write| write.token.is_some());
-        let mut newest = Maxima::new();
+        let mut newest = Rivals::new();
         for &write in writes {
             let grant = write.hold.and_then(|hold| grants.get(&hold));
+            let mode = grant.map_or(Mode::Exclusive, |grant| grant.claim.mode());
             let (age, owner) = if has_tokens {
                 (write.token, None)
             } else {
-                (grant.map(|grant| grant.t_ns), grant.and_then(|grant| grant.owner.as_deref()))
+                (grant.map(|grant| grant.granted.t_ns), grant.and_then(|grant| grant.claim.owner()))
             };
             let Some(age) = age else { continue };
-            if let Some((newer_age, newer)) = newest.excluding(owner)
+            if let Some((newer_age, newer)) = newest.of(mode, owner)
                 && newer_age > age
             {
                 found.push(vec![newer, write]);
             }
-            newest.add(age, owner, write);
+            newest.add(age, mode, owner, write);
         }
     }
     found

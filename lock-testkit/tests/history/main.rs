@@ -4,6 +4,7 @@
 
 mod busy;
 mod count;
+mod modes;
 mod outcome;
 mod overlap;
 mod recorder;

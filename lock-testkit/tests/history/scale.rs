@@ -1,3 +1,4 @@
+use lock_core::Mode;
 use lock_testkit::history::{Anomaly, Event, Op, Phase};
 
 const HOLDS: u64 = 100_000;
@@ -64,6 +65,24 @@ fn a_hundred_thousand_renewals_of_one_hold_are_checked_beside_as_many_holds() {
     for anomaly in [Anomaly::RawOverlap, Anomaly::InLeaseOverlap, Anomaly::DishonestOutcome] {
         assert_eq!(anomaly.find(&events).len() as u64, HOLDS, "{anomaly}");
     }
+}
+
+/// A third of the holds are readers, which stay. The others are permits of 2 and writers, which are all wrong.
+#[test]
+fn a_hundred_thousand_holds_with_modes_are_checked() {
+    let modes = [Mode::Shared, Mode::permit(2).unwrap(), Mode::Exclusive];
+    let mut events = Vec::new();
+    for (hold, mode) in (0..HOLDS).zip(modes.into_iter().cycle()) {
+        let mut granted = event(hold * 10, hold, Op::Acquire, Phase::Ok);
+        granted.mode = mode;
+        events.push(granted);
+        if mode.is_exclusive() {
+            events.push(event(hold * 10 + 1, hold, Op::Release, Phase::Invoke));
+        }
+        events.push(event(hold * 10 + 2, HOLDS + hold, Op::Acquire, Phase::Busy));
+    }
+    assert_eq!(Anomaly::RawOverlap.find(&events).len() as u64, HOLDS / 3 * 2 - 2);
+    assert_eq!(Anomaly::UnjustifiedBusy.find(&events), []);
 }
 
 fn event(t_ns: u64, hold: u64, op: Op, phase: Phase) -> Event {
