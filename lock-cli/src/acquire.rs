@@ -1,15 +1,17 @@
 //! How a command acquires its lock, and what it says while it waits.
 
+use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use humantime::format_duration;
 use lock_core::backend::{Backend, Inspection};
-use lock_core::{ErrorKind, Lease, Lock, LockGuard, LockKey, LockSet, LockSetGuard, Locks, Options};
+use lock_core::{ErrorKind, Lease, Lock, LockGuard, LockKey, LockSet, LockSetGuard, Locks, Mode, Options};
 use tracing::Level;
 
 use crate::failure::{Failure, NOT_OBTAINED};
+use crate::mode::ModeOptions;
 use crate::{duration, enclosing, holder};
 
 /// A shorter wait is not worth a message.
@@ -21,9 +23,11 @@ const REPEAT: Duration = Duration::from_secs(60);
 /// How long the end of the program may take after a signal. `docker stop` kills after 10 s.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
-/// How long to wait for the lock, and how long to keep it.
+/// How to hold the lock, how long to wait for it, and how long to keep it.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AcquireOptions {
+    #[command(flatten)]
+    mode: ModeOptions,
     /// How long the lock outlives a crash: it is renewed at every third of this time.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration::parse_ttl)]
     pub(crate) ttl: Duration,
@@ -65,7 +69,7 @@ impl AcquireOptions {
         Client { locks: Locks::with_options(backend, options), label }
     }
 
-    /// Acquires the locks. While it waits, it says which client holds one.
+    /// Acquires the locks; only the first one has the mode. While it waits, it says which client holds one.
     ///
     /// It fails with 75 if another client holds the lock for too long, and with 69 if the store cannot be reached.
     ///
@@ -74,13 +78,15 @@ impl AcquireOptions {
     /// Cancel safe: after a signal, drop the future and call [`shut_down`], which leaves the queue.
     pub(crate) async fn acquire(&self, client: &Client, keys: &[LockKey]) -> Result<LockSetGuard, Failure> {
         let locks = &client.locks;
-        let set = locks.all(keys.iter().map(|key| locks.lock(key)).collect::<Result<Vec<_>, _>>()?)?;
+        let modes = iter::once(self.mode.on(&**locks.backend())?).chain(iter::repeat(Mode::Exclusive));
+        let each = keys.iter().zip(modes).map(|(key, mode)| locks.lock(key).map(|lock| lock.with_mode(mode)));
+        let set = locks.all(each.collect::<Result<Vec<_>, _>>()?)?;
         let limit = if self.no_wait { Some(Duration::ZERO) } else { self.wait.or(self.timeout) };
         let (backend, waits) = (locks.backend(), limit != Some(Duration::ZERO));
         let mut enclosed = Vec::new();
-        for key in set.locks().iter().map(Lock::key) {
-            if enclosing::holds(&**backend, key).await {
-                enclosed.push(key);
+        for lock in set.locks() {
+            if enclosing::blocks(&**backend, lock).await {
+                enclosed.push(lock.key());
             }
         }
         for key in enclosed.iter().filter(|_| waits) {
@@ -196,7 +202,8 @@ async fn describe_wait(backend: &Arc<dyn Backend>, set: &LockSet, label: &str) -
             Err(error) => return Some(format!("waiting for `{key}`: {error}")),
         }
     }
-    let is_other = |found: &Inspection| found.label.is_some() && found.label.as_deref() != Some(label);
+    let is_other =
+        |found: &Inspection| found.holders.is_none() && found.label.as_deref().is_some_and(|other| other != label);
     match (held.iter().find(|(_, found)| is_other(found)), &held[..]) {
         (Some((key, found)), _) | (None, [(key, found)]) => {
             Some(format!("waiting for `{key}`, held by {}", holder::name(found)))

@@ -2,8 +2,8 @@
 
 use std::env;
 
-use lock_core::backend::Backend;
-use lock_core::{LockGuard, LockKey};
+use lock_core::backend::{Backend, Predecessors};
+use lock_core::{Lock, LockGuard};
 
 /// Has a line for each of these locks: the key, the fencing token and the label, with tabs between them. Only labels
 /// and tokens tell whether two URLs lead to the same store.
@@ -26,8 +26,10 @@ pub(crate) fn variable(guards: &[LockGuard]) -> (&'static str, String) {
     (ENCLOSING, lines.collect::<Vec<_>>().join("\n"))
 }
 
-/// Whether an enclosing `hasp run` holds this lock. Asks the store only if one of them has the same key.
-pub(crate) async fn holds(backend: &dyn Backend, key: &LockKey) -> bool {
+/// Whether an enclosing `hasp run` holds this lock, and leaves no room for its mode. Asks the store only if one of them
+/// has the same key.
+pub(crate) async fn blocks(backend: &dyn Backend, lock: &Lock) -> bool {
+    let key = lock.key();
     let enclosing = env::var(ENCLOSING).unwrap_or_default();
     let same_key = enclosing.lines().filter_map(|line| line.strip_prefix(key.as_str())?.strip_prefix('\t'));
     let candidates: Vec<_> = same_key.filter_map(|rest| rest.split_once('\t')).collect();
@@ -36,9 +38,14 @@ pub(crate) async fn holds(backend: &dyn Backend, key: &LockKey) -> bool {
     }
     // The acquisition reports a store that fails.
     let Ok(found) = backend.inspect(key).await else { return false };
+    let is_group = found.holders.is_some();
+    if is_group && (Predecessors { writers: 0, others: candidates.len() }).admit(lock.mode()) {
+        return false;
+    }
     found.held
         && candidates.iter().any(|(token, label)| match &found.label {
-            Some(found) => **found == **label,
-            None => found.fencing_token.is_some_and(|found| found.to_string() == *token),
+            // The label of a group is not that of each hold.
+            Some(found) if !is_group => **found == **label,
+            _ => found.fencing_token.is_some_and(|found| found.to_string() == *token),
         })
 }

@@ -30,14 +30,23 @@ pub(crate) fn parse_label(text: &str) -> Result<String, String> {
 
 /// Returns the label of the holder, or its id if it has no label, and what keeps the lock beyond its lease.
 pub(crate) fn name(found: &Inspection) -> String {
-    let name = match (&found.label, &found.holder) {
-        (Some(label), _) => printable(label),
+    let name = match (label_of(found), &found.holder) {
+        (Some(label), _) => label,
         (None, Some(id)) => format!("client {}", printable(id)),
         (None, None) => "another client".to_owned(),
     };
     match &found.blocked_by {
         Some(blocker) => format!("{name}, beyond its lease, through {}", printable(blocker)),
         None => name,
+    }
+}
+
+/// Returns the label of the holder, or the size of a group.
+pub(crate) fn label_of(found: &Inspection) -> Option<String> {
+    match found.holders {
+        Some(1) => Some("1 holder that shares it".to_owned()),
+        Some(holders) => Some(format!("{holders} holders that share it")),
+        None => found.label.as_deref().map(printable),
     }
 }
 

@@ -36,6 +36,7 @@ mod holder;
 mod input;
 mod key;
 mod log;
+mod mode;
 mod output;
 mod run;
 mod runtime;

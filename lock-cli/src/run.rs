@@ -49,6 +49,9 @@ Examples:
   # two locks, without a deadlock
   hasp run db/old --also db/new -- ./copy
 
+  # at most four of these at a time, on all machines
+  hasp run --permits 4 encode -- ./encode film.mkv
+
   # one leader, and standbys that take over
   hasp run --restart billing-leader -- ./daemon
 
@@ -81,7 +84,7 @@ Every other exit code is the command's own.";
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = EXAMPLES, override_usage = "hasp run [OPTIONS] <KEY> -- <COMMAND>...")]
 pub(crate) struct Options {
-    /// The name of the lock: all commands with the same key exclude each other.
+    /// The name of the lock: all commands with the same key exclude each other, unless they share it.
     #[arg(value_parser = key::parse)]
     key: LockKey,
     /// Also hold this lock; may be repeated. No order of the keys can cause a deadlock. The record of a run belongs to

@@ -34,7 +34,8 @@ Exit codes:
 
 /// Show who holds a lock, and how many clients wait for it
 ///
-/// A field that the store does not know is `-`, and `null` in JSON.
+/// A field that the store does not know is `-`, and `null` in JSON. If commands share the lock, HOLDER has their
+/// number, and so has `holders` in JSON.
 #[derive(Debug, Args)]
 #[command(after_long_help = HELP, override_usage = "hasp status [OPTIONS] <KEY>...|--all|--prefix <TEXT>")]
 pub(crate) struct Options {

@@ -73,8 +73,7 @@ pub(crate) fn sentence(error: &clap::Error, definition: &clap::Command, argument
 /// What to do instead of an option of `flock` that `hasp` lacks.
 fn of_flock(option: &str) -> Option<&'static str> {
     Some(match option {
-        "-s" | "--shared" => "hasp has no shared locks, so leave it out for an exclusive one",
-        "-x" | "-e" | "--exclusive" => "each lock of hasp is exclusive, so leave it out",
+        "-x" | "-e" | "--exclusive" => "each lock of hasp is exclusive unless you ask for another, so leave it out",
         "-o" | "--close" | "-F" | "--no-fork" => "the command of hasp never inherits the lock, so leave it out",
         "-u" | "--unlock" => "hasp releases its lock by itself, and `hasp unlock` takes one away from its holder",
         _ => return None,

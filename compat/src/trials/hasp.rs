@@ -43,8 +43,8 @@ pub(crate) const TRIALS: &[(&str, Trial)] = &[
     ("contention", |lock, _| lock.contention()),
 ];
 
-const NOT_OBTAINED: i32 = 75;
-const LOST: i32 = 76;
+pub(crate) const NOT_OBTAINED: i32 = 75;
+pub(crate) const LOST: i32 = 76;
 
 /// A lock that no other trial uses. `first` gets it before `second`.
 #[derive(Clone, Debug)]
@@ -152,23 +152,23 @@ impl SharedLock {
     }
 
     /// Takes the lock, which must be free. Returns the holder and its fencing token.
-    fn hold(&self, version: Version) -> (Running, Option<u64>) {
+    pub(crate) fn hold(&self, version: Version) -> (Running, Option<u64>) {
         let mut holder = self.start(version, "hold --no-wait", &[]);
         let token = token(&holder.line());
         (holder, token)
     }
 
-    fn status(&self, version: Version, option: &str) -> Value {
+    pub(crate) fn status(&self, version: Version, option: &str) -> Value {
         serde_json::from_str(&self.start(version, &format!("status --json {option}"), &[]).line()).unwrap()
     }
 
-    fn assert_growing(&self, tokens: &[Option<u64>]) {
+    pub(crate) fn assert_growing(&self, tokens: &[Option<u64>]) {
         let has_tokens = !self.url.contains("strategy=plain");
         assert!(tokens.iter().all(|token| token.is_some() == has_tokens), "{tokens:?}");
         assert!(tokens.iter().flatten().is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
     }
 }
 
-fn token(line: &str) -> Option<u64> {
+pub(crate) fn token(line: &str) -> Option<u64> {
     line.split(' ').next()?.parse().ok()
 }

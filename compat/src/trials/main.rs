@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the whole program is a test")]
 
+mod group;
 mod hasp;
 mod library;
 mod running;
@@ -49,6 +50,19 @@ fn trials(release: Version) -> Vec<Trial> {
                     trial(&hasp::SharedLock { url: url(servers), key, first, second }, servers);
                 };
                 add(format!("{strategy}::{name}"), Box::new(run));
+            }
+        }
+    }
+    for (strategy, modes) in group::MODES {
+        let (_, url) = hasp::STRATEGIES.iter().find(|(name, _)| name == strategy).unwrap();
+        for mode in *modes {
+            for (name, trial) in group::TRIALS {
+                let name = format!("{strategy}::{name}::{}", mode.trim_start_matches('-').replace(' ', "-"));
+                let (servers, key) = (Arc::clone(&servers), format!("{name}/{release}"));
+                trials.push(Trial::test(format!("{name}::{release}"), move || {
+                    trial(&hasp::SharedLock { url: url(&servers), key, first: release, second: Version::Today }, mode);
+                    Ok(())
+                }));
             }
         }
     }

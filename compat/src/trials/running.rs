@@ -27,6 +27,11 @@ impl Running {
         self.lines.recv_timeout(TEST_LIMIT).unwrap_or_else(|_| self.fail("has printed no line"))
     }
 
+    /// Whether it has printed no further line so far.
+    pub(crate) fn is_silent(&self) -> bool {
+        self.lines.try_recv().is_err()
+    }
+
     /// Sends an empty line, and returns the answer.
     pub(crate) fn ask(&mut self) -> String {
         writeln!(self.child.stdin.as_ref().unwrap()).unwrap();

@@ -20,12 +20,12 @@ pub(super) struct OnceOptions {
     /// Record the run with this id, such as its date, before the command starts. If it is recorded already, skip the
     /// command and exit with 75. No machine repeats a command that fails.
     #[arg(long, value_name = "ID", value_parser = parse_id, group = "once")]
-    #[arg(requires = "keep", conflicts_with = "restart")]
+    #[arg(requires = "keep", conflicts_with_all = ["restart", "shared", "permits"])]
     at_most_once: Option<String>,
     /// Record the run with this id after the command has exited with 0. If it is recorded already, skip the command and
     /// exit with 75. A machine that waits for the lock repeats a command that fails.
     #[arg(long, value_name = "ID", value_parser = parse_id, group = "once")]
-    #[arg(requires = "keep", conflicts_with = "restart")]
+    #[arg(requires = "keep", conflicts_with_all = ["restart", "shared", "permits"])]
     at_least_once: Option<String>,
     /// How long the store keeps the record of a run: well beyond the latest start on any machine, and its wait for
     /// the lock.

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::duration;
 use crate::failure::Failure;
-use crate::holder::printable;
+use crate::holder::{label_of, printable};
 
 /// How many locks are read at once.
 const READ_AT_ONCE: usize = 64;
@@ -75,6 +75,8 @@ struct Json<'a> {
     waiters: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked_by: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    holders: Option<u64>,
 }
 
 impl LockState {
@@ -90,6 +92,7 @@ impl LockState {
                 remaining_ms: found.remaining.and_then(|remaining| u64::try_from(remaining.as_millis()).ok()),
                 waiters: found.waiters,
                 blocked_by: found.blocked_by.as_deref(),
+                holders: found.holders,
             };
             serde_json::to_string(&json).expect("text and numbers can always be written") + "\n"
         });
@@ -111,7 +114,7 @@ impl LockState {
                 known(found.fencing_token.map(|token| token.to_string())),
                 known(found.remaining.map(|remaining| duration::rounded(remaining).to_string())),
                 known(found.waiters.map(|waiters| waiters.to_string())),
-                known(found.label.as_deref().map(printable)),
+                known(label_of(found)),
                 known(found.holder.as_deref().map(printable)),
             ]);
         }

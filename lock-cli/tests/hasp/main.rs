@@ -16,6 +16,7 @@ mod input;
 mod local;
 mod loss;
 mod messages;
+mod modes;
 mod nested;
 mod once;
 mod postgres;

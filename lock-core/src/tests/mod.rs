@@ -14,6 +14,7 @@ mod lease_state;
 mod logging;
 #[cfg(feature = "metrics")]
 mod metrics;
+mod modes;
 mod mutants;
 mod once;
 mod outage;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use lock_testkit::suite::{self, Fixture};
 
 mod lazy;
+mod modes;
 mod wrapped;
 
 /// The flaws, each with the trials that must detect it.
@@ -21,6 +22,11 @@ fn the_suite_detects_each_flaw_of_a_wrapped_backend() {
 #[test]
 fn the_suite_detects_each_flaw_of_a_store_with_lazy_expiry() {
     assert_detected(lazy::FLAWS, |flaw| Arc::new(lazy::Store::new(flaw)));
+}
+
+#[test]
+fn the_suite_detects_each_flaw_of_readers_and_permits() {
+    assert_detected(modes::FLAWS, |flaw| Arc::new(modes::Store::new(flaw)));
 }
 
 #[test]

@@ -1,0 +1,89 @@
+//! Readers and permits in the driver: the local queue, sets, single runs and blocking locks.
+
+#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use futures_util::{FutureExt, poll};
+use lock_core::{ErrorKind, Lease, Locks, LossReason, Mode};
+use lock_memory::Memory;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[tokio::test(start_paused = true)]
+async fn a_thousand_readers_of_one_process_follow_a_writer_and_precede_the_next() {
+    let locks = Locks::new(Memory::new());
+    let (write, read) = (locks.lock("k").unwrap(), locks.lock("k").unwrap().shared());
+    let first = write.acquire().await.unwrap();
+    let readers = tokio::spawn(async move { try_join_all((0..1_000).map(|_| read.acquire_within(SECOND * 9))).await });
+    tokio::time::sleep(SECOND).await;
+    let mut next = write.acquire().boxed();
+    assert!(poll!(&mut next).is_pending());
+    drop(first);
+    let mut readers = readers.await.unwrap().unwrap();
+    assert_eq!(locks.backend().inspect(write.key()).await.unwrap().holders, Some(1_000));
+    readers.truncate(1);
+    assert!(tokio::time::timeout(SECOND * 100, &mut next).await.is_err());
+    drop(readers);
+    next.await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_attempt_asks_the_store_only_if_no_side_is_exclusive() {
+    let locks = Locks::new(Memory::new());
+    let lock = |mode| locks.lock("k").unwrap().with_mode(mode);
+    for (held, tried, asks) in [
+        (Mode::Shared, Mode::Shared, true),
+        (Mode::Shared, Mode::Exclusive, false),
+        (Mode::Exclusive, Mode::Shared, false),
+        (Mode::permit(1).unwrap(), Mode::permit(1).unwrap(), true),
+    ] {
+        let guard = lock(held).acquire().await.unwrap();
+        // From now on, the store grants what it is asked for.
+        locks.backend().force_release(guard.key()).await.unwrap();
+        let granted = lock(tried).try_acquire().await.unwrap();
+        assert_eq!(granted.is_some(), asks, "{tried} beside {held}");
+        try_join_all(granted.into_iter().chain([guard]).map(lock_core::LockGuard::release)).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_permit_passes_on_although_its_guard_exists() {
+    let mail = Locks::new(Memory::new()).semaphore("mail", 2).unwrap();
+    let staying = mail.acquire().await.unwrap();
+    let ending = mail.clone().with_lease(Lease::fixed(SECOND * 5)).acquire().await.unwrap();
+    assert_eq!(mail.acquire_within(SECOND).await.unwrap_err().kind(), ErrorKind::TimedOut);
+    let _next = mail.acquire_within(SECOND * 5).await.unwrap();
+    assert!(staying.is_held() && matches!(ending.lost().now_or_never(), Some(LossReason::Expired)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_lock_of_a_set_has_its_own_mode() {
+    let locks = Locks::new(Memory::new());
+    let lock = |key| locks.lock(key).unwrap();
+    let set = |own| locks.all([lock(own), lock("config").shared(), locks.semaphore("mail", 2).unwrap()]).unwrap();
+    let _held = [set("a").acquire().await.unwrap(), set("b").acquire_within(SECOND).await.unwrap()];
+    assert_eq!(set("c").acquire_within(SECOND).await.unwrap_err().key().unwrap().as_str(), "mail");
+    assert!(lock("config").try_acquire().await.unwrap().is_none());
+    assert_eq!(locks.all([lock("a"), lock("a").shared()]).unwrap_err().kind(), ErrorKind::InvalidInput);
+}
+
+#[test]
+fn once_refuses_the_modes() {
+    let locks = Locks::new(Memory::new());
+    for lock in [locks.lock("job").unwrap().shared(), locks.semaphore("job", 1).unwrap()] {
+        assert_eq!(lock.once("1", SECOND).unwrap_err().kind(), ErrorKind::Unsupported);
+    }
+}
+
+#[cfg(feature = "blocking")]
+#[test]
+fn blocking_locks_have_the_modes() {
+    let locks = lock_core::blocking::Locks::connect(async { Ok(Memory::new()) }).unwrap();
+    let (read, mail) = (locks.lock("config").unwrap().shared(), locks.semaphore("mail", 2).unwrap());
+    let _held = [&read, &read, &mail, &mail].map(|lock| lock.try_acquire().unwrap().unwrap());
+    assert!(mail.try_acquire().unwrap().is_none() && locks.lock("config").unwrap().try_acquire().unwrap().is_none());
+    assert_eq!((read.mode(), locks.inspect("config").unwrap().holders), (Mode::Shared, Some(2)));
+    assert_eq!(locks.semaphore("mail", 0).unwrap_err().kind(), ErrorKind::InvalidInput);
+}
