@@ -167,12 +167,11 @@ impl Endpoints {
         .map(|answer| (answer.ttl(), answer.granted_ttl()))
     }
 
-    /// Watches for deletions from now on: of one key, or of all keys that begin with it. The watch has no start
+    /// Watches for deletions from now on: of one key, or of the range that the options give. The watch has no start
     /// revision: if that revision were past when the request arrives, the server would treat the watch as a late one
     /// and serve it in a pass every 100 ms.
-    pub(crate) async fn watch_deletions(&self, key: &[u8], prefix: bool) -> Result<ActiveWatch, Failure> {
-        let options = WatchOptions::new().with_filters([WatchFilterType::NoPut]);
-        let options = if prefix { options.with_prefix() } else { options };
+    pub(crate) async fn watch_deletions(&self, key: &[u8], options: WatchOptions) -> Result<ActiveWatch, Failure> {
+        let options = options.with_filters([WatchFilterType::NoPut]);
         let at = self.current.load(Ordering::Relaxed);
         self.call_idempotent(&|parts: &ClientParts| {
             let (connection, key, options) = (Arc::clone(&parts.connection), key.to_owned(), options.clone());

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
 use futures_util::FutureExt;
 use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
-use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Moment, Release, Result};
 
 use crate::endpoints::{self, Cluster, Endpoints};
 use crate::error::{Failure, NAME, explain, invalid};
@@ -26,6 +26,8 @@ const LEASES_TRIED: u32 = 3;
 ///
 /// - `<prefix><name>/<client>` is a client's entry in the lock's queue. A second claim of the same client uses
 ///   `<prefix><name>/<client>-<claim>`. The value is the claim, followed by `:label` if the claim has one.
+/// - `<prefix><name>/~<size>.<client>` is the entry of a permit, or of a reader if the size is 0. Further claims of the
+///   same client append `-<number>` or `-<claim>`.
 /// - `<prefix>%leases/...` has one key per lease. The deletion of that key shows the client that the lease has ended.
 /// - `<prefix>%undone/...` has one key for each claim that was abandoned while one of its requests could still arrive.
 ///   The key lives as long as its lease.
@@ -33,6 +35,8 @@ const LEASES_TRIED: u32 = 3;
 /// Clients, leases and claims are written in hex. The key with the smallest create revision holds the lock, and that
 /// revision is the fencing token. Go's `concurrency.Mutex`, `etcdctl lock` and the Lock service use the same order
 /// under the same names, so all of them exclude each other. A user needs readwrite on the prefix.
+///
+/// A reader also holds the lock if no older key is a writer's. So does a permit, if fewer keys than its size are older.
 ///
 /// # Leases
 ///
@@ -176,7 +180,7 @@ impl Etcd {
                 .lease_for(claim, seconds)
                 .await
                 .map_err(|failure| explain_without_effect(failure, "acquire"))?;
-            let claim_key = self.claim_keys.choose(queue, claim.id);
+            let claim_key = self.claim_keys.choose(queue, claim.mode, claim.id);
             let entry = QueueEntry::new(&self.leases, claim, queue, lease, claim_key);
             tried += 1;
             match self.enter_once(&entry, mode).await {
@@ -226,19 +230,26 @@ impl Etcd {
         Ok(first.kvs().first().is_some_and(|first| !is_ours(first.key()) || !keys::is_of(claim.id, first.value())))
     }
 
+    /// Returns the queue of a claim and its ttl in seconds, or refuses the claim. No I/O.
+    fn validate(&self, claim: &Claim) -> Result<(String, i64)> {
+        let seconds = claim.mode.check(self, "acquire").and_then(|()| whole_seconds(claim.lease.ttl(), "acquire"));
+        let seconds = seconds.map_err(|error| error.with_key(&claim.key))?;
+        Ok((self.layout.queue(&claim.key, "acquire")?, seconds))
+    }
+
     async fn try_once(&self, claim: &Claim) -> Result<Option<Grant>> {
-        let seconds = whole_seconds(claim.lease.ttl(), "acquire").map_err(|error| error.with_key(&claim.key))?;
-        let queue = self.layout.queue(&claim.key, "acquire")?;
+        let (queue, seconds) = self.validate(claim)?;
         let keyed = |error: Error| error.with_key(&claim.key);
-        if !claim.lease.is_renewed() && self.is_held_by_another(claim, &queue).await.map_err(keyed)? {
+        let is_fixed_writer = claim.mode.is_exclusive() && !claim.lease.is_renewed();
+        if is_fixed_writer && self.is_held_by_another(claim, &queue).await.map_err(keyed)? {
             // Return before a lease is created for nothing.
             return Ok(None);
         }
         let (entry, position) = self.enter(claim, &queue, seconds, EntryMode::IfFree).await.map_err(keyed)?;
         match position {
-            Position::First { revision } => grant(entry, revision).map(Some),
+            Position::Admitted { revision } => grant(entry, revision).map(Some),
             Position::Behind { revision, .. } => {
-                // An earlier request of this claim had entered the queue.
+                // An earlier request of this claim had entered the queue, or another claim took the last permit.
                 entry.leave(revision).await.map_err(|failure| entry.uncertain_error(failure))?;
                 Ok(None)
             }
@@ -250,17 +261,16 @@ impl Etcd {
     }
 
     async fn wait(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        let seconds = whole_seconds(claim.lease.ttl(), "acquire").map_err(|error| error.with_key(&claim.key))?;
-        let queue = self.layout.queue(&claim.key, "acquire")?;
+        let (queue, seconds) = self.validate(claim)?;
         let entered = self.enter(claim, &queue, seconds, EntryMode::Queue).await;
         let (entry, position) = entered.map_err(|error| error.with_key(&claim.key))?;
-        if let Position::First { revision } = position {
+        if let Position::Admitted { revision } = position {
             return grant(entry, revision).map(Some);
         }
         stop.report_waiting();
         // In a box, because an acquisition that does not wait would carry the space for it.
         match entry.wait(position, stop).boxed().await {
-            Ok(WaitOutcome::First(revision)) => grant(entry, revision).map(Some),
+            Ok(WaitOutcome::Admitted(revision)) => grant(entry, revision).map(Some),
             Ok(WaitOutcome::Stopped) => Ok(None),
             Ok(WaitOutcome::Gone) | Err(Failure::LeaseGone) => {
                 Err(explain(Failure::LeaseGone, "acquire").with_key(&claim.key))
@@ -297,7 +307,8 @@ impl Etcd {
         for lease in &named {
             put_tombstone(*lease).await?;
         }
-        let queued = self.endpoints.get(queue.as_bytes(), GetOptions::new().with_prefix()).await?;
+        let stem = keys::stem(queue, claim.mode);
+        let queued = self.endpoints.get(stem.as_bytes(), GetOptions::new().with_prefix()).await?;
         for found in queued.kvs().iter().filter(|kv| keys::is_of(claim.id, kv.value())) {
             // Another client may have put this key, under a lease that we do not know.
             if found.lease() != 0 && !named.contains(&found.lease()) {
@@ -306,7 +317,7 @@ impl Etcd {
             delete(&self.endpoints, found.key(), found.create_revision()).await?;
         }
         if undone == Undone::Settled {
-            self.claim_keys.free(queue, claim.id);
+            self.claim_keys.free(&stem, claim.id);
         }
         Ok(undone)
     }
@@ -315,7 +326,7 @@ impl Etcd {
 /// How a claim enters the queue.
 #[derive(Clone, Copy, Debug)]
 enum EntryMode {
-    /// Only if the queue is empty.
+    /// Only if the claim would hold the lock at once.
     IfFree,
     /// At the end of the queue.
     Queue,
@@ -329,6 +340,10 @@ impl Backend for Etcd {
 
     fn guarantees(&self) -> Guarantees {
         Guarantees { request_limit: self.endpoints.limit(), ..Self::GUARANTEES }
+    }
+
+    fn supports(&self, mode: Mode) -> bool {
+        matches!(mode, Mode::Exclusive | Mode::Shared | Mode::Permit { .. })
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

@@ -3,9 +3,13 @@
 //! `NAME/` is the queue of a lock. The key with the smallest create revision under it holds the lock. Go's
 //! `concurrency.Mutex`, `etcdctl lock` and the server's Lock service use the same rule, and they count every key under
 //! `NAME/`. So all our other keys are outside every queue.
+//!
+//! The keys of readers and permits begin with `NAME/~<size>.`, where the size of a reader is 0.
+
+use std::borrow::Cow;
 
 use lock_core::backend::ClaimId;
-use lock_core::{LockKey, Result};
+use lock_core::{LockKey, Mode, Result};
 
 use crate::error::invalid;
 use crate::{EtcdOptions, Names};
@@ -87,15 +91,68 @@ impl Layout {
     }
 }
 
+/// The keys from `start` up to, but not including, `end`.
+#[derive(Clone, Debug)]
+pub(crate) struct Range {
+    pub(crate) start: Vec<u8>,
+    pub(crate) end: Vec<u8>,
+}
+
+/// Divides the keys of a queue by their modes.
+#[derive(Debug)]
+pub(crate) struct Ranges {
+    /// The readers and permits: the names that begin with `~` and a digit.
+    pub(crate) holds: Range,
+    /// All names below and above those, because a foreign client may use any name.
+    pub(crate) writers: [Range; 2],
+}
+
+impl Ranges {
+    pub(crate) fn of(queue: &str) -> Self {
+        // `:` follows `9`.
+        let [first, start, end] = ["", "~0", "~:"].map(|name| format!("{queue}{name}").into_bytes());
+        let writers = [Range { start: first, end: start.clone() }, Range { start: end.clone(), end: end_of(queue) }];
+        Self { holds: Range { start, end }, writers }
+    }
+}
+
+/// The smallest key that is greater than all keys that begin with `beginning`, which must not be empty.
+pub(crate) fn end_of(beginning: &str) -> Vec<u8> {
+    let mut end = beginning.as_bytes().to_vec();
+    // This cannot overflow, because UTF-8 has no byte of 255.
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end
+}
+
+/// The *stem*: the beginning of the keys that have this mode in a queue.
+pub(crate) fn stem(queue: &str, mode: Mode) -> Cow<'_, str> {
+    mode.stored_size().map_or(Cow::Borrowed(queue), |size| Cow::Owned(format!("{queue}~{size}.")))
+}
+
+/// The mode of a key with this name in its queue. It agrees with [`Ranges`] on which keys are writers.
+pub(crate) fn mode(name: &[u8]) -> Mode {
+    let digits = name.strip_prefix(b"~").unwrap_or_default().iter().take_while(|byte| byte.is_ascii_digit());
+    let append =
+        |size: Option<u16>, digit: &u8| size.unwrap_or(0).saturating_mul(10).saturating_add((digit - b'0').into());
+    Mode::from_stored_size(digits.fold(None, |size, digit| Some(append(size, digit))))
+}
+
 /// The key that a client uses in a queue, for one claim after another.
-pub(crate) fn common_key(queue: &str, instance: &str) -> String {
-    format!("{queue}{instance}")
+pub(crate) fn common_key(stem: &str, instance: &str) -> String {
+    format!("{stem}{instance}")
+}
+
+/// A further key that a client uses for one reader or permit after another.
+pub(crate) fn numbered_key(stem: &str, instance: &str, number: u16) -> String {
+    format!("{stem}{instance}-{number:x}")
 }
 
 /// The key of a claim that is in a queue together with another claim of the same client. The key does not contain the
 /// lease, so that the claim finds it again when it comes back with another lease.
-pub(crate) fn separate_key(queue: &str, instance: &str, claim: ClaimId) -> String {
-    format!("{queue}{instance}-{:032x}", claim.bits())
+pub(crate) fn separate_key(stem: &str, instance: &str, claim: ClaimId) -> String {
+    format!("{stem}{instance}-{:032x}", claim.bits())
 }
 
 /// The value of our keys in a queue: the claim and its label.

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use etcd_client::{EventType, GetOptions, Txn, TxnOp, TxnResponse, WatchResponse};
+use etcd_client::{EventType, GetOptions, Txn, TxnOp, TxnResponse, WatchOptions, WatchResponse};
 use futures_util::future::{join, join_all};
 use lock_core::backend::wait::{Taken, Turn};
 use lock_core::backend::{Claim, ClaimId, timeout};
@@ -348,7 +348,7 @@ async fn watch_markers(leases: Weak<Leases>) {
     while let Some(strong) = leases.upgrade() {
         let (endpoints, markers) = (Arc::clone(&strong.endpoints), strong.layout.markers(&strong.instance));
         // Check after the watch has started, so that no loss is missed between the two.
-        let watch = match endpoints.watch_deletions(markers.as_bytes(), true).await {
+        let watch = match endpoints.watch_deletions(markers.as_bytes(), WatchOptions::new().with_prefix()).await {
             Ok(watch) => strong.check_markers().await.map(|()| watch),
             Err(failure) => Err(failure),
         };

@@ -13,9 +13,10 @@
 //!
 //! # What it guarantees
 //!
-//! - A lock never has two holders before their deadlines, as long as a majority of the members keeps its data and
-//!   nobody revokes the holder's lease or deletes its key.
+//! - An exclusive lock never has two holders before their deadlines, as long as a majority of the members keeps its
+//!   data and nobody revokes the holder's lease or deletes its key.
 //! - Waiters are served first come, first served, and a release wakes only the next waiter.
+//! - It has shared locks and semaphores. Their claims wait in the same queue, so neither readers nor writers starve.
 //! - The fencing token is the create revision of the holder's key, which the cluster's consensus orders.
 //! - The failure of one member loses no lock.
 //! - An endpoint that leads to a cluster with another id is refused.

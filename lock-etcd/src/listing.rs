@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use etcd_client::{GetOptions, GetResponse, SortOrder, SortTarget};
-use lock_core::backend::Inspection;
-use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Release, Result};
+use etcd_client::{GetOptions, GetResponse, KeyValue, SortOrder, SortTarget};
+use futures_util::future::{join_all, try_join_all};
+use lock_core::backend::{Inspection, Predecessors};
+use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Result};
 
 use crate::endpoints::Endpoints;
 use crate::error::{Failure, NAME, explain};
@@ -15,22 +16,37 @@ use crate::recipe::delete;
 /// How many keys one request reads.
 const PAGE: i64 = 1_000;
 
+/// How many requests for the holds of a group are in flight at a time.
+const IN_FLIGHT: usize = 64;
+
 pub(crate) async fn inspect(endpoints: &Endpoints, layout: &Layout, key: &LockKey) -> Result<Inspection> {
     let queue = layout.queue(key, "inspect")?;
     let explained = |failure| explain(failure, "inspect").with_key(key);
-    let queued = first(endpoints, &queue).await.map_err(explained)?;
+    let (holders, waiters) = holders(endpoints, &queue).await.map_err(explained)?;
     let mut inspection = Inspection::default();
-    inspection.waiters = Some(u64::try_from(queued.count() - 1).unwrap_or(0));
-    let Some(first) = queued.kvs().first() else { return Ok(inspection) };
+    inspection.waiters = Some(waiters);
+    let Some(first) = holders.first() else { return Ok(inspection) };
     inspection.held = true;
     inspection.holder = Some(String::from_utf8_lossy(&first.key()[queue.len()..]).into_owned());
+    inspection.holders = (!mode(&queue, first).is_exclusive()).then_some(holders.len() as u64);
     inspection.label = keys::label(first.value());
     inspection.fencing_token = u64::try_from(first.create_revision()).ok().map(FencingToken::new);
-    if first.lease() != 0 {
-        let (remaining, _) = endpoints.time_to_live(first.lease()).await.map_err(explained)?;
-        inspection.remaining = u64::try_from(remaining).ok().map(Duration::from_secs);
-    }
+    inspection.remaining = remaining(endpoints, &holders).await.map_err(explained)?;
     Ok(inspection)
+}
+
+/// The time until the last lease of the holders ends. None if a holder has no lease.
+async fn remaining(endpoints: &Endpoints, holders: &[KeyValue]) -> Result<Option<Duration>, Failure> {
+    let leases = Vec::from_iter(holders.iter().map(KeyValue::lease).collect::<BTreeSet<_>>());
+    if leases.contains(&0) {
+        return Ok(None);
+    }
+    let mut longest = -1;
+    for leases in leases.chunks(IN_FLIGHT) {
+        let ttls = try_join_all(leases.iter().map(|lease| endpoints.time_to_live(*lease))).await?;
+        longest = ttls.into_iter().fold(longest, |longest, (remaining, _)| longest.max(remaining));
+    }
+    Ok(u64::try_from(longest).ok().map(Duration::from_secs))
 }
 
 pub(crate) async fn list(endpoints: &Endpoints, layout: &Layout, prefix: &str) -> Result<Vec<LockKey>> {
@@ -40,7 +56,7 @@ pub(crate) async fn list(endpoints: &Endpoints, layout: &Layout, prefix: &str) -
     }
     let mut found = BTreeSet::new();
     let beginning = layout.beginning_with(prefix);
-    let end = end_of(&beginning);
+    let end = keys::end_of(&beginning);
     let mut from = beginning.into_bytes();
     loop {
         let options = GetOptions::new().with_range(&*end).with_keys_only().with_limit(PAGE);
@@ -58,32 +74,52 @@ pub(crate) async fn list(endpoints: &Endpoints, layout: &Layout, prefix: &str) -
 
 pub(crate) async fn force_release(endpoints: &Endpoints, layout: &Layout, key: &LockKey) -> Result<Release> {
     let queue = layout.queue(key, "force_release")?;
-    release_first(endpoints, &queue).await.map_err(|failure| explain(failure, "force_release").with_key(key))
-}
-
-async fn release_first(endpoints: &Endpoints, queue: &str) -> Result<Release, Failure> {
-    loop {
-        let queued = first(endpoints, queue).await?;
-        let Some(first) = queued.kvs().first() else { return Ok(Release::NotHeld) };
-        // If the holder has changed in the meantime, this continues with the new holder.
-        if delete(endpoints, first.key(), first.create_revision()).await? {
-            return Ok(Release::Released);
+    let explained = |failure| explain(failure, "force_release").with_key(key);
+    let mut has_deleted = false;
+    // If the holders have changed in the meantime, this continues with the new ones.
+    while !has_deleted {
+        let (holders, _) = holders(endpoints, &queue).await.map_err(explained)?;
+        if holders.is_empty() {
+            return Ok(Release::NotHeld);
+        }
+        for holders in holders.chunks(IN_FLIGHT) {
+            let answers = join_all(holders.iter().map(|kv| delete(endpoints, kv.key(), kv.create_revision()))).await;
+            has_deleted |= answers.iter().any(|answer| matches!(answer, Ok(true)));
+            let failures = answers.into_iter().filter_map(Result::err);
+            if let Some(error) = failures.min_by_key(Failure::had_no_effect).map(explained) {
+                return Err(if has_deleted { error.with_effect(Effect::Unknown) } else { error });
+            }
         }
     }
+    Ok(Release::Released)
 }
 
-/// Reads the holder's key and the number of keys in the queue.
-pub(crate) async fn first(endpoints: &Endpoints, queue: &str) -> Result<GetResponse, Failure> {
-    let options = GetOptions::new().with_prefix().with_limit(1);
-    endpoints.get(queue.as_bytes(), options.with_sort(SortTarget::Create, SortOrder::Ascend)).await
-}
-
-/// The smallest key that is greater than all keys that begin with `beginning`, which must not be empty.
-fn end_of(beginning: &str) -> Vec<u8> {
-    let mut end = beginning.as_bytes().to_vec();
-    // This cannot overflow, because UTF-8 has no byte of 255.
-    if let Some(last) = end.last_mut() {
-        *last += 1;
+/// Reads the keys that hold the lock, oldest first, and the number of the other keys in the queue.
+async fn holders(endpoints: &Endpoints, queue: &str) -> Result<(Vec<KeyValue>, u64), Failure> {
+    let mut queued = first(endpoints, queue).await?;
+    if queued.more() && queued.kvs().first().is_some_and(|first| !mode(queue, first).is_exclusive()) {
+        queued = endpoints.get(queue.as_bytes(), oldest_first()).await?;
     }
-    end
+    let (mut holders, mut before) = (queued.take_kvs(), Predecessors::default());
+    holders.retain(|kv| {
+        let mode = mode(queue, kv);
+        let is_admitted = before.admit(mode);
+        before = before.with(mode);
+        is_admitted
+    });
+    let waiters = u64::try_from(queued.count()).unwrap_or(0).saturating_sub(holders.len() as u64);
+    Ok((holders, waiters))
+}
+
+/// Reads the oldest key and the number of keys in the queue.
+pub(crate) async fn first(endpoints: &Endpoints, queue: &str) -> Result<GetResponse, Failure> {
+    endpoints.get(queue.as_bytes(), oldest_first().with_limit(1)).await
+}
+
+fn oldest_first() -> GetOptions {
+    GetOptions::new().with_prefix().with_sort(SortTarget::Create, SortOrder::Ascend)
+}
+
+fn mode(queue: &str, kv: &KeyValue) -> Mode {
+    keys::mode(&kv.key()[queue.len()..])
 }

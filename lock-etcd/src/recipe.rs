@@ -11,10 +11,13 @@
 //! We add three things. Steps 3 to 5 compare the key's create revision, because a client uses the same key again. A
 //! keep-alive counts only together with a later transaction in the same raft term ([`Lease::prove`]). And step 1 checks
 //! a tombstone, so that a late request of an abandoned claim has no effect.
+//!
+//! Readers and permits differ in steps 1 to 3; see [`modes`].
 
 mod answer;
 mod claim_keys;
 mod grant;
+mod modes;
 mod predecessor;
 pub(crate) mod renewal;
 
@@ -23,6 +26,7 @@ use std::sync::Arc;
 use etcd_client::{
     Compare, CompareOp, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnResponse,
 };
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use lock_core::backend::{Claim, Renewal, Stop};
 use lock_core::{Effect, Error};
@@ -32,6 +36,7 @@ use self::answer::{Refusal, read_answer, revision};
 use self::claim_keys::ClaimKey;
 pub(crate) use self::claim_keys::ClaimKeys;
 pub(crate) use self::grant::{GrantState, grant};
+use self::modes::SharedEntry;
 use self::predecessor::{NextStep, PredecessorWatch};
 use self::renewal::{BatchItem, IndexedRenewal};
 use crate::endpoints::Endpoints;
@@ -69,29 +74,32 @@ impl<'a> QueueEntry<'a> {
 
     /// Step 1: enters the queue at its end, and reads which key is before ours.
     pub(crate) async fn enter(&self) -> Result<Position, Failure> {
-        let absent = Compare::create_revision(&*self.key, CompareOp::Equal, 0);
-        let answer = self.enter_if(absent, newest(2)).await?;
-        let revision = revision(&answer)?;
-        if !answer.succeeded() {
-            return match Refusal::read(&answer, self.claim.id)? {
-                Refusal::Abandoned => Ok(Position::Abandoned),
-                Refusal::AlreadyQueued(found) => self.resume(&found).await,
-                Refusal::KeyInUse => Ok(Position::KeyInUse),
-                Refusal::NoKey => Err(Failure::UnexpectedAnswer("a key that both exists and does not exist")),
-            };
+        if let Some(shared) = SharedEntry::of(self) {
+            // In a box, here and below, because a writer would carry the space for it.
+            return shared.enter().boxed().await;
         }
+        let list = TxnOp::get(self.queue, Some(newest(2).with_prefix()));
+        let answer = self.enter_if(&[self.is_absent()], &[list], &[]).await?;
+        if !answer.succeeded() {
+            return self.after_refusal(&answer).await;
+        }
+        let revision = revision(&answer)?;
         // The newest key is ours.
         Ok(Position::after(answer::queue(&answer)?.kvs().get(1), revision, revision))
     }
 
     /// Step 1 of a try: takes the lock if the queue is empty; otherwise changes nothing.
     pub(crate) async fn try_enter(&self) -> Result<Position, Failure> {
+        if let Some(shared) = SharedEntry::of(self) {
+            return shared.try_enter().boxed().await;
+        }
         // This compares every key of the queue, so it is true if the queue is empty.
         let empty = Compare::create_revision(self.queue, CompareOp::Equal, 0).with_prefix();
-        let answer = self.enter_if(empty, GetOptions::new().with_limit(1)).await?;
+        let list = TxnOp::get(self.queue, Some(GetOptions::new().with_limit(1)));
+        let answer = self.enter_if(&[empty], &[list], &[]).await?;
         let revision = revision(&answer)?;
         if answer.succeeded() {
-            return Ok(Position::First { revision });
+            return Ok(Position::Admitted { revision });
         }
         match Refusal::read(&answer, self.claim.id)? {
             Refusal::Abandoned => Ok(Position::Abandoned),
@@ -100,9 +108,18 @@ impl<'a> QueueEntry<'a> {
         }
     }
 
-    /// Puts our key if `condition` is true and the claim was not abandoned, and then lists the queue. Otherwise reads
-    /// the keys that show the reason.
-    async fn enter_if(&self, condition: Compare, list: GetOptions) -> Result<TxnResponse, Failure> {
+    fn is_absent(&self) -> Compare {
+        Compare::create_revision(&*self.key, CompareOp::Equal, 0)
+    }
+
+    /// Puts our key if the `conditions` are true and the claim was not abandoned, and `then` reads the queue. If not,
+    /// reads the keys that show the reason, followed by `otherwise`.
+    async fn enter_if(
+        &self,
+        conditions: &[Compare],
+        then: &[TxnOp],
+        otherwise: &[TxnOp],
+    ) -> Result<TxnResponse, Failure> {
         let puts_marker = !self.lease.is_marked();
         let enter = self.leases.endpoints.txn(|| {
             let alive = Compare::create_revision(&*self.tombstone, CompareOp::Equal, 0);
@@ -112,16 +129,28 @@ impl<'a> QueueEntry<'a> {
             if puts_marker {
                 puts.push(TxnOp::put(self.leases.marker(&self.lease), "", under()));
             }
-            puts.push(TxnOp::get(self.queue, Some(list.clone())));
+            puts.extend_from_slice(then);
             let reads =
                 [TxnOp::get(&*self.tombstone, Some(GetOptions::new().with_keys_only())), TxnOp::get(&*self.key, None)];
-            Txn::new().when([condition.clone(), alive]).and_then(puts).or_else(reads)
+            let conditions: Vec<_> = conditions.iter().cloned().chain([alive]).collect();
+            let reads: Vec<_> = reads.into_iter().chain(otherwise.iter().cloned()).collect();
+            Txn::new().when(conditions).and_then(puts).or_else(reads)
         });
         let (answer, _) = await_proof(&self.lease, enter).await?;
         if puts_marker && answer.succeeded() {
             self.lease.set_marked();
         }
         Ok(answer)
+    }
+
+    /// Continues after a request that was to put our key unless it exists.
+    async fn after_refusal(&self, answer: &TxnResponse) -> Result<Position, Failure> {
+        match Refusal::read(answer, self.claim.id)? {
+            Refusal::Abandoned => Ok(Position::Abandoned),
+            Refusal::AlreadyQueued(found) => self.resume(&found).await,
+            Refusal::KeyInUse => Ok(Position::KeyInUse),
+            Refusal::NoKey => Err(Failure::UnexpectedAnswer("a key that both exists and does not exist")),
+        }
     }
 
     /// Continues with the key that an earlier request of this claim has put.
@@ -134,7 +163,7 @@ impl<'a> QueueEntry<'a> {
         self.check_position(found.create_revision()).await
     }
 
-    /// Steps 2 and 3, until our key is the first. Also keeps the lease alive, because the keeper renews only grants.
+    /// Steps 2 and 3, until the claim holds the lock. Also keeps the lease alive, because the keeper renews only grants.
     pub(crate) async fn wait(&self, mut position: Position, stop: &Stop) -> Result<WaitOutcome, Failure> {
         let mut watch = PredecessorWatch::new(self.leases, &self.lease);
         while let Position::Behind { revision, predecessor } = position {
@@ -144,28 +173,38 @@ impl<'a> QueueEntry<'a> {
             }
             position = self.check_position(revision).await?;
         }
-        Ok(if let Position::First { revision } = position { WaitOutcome::First(revision) } else { WaitOutcome::Gone })
+        Ok(if let Position::Admitted { revision } = position {
+            WaitOutcome::Admitted(revision)
+        } else {
+            WaitOutcome::Gone
+        })
     }
 
-    /// Step 3: checks whether our key still has this create revision, and reads which key is before it. First restarts
-    /// the ttl of a fixed grant's lease, because the claim may now hold the lock.
+    /// Step 3: checks whether our key still has this create revision, and reads which key is before it.
     async fn check_position(&self, revision: i64) -> Result<Position, Failure> {
+        if let Some(shared) = SharedEntry::of(self) {
+            return shared.check(revision).boxed().await;
+        }
+        let before = TxnOp::get(self.queue, Some(newest(1).with_prefix().with_max_create_revision(revision - 1)));
+        let Some(answer) = self.read_if_queued(revision, &[before]).await? else { return Ok(Position::Gone) };
+        let seen_at = self::revision(&answer)?;
+        Ok(Position::after(answer::queue(&answer)?.kvs().first(), revision, seen_at))
+    }
+
+    /// Sends the `reads`, and returns none unless our key still has this create revision. First restarts the ttl of a
+    /// fixed grant's lease, because the claim may now hold the lock.
+    async fn read_if_queued(&self, revision: i64, reads: &[TxnOp]) -> Result<Option<TxnResponse>, Failure> {
         if !self.lease.is_session {
             self.leases.keep_alive(&self.lease).await?;
         }
         let check = self.leases.endpoints.read_txn(|| {
             let ours = Compare::create_revision(&*self.key, CompareOp::Equal, revision);
-            let before = TxnOp::get(self.queue, Some(newest(1).with_max_create_revision(revision - 1)));
             // The member would answer an empty branch from its own state, which may be old.
             let absent = TxnOp::get(&*self.key, Some(GetOptions::new().with_count_only()));
-            Txn::new().when([ours]).and_then([before]).or_else([absent])
+            Txn::new().when([ours]).and_then(reads).or_else([absent])
         });
         let (answer, _) = await_proof(&self.lease, check).await?;
-        if !answer.succeeded() {
-            return Ok(Position::Gone);
-        }
-        let seen_at = self::revision(&answer)?;
-        Ok(Position::after(answer::queue(&answer)?.kvs().first(), revision, seen_at))
+        Ok(answer.succeeded().then_some(answer))
     }
 
     /// Step 5 of a claim that does not hold the lock: leaves the queue, if our key still has this create revision.
@@ -240,8 +279,8 @@ pub(crate) async fn delete(endpoints: &Endpoints, key: &[u8], revision: i64) -> 
     Ok(delete.await?.succeeded())
 }
 
-/// Options to read the newest `count` keys of a queue, without their values.
+/// Options to read the newest `count` keys of a range, without their values.
 fn newest(count: i64) -> GetOptions {
-    let options = GetOptions::new().with_prefix().with_keys_only().with_limit(count);
+    let options = GetOptions::new().with_keys_only().with_limit(count);
     options.with_sort(SortTarget::Create, SortOrder::Descend)
 }

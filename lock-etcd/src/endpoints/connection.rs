@@ -30,7 +30,8 @@ impl Connection {
         let (kv, lease, watch) = (client.kv_client(), client.lease_client(), client.watch_client());
         Self {
             client,
-            kv,
+            // The keys of a large group exceed the library's limit of 4 MB.
+            kv: kv.max_decoding_message_size(usize::MAX),
             lease,
             watch,
             replaced,

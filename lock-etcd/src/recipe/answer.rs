@@ -4,16 +4,16 @@ use etcd_client::{GetResponse, KeyValue, ResponseHeader, TxnOpResponse, TxnRespo
 use lock_core::backend::ClaimId;
 
 use crate::error::Failure;
-use crate::keys;
+use crate::keys::{self, Range};
 
 /// A claim's position in the queue.
 #[derive(Debug)]
 pub(crate) enum Position {
     /// It holds the lock, by a key with this create revision.
-    First { revision: i64 },
-    /// Another claim is before it.
+    Admitted { revision: i64 },
+    /// It must wait for claims before it.
     Behind { revision: i64, predecessor: Predecessor },
-    /// It has no key, because the queue is not empty.
+    /// It has no key, because the lock is busy.
     NotQueued,
     /// Its key is gone: the lease has ended, or another client has deleted the key.
     Gone,
@@ -27,26 +27,36 @@ impl Position {
     /// The position of our key, which has this create `revision`, if `before` was just before it at `seen_at`.
     pub(super) fn after(before: Option<&KeyValue>, revision: i64, seen_at: i64) -> Self {
         match before {
-            Some(before) => {
-                Self::Behind { revision, predecessor: Predecessor { key: before.key().to_owned(), seen_at } }
-            }
-            None => Self::First { revision },
+            Some(before) => Self::Behind {
+                revision,
+                predecessor: Predecessor { awaited: Awaited::Key(before.key().to_owned()), seen_at },
+            },
+            None => Self::Admitted { revision },
         }
     }
 }
 
-/// The key just before ours, as read at this revision.
+/// What is in the way of our key, as read at this revision.
 #[derive(Debug)]
 pub(crate) struct Predecessor {
-    pub(super) key: Vec<u8>,
+    pub(super) awaited: Awaited,
     pub(super) seen_at: i64,
+}
+
+/// The deletions without which a waiter cannot get the lock.
+#[derive(Clone, Debug)]
+pub(super) enum Awaited {
+    /// That of this key.
+    Key(Vec<u8>),
+    /// So many `deletions` of `holds` that were created `before` this revision.
+    Room { holds: Range, before: i64, deletions: usize },
 }
 
 /// How a wait ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum WaitOutcome {
-    /// Our key, which has this create revision, is the first.
-    First(i64),
+    /// The claim holds the lock, by a key with this create revision.
+    Admitted(i64),
     /// The driver has stopped the wait, and our key is deleted.
     Stopped,
     /// Our key is gone, so the claim has left the queue.
@@ -69,7 +79,7 @@ impl Refusal {
     /// Reads from the answer why the claim could not enter the queue.
     pub(super) fn read(answer: &TxnResponse, claim: ClaimId) -> Result<Self, Failure> {
         let reads: Vec<_> = answer.op_responses().into_iter().filter_map(read_answer).collect();
-        let [tombstone, own] = &reads[..] else {
+        let [tombstone, own, ..] = &reads[..] else {
             return Err(Failure::UnexpectedAnswer("a transaction without its two reads"));
         };
         if !tombstone.kvs().is_empty() {
@@ -91,6 +101,13 @@ pub(super) fn queue(answer: &TxnResponse) -> Result<GetResponse, Failure> {
         .rev()
         .find_map(read_answer)
         .ok_or(Failure::UnexpectedAnswer("no list of the queue"))
+}
+
+/// The answers to the last `count` reads of a transaction.
+pub(super) fn last_reads(answer: &TxnResponse, count: usize) -> Result<Vec<GetResponse>, Failure> {
+    let mut reads: Vec<_> = answer.op_responses().into_iter().filter_map(read_answer).collect();
+    let first = reads.len().checked_sub(count).ok_or(Failure::UnexpectedAnswer("no list of the queue"))?;
+    Ok(reads.split_off(first))
 }
 
 /// The answer to a read within a transaction.

@@ -3,11 +3,14 @@
 //! etcd keeps a deleted key in its index until the next compaction, and every read of a queue passes over it. With a
 //! new key for each claim, each past holder would slow down an acquire. So a client has one common key per queue and
 //! uses it for one claim after another. Only a claim that finds the common key in use gets a separate key.
+//!
+//! For readers and permits, several claims at a time are the rule. So they have numbered keys, which are used again too.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use lock_core::Mode;
 use lock_core::backend::ClaimId;
 
 use crate::keys;
@@ -20,49 +23,63 @@ pub(crate) struct ClaimKeys {
 
 #[derive(Debug, Default)]
 struct KeysInUse {
-    /// The claim that uses the client's common key, by queue.
+    /// The writer that uses the client's common key, by queue.
     common: HashMap<String, ClaimId>,
+    /// The keys of readers and permits, by [stem](keys::stem).
+    numbered: HashMap<String, Numbers>,
     /// The claims that have a separate key.
     separate: HashSet<ClaimId>,
     /// The claims with a request that may have been applied, or may still be.
     uncertain: HashSet<ClaimId>,
 }
 
+/// Together, `taken` and `free` have all numbers from 0 to the greatest that was used.
+#[derive(Debug, Default)]
+struct Numbers {
+    taken: HashMap<ClaimId, u16>,
+    free: BTreeSet<u16>,
+}
+
 /// A claim's key. Dropping it frees the key for other claims, unless the key was [kept](ClaimKey::keep).
 #[derive(Debug)]
 pub(crate) struct ClaimKey {
     keys: Arc<ClaimKeys>,
-    queue: String,
+    stem: String,
     claim: ClaimId,
-    /// Whether this is the client's common key of the queue.
-    is_common: bool,
+    /// 0 for the client's common key, and none for a separate key.
+    number: Option<u16>,
     has_switched: AtomicBool,
 }
 
 impl ClaimKeys {
-    /// Returns the key of this claim: always the same one, until it is freed.
-    pub(crate) fn choose(self: &Arc<Self>, queue: &str, claim: ClaimId) -> ClaimKey {
+    /// Returns the key of this claim in `queue`: always the same one, until it is freed.
+    pub(crate) fn choose(self: &Arc<Self>, queue: &str, mode: Mode, claim: ClaimId) -> ClaimKey {
+        let stem = keys::stem(queue, mode).into_owned();
         let mut in_use = self.in_use();
-        let is_common =
-            !in_use.separate.contains(&claim) && *in_use.common.entry(queue.to_owned()).or_insert(claim) == claim;
-        if !is_common {
+        let number = if in_use.separate.contains(&claim) {
+            None
+        } else if mode.is_exclusive() {
+            (*in_use.common.entry(stem.clone()).or_insert(claim) == claim).then_some(0)
+        } else {
+            in_use.numbered.entry(stem.clone()).or_default().take(claim)
+        };
+        if number.is_none() {
             in_use.separate.insert(claim);
         }
         drop(in_use);
-        ClaimKey {
-            keys: Arc::clone(self),
-            queue: queue.to_owned(),
-            claim,
-            is_common,
-            has_switched: AtomicBool::new(false),
-        }
+        ClaimKey { keys: Arc::clone(self), stem, claim, number, has_switched: AtomicBool::new(false) }
     }
 
     /// Frees the key of a claim that has ended and has no request in flight.
-    pub(crate) fn free(&self, queue: &str, claim: ClaimId) {
+    pub(crate) fn free(&self, stem: &str, claim: ClaimId) {
         let mut in_use = self.in_use();
-        if in_use.common.get(queue) == Some(&claim) {
-            in_use.common.remove(queue);
+        if in_use.common.get(stem) == Some(&claim) {
+            in_use.common.remove(stem);
+        } else if let Some(numbers) = in_use.numbered.get_mut(stem) {
+            numbers.free.extend(numbers.taken.remove(&claim));
+            if numbers.taken.is_empty() {
+                in_use.numbered.remove(stem);
+            }
         }
         in_use.separate.remove(&claim);
         in_use.uncertain.remove(&claim);
@@ -73,13 +90,25 @@ impl ClaimKeys {
     }
 }
 
+impl Numbers {
+    /// Returns the claim's number, or gives it the smallest free one, if there is any.
+    fn take(&mut self, claim: ClaimId) -> Option<u16> {
+        if let Some(number) = self.taken.get(&claim) {
+            return Some(*number);
+        }
+        let number = self.free.pop_first().or_else(|| u16::try_from(self.taken.len()).ok())?;
+        self.taken.insert(claim, number);
+        Some(number)
+    }
+}
+
 impl ClaimKey {
     /// The key in the store, for the client `instance`.
     pub(crate) fn name(&self, instance: &str) -> String {
-        if self.is_common {
-            keys::common_key(&self.queue, instance)
-        } else {
-            keys::separate_key(&self.queue, instance, self.claim)
+        match self.number {
+            Some(0) => keys::common_key(&self.stem, instance),
+            Some(number) => keys::numbered_key(&self.stem, instance, number),
+            None => keys::separate_key(&self.stem, instance, self.claim),
         }
     }
 
@@ -90,7 +119,7 @@ impl ClaimKey {
 
     /// Frees the key for other claims.
     pub(crate) fn free(&self) {
-        self.keys.free(&self.queue, self.claim);
+        self.keys.free(&self.stem, self.claim);
     }
 
     /// Gives the claim a separate key, because the store still has the common key of an old claim.
@@ -114,11 +143,33 @@ impl Drop for ClaimKey {
 mod tests {
     use super::*;
 
+    impl ClaimKey {
+        fn is_common(&self) -> bool {
+            self.number == Some(0)
+        }
+    }
+
+    #[test]
+    fn concurrent_holds_use_the_smallest_free_numbers() {
+        let keys = Arc::new(ClaimKeys::default());
+        let choose = |claim| keys.choose("a/", Mode::Shared, claim);
+        let [first, second, third] = [(); 3].map(|()| choose(ClaimId::random()));
+        assert_eq!([&first, &second, &third].map(|key| key.name("c")), ["a/~0.c", "a/~0.c-1", "a/~0.c-2"]);
+        let uncertain = third.claim;
+        third.keep();
+        drop((second, third));
+        let later = [ClaimId::random(), ClaimId::random(), uncertain].map(choose);
+        assert_eq!(later.each_ref().map(|key| key.number), [1, 3, 2].map(Some));
+        keys.free("a/~0.", uncertain);
+        drop((first, later));
+        assert!(keys.in_use().numbered.is_empty());
+    }
+
     #[test]
     fn sequential_claims_use_one_key() {
         let keys = Arc::new(ClaimKeys::default());
         for _ in 0..3 {
-            assert!(keys.choose("a/", ClaimId::random()).is_common);
+            assert!(keys.choose("a/", Mode::Exclusive, ClaimId::random()).is_common());
         }
         let in_use = keys.in_use();
         assert!(in_use.common.is_empty() && in_use.separate.is_empty());
@@ -128,24 +179,26 @@ mod tests {
     fn concurrent_claims_have_separate_keys_and_keep_them() {
         let keys = Arc::new(ClaimKeys::default());
         let (first, second) = (ClaimId::random(), ClaimId::random());
-        let held = keys.choose("a/", first);
-        let other = keys.choose("a/", second);
-        assert!(held.is_common && !other.is_common && keys.choose("b/", ClaimId::random()).is_common);
+        let held = keys.choose("a/", Mode::Exclusive, first);
+        let other = keys.choose("a/", Mode::Exclusive, second);
+        assert!(
+            held.is_common() && !other.is_common() && keys.choose("b/", Mode::Exclusive, ClaimId::random()).is_common()
+        );
         other.keep();
         drop((held, other));
         // A later request of the claim must find the key that the first one put, although the common key is free now.
         for _ in 0..2 {
-            assert!(!keys.choose("a/", second).is_common);
+            assert!(!keys.choose("a/", Mode::Exclusive, second).is_common());
         }
-        assert!(keys.choose("a/", first).is_common);
+        assert!(keys.choose("a/", Mode::Exclusive, first).is_common());
     }
 
     #[test]
     fn an_abandon_frees_a_kept_key() {
         let keys = Arc::new(ClaimKeys::default());
         let (first, second) = (ClaimId::random(), ClaimId::random());
-        keys.choose("a/", first).keep();
-        keys.choose("a/", second).keep();
+        keys.choose("a/", Mode::Exclusive, first).keep();
+        keys.choose("a/", Mode::Exclusive, second).keep();
         keys.free("a/", first);
         keys.free("a/", second);
         let in_use = keys.in_use();
@@ -156,9 +209,9 @@ mod tests {
     fn a_claim_that_finds_the_common_key_in_the_store_gets_a_separate_key() {
         let keys = Arc::new(ClaimKeys::default());
         let claim = ClaimId::random();
-        let claim_key = keys.choose("a/", claim);
+        let claim_key = keys.choose("a/", Mode::Exclusive, claim);
         claim_key.switch_to_separate_key();
         drop(claim_key);
-        assert!(!keys.choose("a/", claim).is_common);
+        assert!(!keys.choose("a/", Mode::Exclusive, claim).is_common());
     }
 }

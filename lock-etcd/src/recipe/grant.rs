@@ -10,7 +10,7 @@ use super::claim_keys::ClaimKey;
 use crate::error::{Failure, invalid};
 use crate::lease::{Lease, LeaseUse, LossSubscription};
 
-/// Makes the grant of an entry that is the first in its queue. It counts from the last proven restart of the lease.
+/// Makes the grant of an entry that holds the lock. It counts from the last proven restart of the lease.
 pub(crate) fn grant(entry: QueueEntry<'_>, revision: i64) -> Result<Grant> {
     let Ok(token) = u64::try_from(revision) else {
         return Err(entry.uncertain_error(Failure::UnexpectedAnswer("a negative revision")));
@@ -113,7 +113,7 @@ impl GrantState {
 mod tests {
     use std::time::Duration;
 
-    use lock_core::Moment;
+    use lock_core::{Mode, Moment};
 
     use super::*;
     use crate::recipe::ClaimKeys;
@@ -124,7 +124,7 @@ mod tests {
 
     fn grant(lease: &Arc<Lease>) -> GrantState {
         let claim = ClaimId::random();
-        let claim_key = Arc::new(ClaimKeys::default()).choose("a/", claim);
+        let claim_key = Arc::new(ClaimKeys::default()).choose("a/", Mode::Exclusive, claim);
         GrantState::new(claim, "a/1f-2".to_owned(), 7, LeaseUse::of(lease), claim_key)
     }
 

@@ -1,15 +1,15 @@
-//! Watches the key before a waiter's own, and tells the waiter when to check its position.
+//! Watches the keys that are in a waiter's way, and tells the waiter when to check its position.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::{EventType, ResponseHeader, WatchResponse};
+use etcd_client::{Event, EventType, ResponseHeader, WatchOptions, WatchResponse};
 use lock_core::Moment;
 use lock_core::backend::Stop;
 use lock_core::backend::wait::Pace;
 
-use super::answer::Predecessor;
+use super::answer::{Awaited, Predecessor};
 use crate::diagnosis::{EXPIRED, OUTDATED};
 use crate::endpoints::ActiveWatch;
 use crate::error::Failure;
@@ -27,8 +27,9 @@ pub(super) struct PredecessorWatch<'a> {
     pace: Pace,
 }
 
-/// A watch on the key before ours.
+/// A watch on what is in our way.
 struct Watch {
+    /// The key, or the start of the range.
     key: Vec<u8>,
     /// Just before the watch was requested.
     sent_at: Moment,
@@ -53,17 +54,22 @@ impl<'a> PredecessorWatch<'a> {
 
     /// Watches `predecessor`, unless the last watch is on it, and waits until there is something to do.
     pub(super) async fn wait(&mut self, predecessor: &Predecessor, stop: &Stop) -> Result<NextStep, Failure> {
-        let mut watch = match self.current.take().filter(|watch| watch.key == predecessor.key) {
+        let (key, options) = match &predecessor.awaited {
+            Awaited::Key(key) => (&**key, WatchOptions::new()),
+            // Only the previous state of a deleted key has its create revision.
+            Awaited::Room { holds, .. } => (&*holds.start, WatchOptions::new().with_range(&*holds.end).with_prev_key()),
+        };
+        let mut watch = match self.current.take().filter(|watch| watch.key == key) {
             Some(watch) => watch,
             None => {
                 let sent_at = Moment::now();
                 let active = tokio::select! {
                     biased;
                     () = stop.fired() => return Ok(NextStep::Leave),
-                    active = self.leases.endpoints.watch_deletions(&predecessor.key, false) => active?,
+                    active = self.leases.endpoints.watch_deletions(key, options) => active?,
                 };
                 self.pace = Pace::new();
-                Watch { key: predecessor.key.clone(), sent_at, active }
+                Watch { key: key.to_owned(), sent_at, active }
             }
         };
         let next = self.listen(&mut watch, predecessor, stop).await?;
@@ -90,6 +96,7 @@ impl<'a> PredecessorWatch<'a> {
             // The check proves the keep-alive for all waiters under this lease.
             Ok(NextStep::Check)
         });
+        let mut deleted = 0;
         loop {
             let message = tokio::select! {
                 biased;
@@ -99,7 +106,18 @@ impl<'a> PredecessorWatch<'a> {
                 next = &mut due => return next,
             };
             match message {
-                Ok(Some(message)) if has_deletion(&message) => return Ok(NextStep::CheckAndWatch),
+                Ok(Some(message)) if deletions(&message).next().is_some() => {
+                    let Awaited::Room { before, deletions: needed, .. } = predecessor.awaited else {
+                        return Ok(NextStep::CheckAndWatch);
+                    };
+                    // After a compaction, an event may lack the previous state. A check that comes too early does no harm.
+                    let is_older = |event: &&Event| event.prev_kv().is_none_or(|kv| kv.create_revision() < before);
+                    deleted += deletions(&message).filter(is_older).count();
+                    if deleted >= needed {
+                        return Ok(NextStep::CheckAndWatch);
+                    }
+                    continue;
+                }
                 Ok(Some(message)) if message.canceled() => {
                     tracing::debug!(
                         reason = message.cancel_reason(),
@@ -134,6 +152,6 @@ impl<'a> PredecessorWatch<'a> {
     }
 }
 
-fn has_deletion(message: &WatchResponse) -> bool {
-    message.events().iter().any(|event| event.event_type() == EventType::Delete)
+fn deletions(message: &WatchResponse) -> impl Iterator<Item = &Event> {
+    message.events().iter().filter(|event| event.event_type() == EventType::Delete)
 }

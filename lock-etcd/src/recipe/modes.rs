@@ -1,0 +1,136 @@
+//! Steps 1 and 3 for readers and permits. Their keys are in the same queue as those of the writers, so a writer needs
+//! no change: it waits until no older key is left. Renewal and release are the same for all modes.
+//!
+//! A claim holds the lock as soon as the older keys [admit](Predecessors::admit) it. No older key can appear later, so
+//! it stays admitted. The keys of readers and permits have [their own range](Ranges), so a reader reads only the
+//! writers, however large its group is.
+
+use etcd_client::{Compare, CompareOp, GetOptions, GetResponse, TxnOp, TxnResponse};
+use lock_core::Mode;
+use lock_core::backend::Predecessors;
+
+use super::answer::{Awaited, Position, Predecessor, Refusal, last_reads, revision};
+use super::{QueueEntry, newest};
+use crate::error::Failure;
+use crate::keys::{Range, Ranges};
+
+/// How many keys beyond its size a waiting permit counts. It checks again when that many are deleted.
+const LOOKAHEAD: i64 = 64;
+
+/// The entry of a reader or a permit.
+pub(super) struct SharedEntry<'a> {
+    entry: &'a QueueEntry<'a>,
+    ranges: Ranges,
+    /// The size of the semaphore; none for a reader.
+    size: Option<u16>,
+}
+
+/// The keys before a claim, as far as its mode depends on them.
+struct Survey {
+    nearest_writer: Option<Vec<u8>>,
+    /// The readers and permits. A reader does not count them, and a permit may stop above its size.
+    others: usize,
+    seen_at: i64,
+}
+
+impl<'a> SharedEntry<'a> {
+    /// Returns none for a writer.
+    pub(super) fn of(entry: &'a QueueEntry<'a>) -> Option<Self> {
+        let size = entry.claim.mode.stored_size()?;
+        Some(Self { entry, ranges: Ranges::of(entry.queue), size: (size > 0).then_some(size) })
+    }
+
+    /// Step 1: enters the queue at its end, and reads what is before our key.
+    pub(super) async fn enter(&self) -> Result<Position, Failure> {
+        let answer = self.entry.enter_if(&[self.entry.is_absent()], &self.read_all(), &[]).await?;
+        if !answer.succeeded() {
+            return self.entry.after_refusal(&answer).await;
+        }
+        let mut survey = self.survey(&answer, count)?;
+        // The count includes our key.
+        survey.others = survey.others.saturating_sub(1);
+        Ok(self.position(survey, revision(&answer)?))
+    }
+
+    /// Step 1 of a try. It puts no key if the lock is busy, because that key would use up a permit until it is deleted,
+    /// and clients that poll could keep each other out for ever.
+    pub(super) async fn try_enter(&self) -> Result<Position, Failure> {
+        let is_empty =
+            |Range { start, end }: &Range| Compare::create_revision(&**start, CompareOp::Equal, 0).with_range(&**end);
+        let [below, above] = self.ranges.writers.each_ref().map(is_empty);
+        // A transaction cannot compare a count. So a permit is granted here only if there is no other hold.
+        let has_room = if self.size.is_some() { is_empty(&self.ranges.holds) } else { self.entry.is_absent() };
+        let answer = self.entry.enter_if(&[below, above, has_room], &[], &self.read_all()).await?;
+        if answer.succeeded() {
+            return Ok(Position::Admitted { revision: revision(&answer)? });
+        }
+        let survey = self.survey(&answer, count)?;
+        match Refusal::read(&answer, self.entry.claim.id)? {
+            Refusal::KeyInUse | Refusal::NoKey if !survey.admits(self.entry.claim.mode) => Ok(Position::NotQueued),
+            // If another claim is faster, the caller deletes our key again.
+            Refusal::NoKey => self.enter().await,
+            _ => self.entry.after_refusal(&answer).await,
+        }
+    }
+
+    /// Step 3: checks whether our key still has this create revision, and reads what is before it.
+    pub(super) async fn check(&self, revision: i64) -> Result<Position, Failure> {
+        let older = |options: GetOptions| options.with_max_create_revision(revision - 1);
+        // The server's count ignores the filter by revision, so this must read the keys.
+        let holds = |size| older(GetOptions::new().with_keys_only().with_limit(i64::from(size) + LOOKAHEAD));
+        let reads = self.reads(&older(newest(1)), self.size.map(holds));
+        let Some(answer) = self.entry.read_if_queued(revision, &reads).await? else { return Ok(Position::Gone) };
+        Ok(self.position(self.survey(&answer, |holds| holds.kvs().len())?, revision))
+    }
+
+    /// Reads the newest writers. For a permit, also counts all holds.
+    fn read_all(&self) -> Vec<TxnOp> {
+        self.reads(&newest(1), self.size.map(|_| GetOptions::new().with_count_only()))
+    }
+
+    fn reads(&self, writers: &GetOptions, holds: Option<GetOptions>) -> Vec<TxnOp> {
+        let read =
+            |range: &Range, options: GetOptions| TxnOp::get(&*range.start, Some(options.with_range(&*range.end)));
+        let writers = self.ranges.writers.iter().map(|range| read(range, writers.clone()));
+        writers.chain(holds.map(|options| read(&self.ranges.holds, options))).collect()
+    }
+
+    /// Evaluates the answers to [`reads`](Self::reads), with which the transaction ends.
+    fn survey(&self, answer: &TxnResponse, count: fn(&GetResponse) -> usize) -> Result<Survey, Failure> {
+        let reads = last_reads(answer, self.ranges.writers.len() + usize::from(self.size.is_some()))?;
+        let (writers, holds) = reads.split_at(self.ranges.writers.len());
+        let nearest = writers.iter().flat_map(GetResponse::kvs).max_by_key(|writer| writer.create_revision());
+        Ok(Survey {
+            nearest_writer: nearest.map(|writer| writer.key().to_owned()),
+            others: holds.first().map_or(0, count),
+            seen_at: revision(answer)?,
+        })
+    }
+
+    /// The position of our key, which has this create revision.
+    fn position(&self, survey: Survey, revision: i64) -> Position {
+        if survey.admits(self.entry.claim.mode) {
+            return Position::Admitted { revision };
+        }
+        let awaited = survey.nearest_writer.map_or_else(
+            // Holds end in any order, so no single key tells a permit that there is room.
+            || Awaited::Room {
+                holds: self.ranges.holds.clone(),
+                before: revision,
+                deletions: survey.others.saturating_sub(self.size.map_or(0, usize::from)) + 1,
+            },
+            Awaited::Key,
+        );
+        Position::Behind { revision, predecessor: Predecessor { awaited, seen_at: survey.seen_at } }
+    }
+}
+
+fn count(read: &GetResponse) -> usize {
+    usize::try_from(read.count()).unwrap_or(usize::MAX)
+}
+
+impl Survey {
+    fn admits(&self, mode: Mode) -> bool {
+        Predecessors { writers: self.nearest_writer.iter().len(), others: self.others }.admit(mode)
+    }
+}
