@@ -13,6 +13,9 @@ use crate::{ZooKeeperOptions, path};
 /// How many queues are read at once when locks are listed.
 const LISTED_AT_ONCE: usize = 256;
 
+/// How many holds of a group are deleted at once.
+const DELETED_AT_ONCE: usize = 256;
+
 pub(crate) async fn inspect(
     session: &Session,
     options: &ZooKeeperOptions,
@@ -20,22 +23,25 @@ pub(crate) async fn inspect(
 ) -> Result<Inspection, Failure> {
     const TRIES: usize = 5;
 
-    for _ in 0..TRIES {
+    for tries in 1..=TRIES {
         let queue = queue(session, options, key).await?;
         let Some((queue, first)) = queue.as_ref().and_then(|queue| Some((queue, queue.first()?))) else { break };
         let call = session.call().await?;
         let node = format!("{}/{first}", path::of_lock(options, key));
+        let mut inspection = Inspection::default();
+        inspection.held = true;
+        inspection.holder = Some(first.to_owned());
+        inspection.holders = u64::try_from(queue.holders().len()).ok().filter(|_| queue.has_group());
+        inspection.waiters = u64::try_from(queue.len() - queue.holders().len()).ok();
         let (label, stat) = match call.reply(call.client().get_data(&node)).await {
+            // A busy group loses its first hold all the time, and is held all the same.
+            Err(Failure::Client(ClientError::NoNode)) if tries == TRIES && queue.has_group() => return Ok(inspection),
             // The lock was released between the two reads, and another client may hold it now.
             Err(Failure::Client(ClientError::NoNode)) => continue,
             found => found?,
         };
-        let mut inspection = Inspection::default();
-        inspection.held = true;
-        inspection.holder = Some(first.to_owned());
         inspection.label = String::from_utf8(label).ok().filter(|label| !label.is_empty());
         inspection.fencing_token = u64::try_from(stat.czxid).ok().map(FencingToken::new);
-        inspection.waiters = u64::try_from(queue.waiters()).ok();
         return Ok(inspection);
     }
     let mut inspection = Inspection::default();
@@ -72,10 +78,20 @@ pub(crate) async fn force_release(
     options: &ZooKeeperOptions,
     key: &LockKey,
 ) -> Result<Release, Failure> {
-    let queue = queue(session, options, key).await?;
-    let Some(first) = queue.as_ref().and_then(Queue::first) else { return Ok(Release::NotHeld) };
-    let path = format!("{}/{first}", path::of_lock(options, key));
-    released(delete(session, &path).await)
+    let Some(queue) = queue(session, options, key).await? else { return Ok(Release::NotHeld) };
+    let parent = path::of_lock(options, key);
+    let holders: Vec<_> = queue.holders().map(|holder| format!("{parent}/{holder}")).collect();
+    let mut any = false;
+    for holders in holders.chunks(DELETED_AT_ONCE) {
+        let deleted = join_all(holders.iter().map(|holder| delete(session, holder))).await;
+        any |= deleted.iter().any(|deleted| matches!(deleted, Ok(true)));
+        let mut failures = deleted.into_iter().filter_map(Result::err);
+        if let Some(failure) = failures.next() {
+            let may_have_effect = any || failures.any(|other| !other.is_answer());
+            return released(Err(if may_have_effect { failure.uncertain() } else { failure }));
+        }
+    }
+    released(Ok(any))
 }
 
 /// Reads the queue of a lock; none if the lock has no path.

@@ -1,7 +1,11 @@
+use lock_core::Mode;
 use lock_core::backend::ClaimId;
 
 /// How the nodes of a lock are named. All clients of a lock must use the same naming, because Curator and kazoo do not
 /// see each other's nodes. If a lock has a node of the other naming, an acquisition fails with an error.
+///
+/// The node of a reader or a permit also has its size, which is 0 for a reader: `_c_<uuid>-~<size>-lock-<sequence>` or
+/// `<32 hex digits>~<size>__lock__<sequence>`. Curator and kazoo take it for the node of an exclusive lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Naming {
@@ -14,13 +18,37 @@ pub enum Naming {
 
 impl Naming {
     /// The beginning of the names of a claim's nodes, which identifies them. The server appends the sequence number.
-    pub(crate) fn stem(self, claim: ClaimId) -> String {
+    ///
+    /// The mode stands before the naming's word, because other clients ignore a node whose name ends differently.
+    pub(crate) fn stem(self, claim: ClaimId, mode: Mode) -> String {
         let hex = format!("{:032x}", claim.bits());
+        let size = mode.stored_size().map(|size| format!("{}{size}", self.size_mark())).unwrap_or_default();
         match self {
             Self::Curator => {
-                format!("_c_{}-{}-{}-{}-{}-lock-", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
+                format!("_c_{}-{}-{}-{}-{}{size}-lock-", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
             }
-            Self::Kazoo => format!("{hex}__lock__"),
+            Self::Kazoo => format!("{hex}{size}__lock__"),
+        }
+    }
+
+    /// The mode of a contender. Every name that is not clearly that of a reader or a permit is a writer's.
+    pub(crate) fn mode(self, contender: &str) -> Mode {
+        let (start, id_length, word) = match self {
+            Self::Curator => ("_c_", 36, "-lock-"),
+            Self::Kazoo => ("", 32, "__lock__"),
+        };
+        let size = || {
+            let rest = contender.strip_prefix(start)?.get(id_length..)?.strip_prefix(self.size_mark())?;
+            let (size, rest) = rest.split_at(rest.bytes().take_while(u8::is_ascii_digit).count());
+            rest.starts_with(word).then(|| size.parse().ok())?
+        };
+        Mode::from_stored_size(size())
+    }
+
+    const fn size_mark(self) -> &'static str {
+        match self {
+            Self::Curator => "-~",
+            Self::Kazoo => "~",
         }
     }
 
@@ -63,10 +91,10 @@ mod tests {
     fn nodes_are_named_as_curator_and_kazoo_name_theirs() {
         let id = ClaimId::random();
         let hex = format!("{:032x}", id.bits());
-        let curator = Naming::Curator.stem(id);
+        let curator = Naming::Curator.stem(id, Mode::Exclusive);
         assert_eq!(curator.len(), "_c_8ef85463-0bb3-4529-9249-767028c89b94-lock-".len());
         assert_eq!(curator.replace('-', ""), format!("_c_{hex}lock"));
-        assert_eq!(Naming::Kazoo.stem(id), format!("{hex}__lock__"));
+        assert_eq!(Naming::Kazoo.stem(id, Mode::Exclusive), format!("{hex}__lock__"));
     }
 
     #[test]

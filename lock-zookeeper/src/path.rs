@@ -21,7 +21,7 @@ pub(crate) fn of_lock(options: &ZooKeeperOptions, key: &LockKey) -> String {
 
 /// The length of the path of a claim's node, with a sequence number of ten digits.
 pub(crate) fn node_length(options: &ZooKeeperOptions, claim: &Claim) -> usize {
-    of_lock(options, &claim.key).len() + options.naming.stem(claim.id).len() + "/0000000000".len()
+    of_lock(options, &claim.key).len() + options.naming.stem(claim.id, claim.mode).len() + "/0000000000".len()
 }
 
 /// The segment of a key: every byte that is not plain is written `%XX`. 512 bytes become 1,536 at most.

@@ -10,7 +10,10 @@
 //!
 //! We add two things. The holder [renews](renew), because a deadline needs a proof that the session lives. And on a
 //! path without contention, a cheaper [`Proof`] replaces the first list.
+//!
+//! Readers and permits differ in steps 3 and 4, which [`group`] describes.
 
+mod group;
 mod node_use;
 mod paths;
 mod queue;
@@ -26,11 +29,11 @@ use futures_util::FutureExt;
 use lock_core::backend::wait::Pace;
 use lock_core::backend::{Claim, Renew, Renewal, Stop};
 use lock_core::{Lease, Moment};
-use zookeeper_client::{Acls, CreateMode, Error as ClientError};
+use zookeeper_client::{Acls, CreateMode, Error as ClientError, OneshotWatcher};
 
 use self::node_use::NodeUse;
 pub(crate) use self::paths::CreatedPaths;
-pub(crate) use self::queue::Queue;
+pub(crate) use self::queue::{Obstacle, Queue};
 pub(crate) use self::recently_held::RecentlyHeld;
 pub(crate) use self::uncertain::UncertainClaims;
 use crate::error::Failure;
@@ -55,8 +58,8 @@ pub(crate) struct QueueEntry {
 pub(crate) struct PositionCheck {
     /// Just before the send of a write that was answered.
     pub(crate) sent_at: Moment,
-    /// The path of the node just before this one; none if this entry holds the lock.
-    pub(crate) predecessor: Option<String>,
+    /// None if this entry holds the lock.
+    pub(crate) obstacle: Option<Obstacle>,
 }
 
 impl QueueEntry {
@@ -69,7 +72,7 @@ impl QueueEntry {
     ) -> Result<(Self, PositionCheck), Failure> {
         let session = Arc::clone(used.session());
         let parent = path::of_lock(options, &claim.key);
-        let stem = options.naming.stem(claim.id);
+        let stem = options.naming.stem(claim.id, claim.mode);
         let node = format!("{parent}/{stem}");
         let label = claim.label.as_deref().unwrap_or_default().as_bytes();
         let mode = CreateMode::EphemeralSequential.with_acls(Acls::new(&options.acls));
@@ -130,7 +133,7 @@ impl QueueEntry {
         };
         if let Some(first) = first {
             self.used.note_found(first);
-            return Ok((self, PositionCheck { sent_at: call.sent_at, predecessor: None }));
+            return Ok((self, PositionCheck { sent_at: call.sent_at, obstacle: None }));
         }
         let children = match children {
             Some(children) => children,
@@ -141,13 +144,13 @@ impl QueueEntry {
             Err(failure) => return Err(self.leave_after(failure).await),
         };
         uncertain::keep_first(&mut self, &mut queue, stem).await.map_err(Failure::uncertain)?;
-        let predecessor = queue.predecessor(&self.path).map_err(Failure::uncertain)?;
-        self.used.note_found(LastNode::listed(sequence, last, predecessor.is_none() && queue.waiters() == 0));
-        Ok((self, PositionCheck { sent_at: call.sent_at, predecessor }))
+        let obstacle = queue.obstacle(&self.path).map_err(Failure::uncertain)?;
+        self.used.note_found(LastNode::listed(sequence, last, queue.len() == 1));
+        Ok((self, PositionCheck { sent_at: call.sent_at, obstacle }))
     }
 
-    /// Repeats steps 4, 5, 2 and 3 until the entry is the first. Returns the moment from which its lease counts, when a
-    /// request that proves the session was sent; none after `stop`.
+    /// Repeats steps 4, 5, 2 and 3 until the entry holds the lock. Returns the moment from which its lease counts, when
+    /// a request that proves the session was sent; none after `stop`.
     pub(crate) async fn wait(
         &self,
         options: &ZooKeeperOptions,
@@ -155,14 +158,22 @@ impl QueueEntry {
         mut check: PositionCheck,
         stop: &Stop,
     ) -> Result<Option<Moment>, Failure> {
-        while let Some(predecessor) = check.predecessor {
+        while let Some(obstacle) = check.obstacle {
             stop.report_waiting();
-            self.watch(&predecessor, stop).await?;
+            // In boxes, because a writer would carry the space for them.
+            let admitted = match obstacle {
+                Obstacle::Node(node) => self.watch(&node, stop).await.map(|()| None)?,
+                Obstacle::OnlyWriter(writer) => self.wait_for_writer(&writer, lease, stop).boxed().await?,
+                Obstacle::NoRoom => self.wait_for_room(options, lease, stop).boxed().await?,
+            };
             if stop.is_fired() {
                 self.leave().await?;
                 return Ok(None);
             }
-            check = self.check_position(options, lease).await?;
+            check = match admitted {
+                Some(sent_at) => PositionCheck { sent_at, obstacle: None },
+                None => self.check_position(options, lease).await?,
+            };
         }
         self.used.note_wait_over();
         Ok(Some(check.sent_at))
@@ -177,14 +188,13 @@ impl QueueEntry {
         if found.is_none() {
             return Ok(());
         }
-        // The library panics here if the session's runtime has ended.
-        let mut changed = pin!(AssertUnwindSafe(watcher.changed()).catch_unwind());
+        let mut changed = pin!(changed(watcher));
         let mut pace = Pace::new();
         loop {
             tokio::select! {
                 biased;
                 () = stop.fired() => return Ok(()),
-                _any_event_or_none = &mut changed => return Ok(()),
+                () = &mut changed => return Ok(()),
                 () = pace.sleep(self.session.signal(), None) => {}
             }
             // The library sets its watches again after a reconnect. This finds out if that failed.
@@ -197,19 +207,21 @@ impl QueueEntry {
 
     /// Steps 2 and 3 after a wait. An old list has more nodes before ours than there are, and never fewer, so a
     /// follower that is behind does no harm.
-    ///
-    /// Only a write proves that the session lives. A renewed lease counts from the session's last one, if that is
-    /// recent. Otherwise, and for a fixed lease, the list follows a write of its own.
     async fn check_position(&self, options: &ZooKeeperOptions, lease: Lease) -> Result<PositionCheck, Failure> {
         let call = self.session.call().await?;
-        let is_fresh = |written_at: &Moment| written_at.saturating_add(lease.ttl() / 4) > call.sent_at;
-        let recent = self.session.recent_write().filter(|written_at| lease.is_renewed() && is_fresh(written_at));
-        let (sent_at, children) = match recent {
+        let (sent_at, children) = match self.recent_write(lease, &call) {
             Some(written_at) => (written_at, call.known_children(self.parent()).await?),
             None => (call.sent_at, call.confirmed_children(self.parent()).await?),
         };
         let queue = Queue::new(children.ok_or(Failure::NodeGone)?, options.naming)?;
-        Ok(PositionCheck { sent_at, predecessor: queue.predecessor(&self.path)? })
+        Ok(PositionCheck { sent_at, obstacle: queue.obstacle(&self.path)? })
+    }
+
+    /// Only a write proves that the session lives. A renewed lease counts from the session's last one, if that is
+    /// recent. Otherwise, and for a fixed lease, this returns none, and the reads that grant must follow a new write.
+    fn recent_write(&self, lease: Lease, call: &Call<'_>) -> Option<Moment> {
+        let is_fresh = |written_at: &Moment| written_at.saturating_add(lease.ttl() / 4) > call.sent_at;
+        self.session.recent_write().filter(|written_at| lease.is_renewed() && is_fresh(written_at))
     }
 
     /// Leaves the queue.
@@ -242,6 +254,12 @@ impl QueueEntry {
     fn parent(&self) -> &str {
         path::split(&self.path).0
     }
+}
+
+/// Waits for any event of a watch, or for the end of its session.
+fn changed(watcher: OneshotWatcher) -> impl Future<Output = ()> {
+    // The library panics here if the session's runtime has ended.
+    AssertUnwindSafe(watcher.changed()).catch_unwind().map(drop)
 }
 
 /// Renews the grants of one session. All count from one write that changes nothing, because neither a read nor a `sync`

@@ -8,7 +8,7 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait, timeout,
 };
-use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Mode, Moment, Release, Result};
 
 use crate::error::{Failure, explain, released};
 use crate::recipe::{self, CreatedPaths, PositionCheck, QueueEntry, RecentlyHeld, UncertainClaims, delete};
@@ -23,6 +23,9 @@ const NAME: &str = "zookeeper";
 ///
 /// Each waiter watches only the node before its own. A renewal is an empty write followed by reads. The session keeps
 /// the nodes; when it has ended, its locks are lost, and later claims get a new session. The locks are not re-entrant.
+///
+/// Readers and permits stand in the same queue, and are served in its order. A reader watches the nearest writer before
+/// it. A permit that waits for room watches the whole queue.
 ///
 /// # Nodes
 ///
@@ -129,6 +132,11 @@ impl ZooKeeper {
         explain(failure, self.sessions.servers(), NAME, operation)
     }
 
+    fn check(&self, claim: &Claim) -> Result<()> {
+        claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
+        check_range(claim, claim.lease.ttl(), "acquire")
+    }
+
     async fn session(&self, purpose: Purpose) -> Result<SessionUse, Failure> {
         self.sessions.current(&self.options, purpose, None).await
     }
@@ -158,7 +166,7 @@ impl ZooKeeper {
         QueueEntry::enter(&self.options, &self.created_paths, session, claim).await
     }
 
-    /// Makes the grant of an entry that is the first in its queue. Its lease counts from `sent_at`.
+    /// Makes the grant of an entry that holds the lock. Its lease counts from `sent_at`.
     async fn grant(&self, claim: &Claim, entry: QueueEntry, sent_at: Moment) -> Result<Grant, Failure> {
         let (sent_at, ttl) = match prove_ttl(&entry.session, claim.lease, sent_at).await {
             Ok(proven) => proven,
@@ -180,7 +188,7 @@ impl ZooKeeper {
             self.recently_held.remove(&claim.key);
         }
         let (entry, check) = self.enter(claim, Purpose::Try).await?;
-        if check.predecessor.is_some() {
+        if check.obstacle.is_some() {
             self.recently_held.insert(&claim.key);
             entry.leave().await.map_err(Failure::uncertain)?;
             return Ok(None);
@@ -188,11 +196,11 @@ impl ZooKeeper {
         self.grant(claim, entry, check.sent_at).await.map(Some)
     }
 
-    /// Whether the queue has nodes, and none of them belongs to an unanswered request of this claim.
+    /// Whether the queue would refuse the claim, and none of its nodes belongs to an unanswered request of this claim.
     async fn is_held_by_another(&self, claim: &Claim) -> Result<bool, Failure> {
         let queue = listing::queue(&*self.session(Purpose::Call).await?, &self.options, &claim.key).await?;
-        let stem = self.options.naming.stem(claim.id);
-        Ok(queue.is_some_and(|queue| queue.first().is_some() && queue.of(&stem).next().is_none()))
+        let stem = self.options.naming.stem(claim.id, claim.mode);
+        Ok(queue.is_some_and(|queue| !queue.admits(claim.mode) && queue.of(&stem).next().is_none()))
     }
 
     async fn wait(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>, Failure> {
@@ -255,7 +263,7 @@ impl ZooKeeper {
     async fn abandon_once(&self, claim: &Claim) -> Result<Undone, Failure> {
         let session = self.session_of(claim, Purpose::Call).await?;
         let parent = path::of_lock(&self.options, &claim.key);
-        let stem = self.options.naming.stem(claim.id);
+        let stem = self.options.naming.stem(claim.id, claim.mode);
         let call = session.call().await?;
         // Not `Queue::read`, which would fail at a child of the other naming. Our nodes must be deleted nevertheless.
         let children = call.confirmed_children(&parent).await?.unwrap_or_default();
@@ -280,15 +288,19 @@ impl Backend for ZooKeeper {
         Guarantees { request_limit: self.options.request_limit, ..Self::GUARANTEES }
     }
 
+    fn supports(&self, mode: Mode) -> bool {
+        matches!(mode, Mode::Exclusive | Mode::Shared | Mode::Permit { .. })
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        check_range(claim, claim.lease.ttl(), "acquire")?;
+        self.check(claim)?;
         let was_uncertain = self.uncertain.contains(claim.id);
         let outcome = self.try_once(claim).await;
         self.conclude(claim, was_uncertain, outcome)
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        check_range(claim, claim.lease.ttl(), "acquire")?;
+        self.check(claim)?;
         let was_uncertain = self.uncertain.contains(claim.id);
         let outcome = self.wait(claim, stop).await;
         self.conclude(claim, was_uncertain, outcome)

@@ -1,14 +1,29 @@
 //! The queue of a lock.
 
+use lock_core::Mode;
+
+use super::group;
 use crate::error::Failure;
 use crate::naming::Naming;
 use crate::path;
 use crate::sessions::Call;
 
-/// The contenders for a lock in their order. The first one holds it.
+/// The contenders for a lock in their order. The first one holds it, alone or with a [group].
 #[derive(Debug)]
 pub(crate) struct Queue {
     contenders: Vec<(i64, String)>,
+    naming: Naming,
+}
+
+/// What a claim waits for.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// The node at this path, and perhaps others. For a writer, it is the node just before its own.
+    Node(String),
+    /// The writer at this path. Without it, the reader or permit would hold the lock.
+    OnlyWriter(String),
+    /// Too many holds, for this permit or for one before it.
+    NoRoom,
 }
 
 impl Queue {
@@ -31,15 +46,30 @@ impl Queue {
             }
         }
         contenders.sort_unstable();
-        Ok(Self { contenders })
+        Ok(Self { contenders, naming })
     }
 
     pub(crate) fn first(&self) -> Option<&str> {
         self.contenders.first().map(|(_, name)| &**name)
     }
 
-    pub(crate) fn waiters(&self) -> usize {
-        self.contenders.len().saturating_sub(1)
+    pub(crate) fn len(&self) -> usize {
+        self.contenders.len()
+    }
+
+    /// The nodes that hold the lock. Their clients may not have noticed it yet.
+    pub(crate) fn holders(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.contenders[..group::holders(self.modes())].iter().map(|(_, name)| &**name)
+    }
+
+    /// Whether readers or permits hold the lock.
+    pub(crate) fn has_group(&self) -> bool {
+        self.modes().next().is_some_and(|mode| !mode.is_exclusive())
+    }
+
+    /// Whether a new node with this mode would hold the lock at once.
+    pub(crate) fn admits(&self, mode: Mode) -> bool {
+        group::holders(self.modes().chain([mode])) > self.len()
     }
 
     /// The nodes of one claim, in their order.
@@ -51,11 +81,18 @@ impl Queue {
         self.contenders.retain(|(_, contender)| contender != name);
     }
 
-    /// The path of the node just before the one at `path`, the only node that it needs to watch; none if it holds the
-    /// lock.
-    pub(crate) fn predecessor(&self, path: &str) -> Result<Option<String>, Failure> {
+    /// What the node at `path` waits for; none if it holds the lock.
+    pub(crate) fn obstacle(&self, path: &str) -> Result<Option<Obstacle>, Failure> {
         let (parent, name) = path::split(path);
         let index = self.contenders.iter().position(|(_, contender)| contender == name).ok_or(Failure::NodeGone)?;
-        Ok(index.checked_sub(1).map(|before| format!("{parent}/{}", self.contenders[before].1)))
+        let path_of = |index: usize| format!("{parent}/{}", self.contenders[index].1);
+        if self.naming.mode(name).is_exclusive() {
+            return Ok(index.checked_sub(1).map(path_of).map(Obstacle::Node));
+        }
+        Ok(group::obstacle(&self.modes().take(index + 1).collect::<Vec<_>>(), path_of))
+    }
+
+    fn modes(&self) -> impl Iterator<Item = Mode> {
+        self.contenders.iter().map(|(_, name)| self.naming.mode(name))
     }
 }

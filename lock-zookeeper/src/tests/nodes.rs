@@ -1,5 +1,6 @@
 //! The names of nodes, and their order in a queue.
 
+use lock_core::Mode;
 use lock_core::backend::ClaimId;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
@@ -8,7 +9,7 @@ use proptest::sample::select;
 use super::{seeded, text};
 use crate::Naming;
 use crate::error::Failure;
-use crate::recipe::Queue;
+use crate::recipe::{Obstacle, Queue};
 
 const PIECES: &[&str] = &["lock-", "__lock__", "-", "+", "0", "000000007", "0000000007", "9999999999", "x", "é"];
 
@@ -23,7 +24,7 @@ fn sequences() -> impl Strategy<Value = i32> {
 
 /// The name that the server gives a claim's node (`%010d`).
 fn node(naming: Naming, claim: u128, sequence: i32) -> String {
-    format!("{}{sequence:010}", naming.stem(ClaimId::from_bits(claim)))
+    format!("{}{sequence:010}", naming.stem(ClaimId::from_bits(claim), Mode::Exclusive))
 }
 
 proptest! {
@@ -36,7 +37,7 @@ proptest! {
         let claim = claim >> zeros;
         let node = node(naming, claim, sequence);
         prop_assert_eq!((naming.sequence(&node), naming.other().sequence(&node)), (Some(sequence.into()), None));
-        prop_assert!(!node.starts_with(&naming.stem(ClaimId::from_bits(claim ^ (1_u128 << other)))));
+        prop_assert!(!node.starts_with(&naming.stem(ClaimId::from_bits(claim ^ (1_u128 << other)), Mode::Exclusive)));
     }
 
     #[test]
@@ -68,17 +69,17 @@ proptest! {
             let gone = name((sequence, claim));
             model.remove(&sequence);
             queue.remove(&gone);
-            let position = queue.predecessor(&format!("/p/{gone}"));
+            let position = queue.obstacle(&format!("/p/{gone}"));
             prop_assert!(matches!(position, Err(Failure::NodeGone)));
         }
         let of_claim: Vec<_> = model.clone().into_iter().filter(|(_, claim)| *claim == 0).map(name).collect();
-        let (stem, order) = (naming.stem(ClaimId::from_bits(0)), Vec::from_iter(model.into_iter().map(name)));
+        let (stem, order) = (naming.stem(ClaimId::from_bits(0), Mode::Exclusive), Vec::from_iter(model.into_iter().map(name)));
         prop_assert_eq!(queue.of(&stem).collect::<Vec<_>>(), of_claim);
         prop_assert_eq!(queue.first(), order.first().map(|first| &**first));
-        prop_assert_eq!(queue.waiters(), order.len().saturating_sub(1));
+        prop_assert_eq!((queue.len(), queue.holders().len()), (order.len(), order.len().min(1)));
         let mut before = None;
         for path in order.iter().map(|name| format!("/p/{name}")) {
-            prop_assert_eq!(queue.predecessor(&path).unwrap(), before.replace(path.clone()));
+            prop_assert_eq!(queue.obstacle(&path).unwrap(), before.replace(path.clone()).map(Obstacle::Node));
         }
     }
 }
