@@ -12,6 +12,9 @@ mod story {}
 #[doc = include_str!("recipes.md")]
 mod recipes {}
 
+#[doc = include_str!("sharing.md")]
+mod sharing {}
+
 #[doc = include_str!("redis-connections.md")]
 mod redis_connections {}
 

@@ -21,7 +21,8 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.always("group::a_mode_that_the_backend_lacks_is_refused_and_leaves_nothing", async |fixture| {
         let (locks, key) = (locks(fixture).await, key("lacks"));
         for mode in [Mode::Shared, permit(2)] {
-            let answer = locks.lock(&key)?.with_mode(mode).try_acquire().await;
+            let answer =
+                locks.lock(&key)?.with_mode(mode).with_lease(Lease::renewed(long(fixture))).try_acquire().await;
             let step = format!("acquire of `{key}` ({mode})");
             if locks.backend().supports(mode) {
                 if let Some(guard) = expect_ok(step, answer) {
