@@ -6,9 +6,9 @@ use sqlx::postgres::PgTransactionManager;
 use sqlx::{Executor as _, PgConnection, Postgres, Transaction, TransactionManager as _};
 
 use self::begin::begin;
-pub(crate) use self::statement::FenceFunction;
 pub use self::statement::FenceStatement;
 use self::statement::NAME;
+pub(crate) use self::statement::{FenceFunction, GroupFence};
 use crate::error::{Failure, explain};
 
 /// Makes a transaction fail. It needs none of our functions, because the guard may belong to another store.
@@ -21,6 +21,9 @@ const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction 
 /// the transaction ends. If the lock is lost, the transaction fails. If not, no other client can be granted the lock
 /// before the transaction has ended, even if the lease ends in the meantime. So the tables of the program need no column
 /// for a fencing token.
+///
+/// The fence of a [reader](lock_core::Lock::shared) keeps writers out in the same way, while other readers come and go.
+/// A permit has no fence, because none could keep the number of permits.
 ///
 /// The transaction must run in the database that has the locks. Its user needs SELECT and UPDATE on `hasp_lease`.
 ///
@@ -73,6 +76,7 @@ pub trait FenceTransaction {
     /// - `Lost` if the lock is lost.
     /// - `InvalidInput` if the guard does not belong to a [`Lease`](crate::Lease), or if the transaction is inside
     ///   another one: `ROLLBACK TO SAVEPOINT` would remove the fence. Fence the outer transaction.
+    /// - `Unsupported` if the guard is a permit of a semaphore.
     /// - `Unavailable` if the transaction conflicts with another one, which is possible above READ COMMITTED. Repeat
     ///   it. If the conflict was the loss of the lock, the repetition says so.
     /// - `Rejected` if the user of the transaction lacks a right.

@@ -3,6 +3,7 @@
 mod algorithm;
 mod blockers;
 mod migration;
+mod share;
 pub(crate) mod statements;
 pub(crate) mod upkeep;
 pub(crate) mod wake_ups;
@@ -16,10 +17,11 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{LockKey, Release, Result};
+use lock_core::{LockKey, Mode, Release, Result};
 use sqlx::{PgPool, Row as _};
 
 use self::algorithm::Table;
+use self::share::is_group;
 use self::statements::Statements;
 use self::upkeep::{RETENTIONS, Upkeep};
 use self::wake_ups::WakeUps;
@@ -42,11 +44,12 @@ pub(crate) const NAME: &str = "postgres-lease";
 /// # Tables
 ///
 /// - `hasp_lease` has one row for each lock that was used within the [retention](field@LeaseOptions::retention): its
-///   name, the claim that holds it, the fencing token, the end of the lease and the label.
+///   name, the claim that holds it, the fencing token, the end of the lease and the label. Each reader and each permit
+///   has a further row while it holds the lock.
 /// - `hasp_waiter` has one row for each waiter, so that a release wakes only the next one.
 ///
-/// [`migrate`](Lease::migrate) creates them, with functions for fenced transactions and for clients behind a pooler.
-/// [`LeaseOptions`] can change the prefix `hasp` and the schema.
+/// [`migrate`](Lease::migrate) creates them, with functions for fenced transactions, for shared locks and semaphores,
+/// and for clients behind a pooler. [`LeaseOptions`] can change the prefix `hasp` and the schema.
 ///
 /// # Rights
 ///
@@ -224,11 +227,22 @@ impl Backend for Lease {
         Guarantees { wake_up, request_limit: self.table.connections.limit(), ..Self::GUARANTEES }
     }
 
+    /// Behind a pooler, writers do not queue, so readers would starve them.
+    fn supports(&self, mode: Mode) -> bool {
+        match mode {
+            Mode::Exclusive | Mode::Permit { .. } => true,
+            Mode::Shared => self.table.wake_ups.is_some(),
+            _ => false,
+        }
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
         self.table.try_acquire(claim).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
         self.table.acquire(claim, stop).await
     }
 
@@ -268,6 +282,11 @@ impl Backend for Lease {
             && let Some(blocker) = self.table.blockers().of(key).await.map_err(explain)?.into_iter().next()
         {
             blocker.show_in(&mut inspection);
+        } else if let Some(token) = inspection.fencing_token
+            && inspection.holder.as_deref().is_some_and(is_group)
+        {
+            // If the group has ended since the first request, it had a hold then.
+            inspection.holders = Some(self.table.holds(key, token).await.map_err(explain)?.len().max(1) as u64);
         }
         Ok(inspection)
     }
@@ -294,6 +313,9 @@ impl Backend for Lease {
         }
         // The request names the grant, because it may arrive after the next one, which may even be of the same claim.
         let Some((holder, token)) = holder.zip(fencing_token) else { return Ok(Release::NotHeld) };
+        if is_group(&holder) {
+            return self.table.release_group(key, token).await.map_err(explain);
+        }
         let values = [Value::Text(key.as_str()), Value::Text(&holder), Value::Integer(token.value().cast_signed())];
         self.table.run_release(&self.table.statements.force_release, &values).await.map_err(explain)
     }

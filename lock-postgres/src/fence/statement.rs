@@ -2,7 +2,7 @@ use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind, LockGuard, Result};
+use lock_core::{Effect, Error, ErrorKind, LockGuard, Mode, Result};
 
 use crate::error::FENCE_LOST;
 use crate::wire::names::Names;
@@ -70,24 +70,30 @@ impl FenceStatement {
     ///
     /// # Errors
     ///
-    /// `InvalidInput` if the guard does not belong to a [`Lease`](crate::Lease). Roll the transaction back then.
+    /// `InvalidInput` if the guard does not belong to a [`Lease`](crate::Lease), and `Unsupported` if it is a permit
+    /// of a semaphore. Roll the transaction back then.
     pub fn new(guard: &LockGuard) -> Result<Self> {
         let grant = guard.grant();
-        let function = grant.state.clone().and_then(|state| state.downcast::<FenceFunction>().ok());
-        let Some((function, token)) = function.zip(grant.fencing_token) else {
+        let refusal = |kind, message| Error::new(kind, Effect::None, NAME, "fence", message).with_key(guard.key());
+        let holder = grant.state.clone().and_then(|state| match state.downcast::<GroupFence>() {
+            Ok(hold) => Some((Arc::clone(&hold.function), hold.group.clone())),
+            Err(state) => Some((state.downcast().ok()?, id(&grant.claim))),
+        });
+        let Some(((function, claim), token)) = holder.zip(grant.fencing_token) else {
             let message = "this lock is not kept by `lock_postgres::Lease`; only its locks are in the database";
-            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "fence", message).with_key(guard.key()));
+            return Err(refusal(ErrorKind::InvalidInput, message));
         };
+        if !matches!(grant.claim.mode, Mode::Exclusive | Mode::Shared) {
+            let message = "a fence cannot keep the number of permits; fence with an exclusive or a shared lock";
+            return Err(refusal(ErrorKind::Unsupported, message));
+        }
         let token = if guard.is_held() { i64::try_from(token.value()).unwrap_or(NO_TOKEN) } else { NO_TOKEN };
         // In the range of the server's settings: up to 24 days.
         let idle = i32::try_from((guard.remaining() + GRACE).as_millis()).unwrap_or(i32::MAX);
         // A renewed lease lasts as long as its holder runs, and so may its transaction.
         let whole = if grant.claim.lease.is_renewed() { 0 } else { idle };
         let key = grant.claim.key.as_str().to_owned();
-        Ok(Self {
-            function,
-            parameters: [key, id(&grant.claim), token.to_string(), idle.to_string(), whole.to_string()],
-        })
+        Ok(Self { function, parameters: [key, claim, token.to_string(), idle.to_string(), whole.to_string()] })
     }
 
     /// One statement with the placeholders `$1`, `$2` and so on. It is the same for all guards of a
@@ -122,6 +128,14 @@ impl FenceStatement {
         let message = format!("the lock \"{key}\" is lost");
         iter::successors(Some(error), |&error| error.source()).any(|error| error.to_string().contains(&message))
     }
+}
+
+/// What the grant of a hold carries. A reader fences the row of its group, which is the row that a writer needs.
+#[derive(Debug)]
+pub(crate) struct GroupFence {
+    pub(crate) function: Arc<FenceFunction>,
+    /// The claim in that row.
+    pub(crate) group: String,
 }
 
 /// The function that fences a transaction. Each grant carries it.

@@ -17,6 +17,8 @@
 //! A release wakes one waiter, because otherwise each grant costs a statement for every waiter. Without a waiter it
 //! sends no message, because the server commits transactions that send messages one after another.
 //!
+//! Readers and permits have [their own steps](super::share).
+//!
 //! Source: the conflicts in "Row-Level Locks", in the chapter "Explicit Locking" of PostgreSQL's documentation.
 
 use std::collections::HashMap;
@@ -31,12 +33,13 @@ use sqlx::postgres::PgRow;
 use tokio::time::sleep;
 
 use super::blockers::{Blockers, Searches};
+use super::share::{entry, undone};
 use super::statements::Statements;
 use super::upkeep::Upkeep;
 use super::wake_ups::{Waiter, WakeUps};
 use super::{Lease, NAME};
 use crate::error::{Failure, explain};
-use crate::fence::FenceFunction;
+use crate::fence::{FenceFunction, GroupFence};
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::row::{Reply, id, micros};
 use crate::wire::statement::Statement;
@@ -50,7 +53,7 @@ const LOOKS: u32 = 5;
 const LOCKED: Duration = Duration::from_millis(250);
 
 /// How many leases one statement renews, so that it ends well before its limit.
-const BATCH: usize = 1_000;
+pub(super) const BATCH: usize = 1_000;
 
 /// The table of the leases, as one client uses it.
 pub(crate) struct Table {
@@ -78,12 +81,12 @@ impl Table {
         let Some(wake_ups) = &self.wake_ups else {
             return wait::poll(stop, self.poll_interval, || self.attempt(claim, &id, None, &searches)).await;
         };
-        let waiter = wake_ups.wait_for(&claim.key, &id);
+        let waiter = wake_ups.wait_for(&claim.key, &entry(claim));
         let granted = wait::subscribed(stop, || self.attempt(claim, &id, Some(&waiter), &searches), &waiter).await;
         if let Ok(Some(_)) = granted {
             return granted;
         }
-        let left = self.leave(&claim.key, &id, "acquire").await;
+        let left = self.leave(claim, "acquire").await;
         match granted {
             Err(error) if left.is_err() => Err(error.with_effect(Effect::Unknown)),
             // The entry that is left is only a hint, and ends by itself.
@@ -122,6 +125,7 @@ impl Table {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
         let ttl = ttl.map_err(|error| error.with_key(&claim.key))?;
+        let size = claim.mode.stored_size();
         let (mut looks, mut is_repeated) = (0, false);
         loop {
             let values = [
@@ -131,12 +135,21 @@ impl Table {
                 Value::Optional(claim.label.as_deref()),
                 Value::Boolean(waiter.is_some()),
                 Value::Integer(waiter.map_or(0, Waiter::ticket)),
+                // Only for a hold.
+                Value::Integer(size.unwrap_or(0).into()),
+                Value::Text(&self.statements.share.table),
             ];
-            let answer = match self.connections.run(&self.statements.acquire, &values).await {
+            let (statement, values) = match size {
+                None => (&self.statements.acquire, &values[..6]),
+                Some(_) => (&self.statements.share.acquire, &values[..]),
+            };
+            let answer = match self.connections.run(statement, values).await {
                 // Another client creates the same lock, and its transaction has not ended. Or somebody has locked the
                 // whole table, and then a release fails, too. It names a claim that holds nothing, because it may
                 // arrive after this claim has been granted the lock.
-                Err(failure @ Failure::Request(_)) if failure.sqlstate().as_deref() == Some("55P03") => {
+                Err(failure @ Failure::Request(_))
+                    if size.is_none() && failure.sqlstate().as_deref() == Some("55P03") =>
+                {
                     self.free(&claim.key, &format!("not {id}"), "acquire").await?;
                     return Ok(None);
                 }
@@ -145,10 +158,13 @@ impl Table {
             is_repeated |= answer.is_repeated;
             let reply = answer.rows.first().map(Reply::read).transpose().map_err(Failure::Request).map_err(explain)?;
             match reply {
-                Some(Reply::Granted { token }) => {
-                    let grant = Grant::new(claim.clone(), answer.sent_at, ttl)
-                        .with_fencing_token(token)
-                        .with_state(Arc::clone(&self.fence) as _);
+                Some(Reply::Granted { token, group }) => {
+                    let function = Arc::clone(&self.fence);
+                    let grant = Grant::new(claim.clone(), answer.sent_at, ttl).with_fencing_token(token);
+                    let grant = match group {
+                        None => grant.with_state(function),
+                        Some(group) => grant.with_state(Arc::new(GroupFence { function, group })),
+                    };
                     return Ok(Some(Attempt::Granted(grant)));
                 }
                 Some(Reply::Held { remaining, entered }) => {
@@ -174,14 +190,29 @@ impl Table {
     }
 
     pub(super) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let renewals = match batch.iter().all(|renew| renew.grant.claim.mode.is_exclusive()) {
+            true => self.renew_leases(batch).await,
+            false => Box::pin(self.renew_mixed(batch)).await,
+        };
+        let locked = |renew: &Renew<'_>| explain(Failure::Locked, NAME, "renew").with_key(&renew.grant.claim.key);
+        renewals.into_iter().zip(batch).map(|(renewal, renew)| renewal?.ok_or_else(|| locked(renew))).collect()
+    }
+
+    pub(super) async fn renew_leases(&self, batch: &[Renew<'_>]) -> Vec<Result<Option<Renewal>>> {
         let mut renewals = Vec::with_capacity(batch.len());
         for some in batch.chunks(BATCH) {
-            renewals.extend(self.renew_some(some).await);
+            renewals.extend(self.renew_some(some, &self.statements.renew, &[]).await);
         }
         renewals
     }
 
-    async fn renew_some(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+    /// Sends `statement` with the values of `renew.sql` and `further` ones. `None` means that the row is locked.
+    pub(super) async fn renew_some(
+        &self,
+        batch: &[Renew<'_>],
+        statement: &Statement,
+        further: &[Value<'_>],
+    ) -> Vec<Result<Option<Renewal>>> {
         let ids: Vec<_> = batch.iter().map(|renew| id(&renew.grant.claim)).collect();
         let ttls: Vec<_> = batch.iter().map(|renew| Lease::GUARANTEES.round_ttl(renew.ttl, NAME, "renew")).collect();
         // An invalid ttl is refused below, and -1 changes no lease unless the renewal is the last one.
@@ -191,7 +222,7 @@ impl Table {
         let claims: Vec<_> = ids.iter().map(String::as_str).collect();
         let values =
             [Value::Texts(&names), Value::Texts(&claims), Value::Integers(&wanted), Value::Booleans(&are_last)];
-        let answer = self.connections.renew(&self.statements.renew, &values).await;
+        let answer = self.connections.renew(statement, &[&values, further].concat()).await;
         let answer = answer.and_then(|Answer { sent_at, rows, .. }| {
             let read = |row: &PgRow| Ok((row.try_get("claim")?, row.try_get("answer")?));
             Ok((sent_at, rows.iter().map(read).collect::<sqlx::Result<HashMap<String, String>>>()?))
@@ -202,8 +233,8 @@ impl Table {
             let renewal = || {
                 let (ttl, (sent_at, answers)) = (ttl?, answer.as_ref().map_err(Clone::clone)?);
                 match answers.get(id).map(String::as_str) {
-                    Some("renewed") => Ok(Renewal::new(*sent_at, ttl)),
-                    Some(_) => Err(explain(Failure::Locked, NAME, "renew")),
+                    Some("renewed") => Ok(Some(Renewal::new(*sent_at, ttl))),
+                    Some(_) => Ok(None),
                     None => Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock is no longer held")),
                 }
             };
@@ -213,13 +244,21 @@ impl Table {
     }
 
     pub(super) async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.free(&grant.claim.key, &id(&grant.claim), "release").await
+        let claim = &grant.claim;
+        if claim.mode.is_exclusive() {
+            return self.free(&claim.key, &id(claim), "release").await;
+        }
+        self.release_hold(claim).await.map_err(|failure| explain(failure, NAME, "release").with_key(&claim.key))
     }
 
     pub(super) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        let id = id(claim);
-        self.free(&claim.key, &id, "abandon").await?;
-        self.leave(&claim.key, &id, "abandon").await?;
+        if claim.mode.is_exclusive() {
+            self.free(&claim.key, &id(claim), "abandon").await?;
+        } else {
+            let released = undone(self.release_hold(claim).await);
+            released.map_err(|failure| explain(failure, NAME, "abandon").with_key(&claim.key))?;
+        }
+        self.leave(claim, "abandon").await?;
         // The server may still run a statement whose reply did not arrive.
         Ok(Undone::MayStillLand)
     }
@@ -241,11 +280,14 @@ impl Table {
         Ok(if was_held { Release::Released } else { Release::NotHeld })
     }
 
-    async fn leave(&self, key: &LockKey, id: &str, operation: &'static str) -> Result<()> {
-        let values = [Value::Text(key.as_str()), Value::Text(id)];
-        let left = self.connections.run(&self.statements.leave, &values).await;
-        left.map_err(|failure| explain(failure, NAME, operation).with_key(key))?;
-        Ok(())
+    async fn leave(&self, claim: &Claim, operation: &'static str) -> Result<()> {
+        let entry = entry(claim);
+        let values = [Value::Text(claim.key.as_str()), Value::Text(&entry)];
+        let left = match claim.mode.is_exclusive() {
+            true => self.connections.run(&self.statements.leave, &values).await.map(drop),
+            false => undone(self.connections.run(&self.statements.share.leave, &values).await),
+        };
+        left.map_err(|failure| explain(failure, NAME, operation).with_key(&claim.key))
     }
 
     pub(super) fn blockers(&self) -> Blockers<'_> {

@@ -75,7 +75,29 @@ fn functions(statements: &Statements) -> String {
         query("hasp_inspect", "text", inspection, &inspect),
         query("hasp_sweep", "", "swept bigint", &sweep.template.replace("$1", "86400")),
     ];
+    let functions: Vec<_> = functions.into_iter().chain(share_functions(reply)).collect();
     include_str!("../sql/functions.sql").replace("{functions}", &functions.join(",\n"))
+}
+
+/// The functions for shared locks and permits. The client sets `synchronous_commit` and the limits for them.
+fn share_functions(reply: &str) -> [String; 7] {
+    let acquire = format!(
+        "(key text, id text, ttl bigint, own_label text, waits boolean, known_ticket bigint, size bigint, \
+         callers_table regclass) RETURNS TABLE ({reply}, group_claim text)"
+    );
+    let renew = "(keys text[], ids text[], ttls bigint[], are_last boolean[], tokens bigint[], patience bigint) \
+                 RETURNS TABLE (claim text, answer text)";
+    let release = "(key text, ids text[], forced_token bigint) RETURNS TABLE (was_held boolean)";
+    [
+        function("hasp_share_acquire", &acquire, include_str!("../sql/share/acquire.sql")),
+        function("hasp_share_renew", renew, include_str!("../sql/share/renew.sql")),
+        function("hasp_share_release", release, include_str!("../sql/share/release.sql")),
+        function("hasp_share_leave", "(key text, entry text) RETURNS void", include_str!("../sql/share/leave.sql")),
+        // Only those above call these, and have set the `search_path`.
+        row("hasp_share_begin", "() RETURNS void", false, include_str!("../sql/share/begin.sql")),
+        row("hasp_share_settle", "(key text) RETURNS boolean", false, include_str!("../sql/share/settle.sql")),
+        row("hasp_share_wake", "(key text) RETURNS void", false, include_str!("../sql/share/wake.sql")),
+    ]
 }
 
 /// A function in PL/pgSQL keeps the plan of its statement; one in SQL would be planned for each call.
@@ -95,10 +117,13 @@ END
     function(name, &format!("({parameters}) RETURNS TABLE ({columns})"), &body)
 }
 
-/// A row of the list in `functions.sql`.
 fn function(name: &str, signature: &str, body: &str) -> String {
     // A function uses the tables of its own schema. But tables of version 0.1.0 have no `ACQUIRE_FUNCTION` beside them,
     // and their client may find that of a later schema in its `search_path`. So this one uses the caller's tables.
-    let keeps_path = name != ACQUIRE_FUNCTION;
+    row(name, signature, name != ACQUIRE_FUNCTION, body)
+}
+
+/// A row of the list in `functions.sql`.
+fn row(name: &str, signature: &str, keeps_path: bool, body: &str) -> String {
     format!("('{name}', '{signature}', {keeps_path}, $function$\n{body}$function$)")
 }

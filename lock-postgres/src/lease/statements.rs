@@ -23,6 +23,19 @@ pub(crate) struct Statements {
     pub(crate) sweep: Statement,
     pub(crate) oldest: Statement,
     pub(crate) callable: Statement,
+    pub(crate) share: ShareStatements,
+}
+
+/// The statements for shared locks and permits. All but `holds` only call a function.
+#[derive(Debug)]
+pub(crate) struct ShareStatements {
+    pub(crate) acquire: Statement,
+    pub(crate) renew: Statement,
+    pub(crate) release: Statement,
+    pub(crate) leave: Statement,
+    pub(crate) holds: Statement,
+    /// The name of the table of the leases, for `acquire`.
+    pub(crate) table: String,
 }
 
 impl Statements {
@@ -51,6 +64,18 @@ impl Statements {
             sweep: statement("sweep", None, include_str!("../sql/sweep.sql")),
             oldest: statement("oldest", Some("hasp_oldest"), include_str!("../sql/oldest.sql")),
             callable: statement("callable", None, include_str!("../sql/callable.sql")),
+            share: ShareStatements {
+                acquire: statement(
+                    "acquire",
+                    None,
+                    "SELECT * FROM hasp_share_acquire($1, $2, $3, $4, $5, $6, $7, $8::regclass)",
+                ),
+                renew: statement("renew", None, "SELECT * FROM hasp_share_renew($1, $2, $3, $4, $5, $6)"),
+                release: statement("release", None, "SELECT * FROM hasp_share_release($1, $2, $3)"),
+                leave: statement("leave", None, "SELECT hasp_share_leave($1, $2)"),
+                holds: statement("holds", None, include_str!("../sql/share/holds.sql")),
+                table: names.apply("hasp_lease"),
+            },
         }
     }
 }

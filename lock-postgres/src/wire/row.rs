@@ -7,10 +7,15 @@ use lock_core::backend::Claim;
 use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 
-/// The answer of `acquire.sql`.
+/// The number of columns in the answer to a writer.
+const EXCLUSIVE_COLUMNS: usize = 5;
+
+/// The answer of `acquire.sql`, or of `share/acquire.sql`.
 pub(crate) enum Reply {
     Granted {
         token: FencingToken,
+        /// For a hold, the claim in the row of its group.
+        group: Option<String>,
     },
     /// The rest of the lease, and the ticket in the queue with whether the queue was empty until now.
     Held {
@@ -23,7 +28,10 @@ pub(crate) enum Reply {
 impl Reply {
     pub(crate) fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
         Ok(match row.try_get("answer")? {
-            "granted" => Self::Granted { token: token(row.try_get("token")?) },
+            "granted" => {
+                let group = if row.len() > EXCLUSIVE_COLUMNS { row.try_get("group_claim")? } else { None };
+                Self::Granted { token: token(row.try_get("token")?), group }
+            }
             "held" => {
                 let ticket: Option<i64> = row.try_get("ticket")?;
                 let is_first: Option<bool> = row.try_get("is_first")?;

@@ -1,0 +1,12 @@
+-- The first step of each request.
+DECLARE
+    setting text;
+BEGIN
+    -- This lock conflicts with no other request. It tells `blockers.sql` that we are one, and no fence.
+    LOCK TABLE hasp_lease IN ROW EXCLUSIVE MODE;
+    -- A plan that was made for a small table must still suit a large group. And only a plain index scan marks the
+    -- entries of deleted holds, so that later ones skip them.
+    setting := set_config('plan_cache_mode', 'force_generic_plan', true);
+    setting := set_config('enable_seqscan', 'off', true);
+    setting := set_config('enable_bitmapscan', 'off', true);
+END
