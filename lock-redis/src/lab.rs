@@ -4,12 +4,14 @@ use lock_core::LockKey;
 use lock_core::backend::Claim;
 
 pub use crate::strategy::Scripts;
+pub use crate::strategy::fair::holds::HoldScripts;
 use crate::strategy::{fair, keys};
 use crate::{Fair, Reentrant, Script, Token, TokenOptions};
 
 pub const TOKEN_SCRIPTS: Scripts<&str> = Token::SCRIPTS;
 pub const REENTRANT_SCRIPTS: Scripts<&str> = Reentrant::SCRIPTS;
 pub const FAIR_SCRIPTS: Scripts<&str> = Fair::SCRIPTS;
+pub const HOLD_SCRIPTS: HoldScripts<&str> = fair::holds::SCRIPTS;
 
 /// The beginning of the channels on which fair locks are handed over.
 pub const FAIR_CHANNELS: &str = fair::texts::GRANTED;
@@ -30,6 +32,11 @@ pub fn fair_with_scripts(mut fair: Fair, texts: Scripts<&'static str>) -> Fair {
     fair
 }
 
+pub fn fair_with_hold_scripts(mut fair: Fair, texts: HoldScripts<&'static str>) -> Fair {
+    fair.queue.holds = texts.map(Script::new);
+    fair
+}
+
 /// The key of a lock of [`Token`].
 pub fn key_of(options: &TokenOptions, name: &LockKey) -> String {
     keys::joined(&[&options.prefix, name.as_str()])
@@ -37,7 +44,7 @@ pub fn key_of(options: &TokenOptions, name: &LockKey) -> String {
 
 /// The value that [`Token`] and [`Fair`] store for a claim.
 pub fn value_of(claim: &Claim) -> String {
-    keys::of_claim(claim)
+    keys::of_hold(claim)
 }
 
 /// The channel on which [`Token`] publishes the releases of the lock with this key.

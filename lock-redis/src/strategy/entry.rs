@@ -18,7 +18,7 @@ use crate::strategy::{answer, keys};
 #[derive(Clone, Debug)]
 pub(crate) struct Entries {
     /// The name of the strategy in errors.
-    strategy: &'static str,
+    pub(crate) strategy: &'static str,
     pub(crate) prefix: String,
     /// How long a lock's last fencing token outlives it; `None` without fencing tokens.
     fence_outlives: Option<Duration>,
@@ -39,6 +39,11 @@ impl Entries {
     /// The same entries for a test lock, whose last fencing token expires with it.
     pub(crate) fn of_test_lock(&self) -> Self {
         Self { fence_outlives: self.fence_outlives.map(|_| Duration::ZERO), ..self.clone() }
+    }
+
+    /// Whether grants have fencing tokens.
+    pub(crate) fn has_fence(&self) -> bool {
+        self.fence_outlives.is_some()
     }
 
     /// The key of the last fencing token of the lock `key`.
@@ -89,7 +94,7 @@ impl Entries {
         let value =
             value.map_err(|error| self.explain(&Failure::from(error).at(&connection.server()), "inspect", key))?;
         // Without fencing tokens, the last one is that of another client.
-        let token = token.ok().flatten().filter(|_| self.fence_outlives.is_some());
+        let token = token.ok().flatten().filter(|_| self.has_fence());
         let entry = Found { value, remaining: remaining.ok(), token };
         // Waiters that poll cannot be counted.
         let waiters = waiters.ok().filter(|_| channel.pushes()).map(|(_, waiters)| waiters);
@@ -132,20 +137,27 @@ impl Found {
         inspection.held = true;
         inspection.remaining = self.remaining.and_then(answer::remaining);
         match parse_value(&value) {
-            Some((claim, label)) => {
+            Some((claim, is_hold, label)) => {
+                inspection.holders = is_hold.then_some(1);
                 inspection.label = label.map(ToOwned::to_owned);
                 inspection.holder = Some(claim.to_owned());
                 inspection.fencing_token = self.token.map(FencingToken::new);
             }
-            // The holder uses another library, so the last fencing token is not its own.
-            None => inspection.holder = Some(value),
+            None => {
+                // The last fencing token is not that of a holder that uses another library.
+                inspection.fencing_token = self.token.filter(|_| value == keys::GROUP).map(FencingToken::new);
+                inspection.holder = Some(value);
+            }
         }
         inspection
     }
 }
 
-/// The claim and the label in a value, if this crate has written it.
-fn parse_value(value: &str) -> Option<(&str, Option<&str>)> {
+/// The claim in a value that this crate has written, whether it is a reader or a permit to which the lock is handed over,
+/// and its label.
+fn parse_value(value: &str) -> Option<(&str, bool, Option<&str>)> {
     let (claim, label) = value.split_once(':').map_or((value, None), |(claim, label)| (claim, Some(label)));
-    (claim.len() == 32 && claim.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some((claim, label))
+    let with_size = claim.split_once('~').filter(|(_, size)| size.parse::<u16>().is_ok());
+    let (claim, is_hold) = with_size.map_or((claim, false), |(claim, _)| (claim, true));
+    (claim.len() == 32 && claim.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some((claim, is_hold, label))
 }

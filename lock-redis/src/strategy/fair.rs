@@ -1,5 +1,7 @@
-//! [`Fair`], its constructors and its inspection. The algorithm is in [`queue`].
+//! [`Fair`], its constructors and its inspection. The algorithm is in [`queue`], and that of shared locks and permits
+//! in [`holds`].
 
+pub(crate) mod holds;
 pub(crate) mod options;
 pub(crate) mod place;
 mod queue;
@@ -12,7 +14,7 @@ use std::time::Duration;
 use lock_core::backend::{
     Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{Lease, LockKey, Owner, Release, Result};
+use lock_core::{Lease, LockKey, Mode, Owner, Release, Result};
 
 use self::options::FairOptions;
 use self::queue::Queue;
@@ -51,6 +53,11 @@ const LONG_ENOUGH: Duration = Duration::from_secs(10);
 ///
 /// Without rights on the channels, and over a pool or a manager without pub/sub, waiters poll. They are served in order,
 /// too.
+///
+/// # Shared locks and semaphores
+///
+/// Readers and permits wait in the same queue as writers, so neither starve. While they hold the lock, its value is
+/// `~shared`, and `hasp-queue:holds:{<prefix><name>}` has the end of each hold. They need no further rights.
 ///
 /// # Keys
 ///
@@ -94,7 +101,11 @@ impl Fair {
 
     /// The texts of the scripts.
     pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
-        acquire: concat!(include_str!("fair/queue.lua"), include_str!("fair/acquire.lua")),
+        acquire: concat!(
+            include_str!("fair/queue.lua"),
+            include_str!("fair/join.lua"),
+            include_str!("fair/acquire.lua")
+        ),
         renew: Token::SCRIPTS.renew,
         release: concat!(include_str!("fair/queue.lua"), include_str!("fair/release.lua")),
         force_release: concat!(include_str!("fair/queue.lua"), include_str!("fair/force_release.lua")),
@@ -141,33 +152,41 @@ impl Fair {
     ///
     /// Cancel safe: nothing is kept.
     pub async fn from_connection(connection: Connection, options: FairOptions) -> Result<Self> {
-        options.check(NAME)?;
-        let entries = Entries::new(NAME, &options.prefix, Some(options.fence_outlives))?;
+        let mut fair = Self::untested(connection, options, NAME).await?;
+        if !fair.queue.connection.options().quick_start {
+            let entries = fair.queue.entries.clone();
+            let is_prefixed = !entries.prefix.is_empty();
+            fair.queue.entries = entries.of_test_lock();
+            probe::rehearse(&fair, is_prefixed).await?;
+            fair.rehearse_waiting().await.or_else(|error| probe::passed(error, is_prefixed))?;
+            fair.queue.entries = entries;
+        }
+        Ok(fair)
+    }
+
+    /// Tests only the rights on the channels. `name` is that of the strategy in errors.
+    pub(crate) async fn untested(connection: Connection, options: FairOptions, name: &'static str) -> Result<Self> {
+        options.check(name)?;
+        let entries = Entries::new(name, &options.prefix, Some(options.fence_outlives))?;
         let sample = texts::channels(&connection, &format!("{}probe", entries.prefix)) + "probe";
-        let channel = Channel::probe(&connection, &sample, NAME).await?;
+        let channel = Channel::probe(&connection, &sample, name).await?;
         // A lock is kept for the pickup ttl until its next holder asks for it.
         let channel = channel.with_longest_poll_interval(options.pickup_ttl() / 2);
-        let is_quick = connection.options().quick_start;
         let queue = Queue {
             connection,
-            entries: entries.of_test_lock(),
+            entries,
             channel,
             scripts: Self::SCRIPTS.map(Script::new),
+            holds: holds::SCRIPTS.map(Script::new),
             release_alone: Script::new(Token::SCRIPTS.release),
             life: options.life().as_millis().to_string(),
             pickup_ttl: options.pickup_ttl().as_millis().to_string(),
             options,
             client: format!("{:016x}", Owner::random().bits() >> 64),
             tickets: Tickets::default(),
+            hears_token: false,
         };
-        let mut fair = Self { queue, inspect: Script::new(include_str!("fair/inspect.lua")) };
-        if !is_quick {
-            let is_prefixed = !entries.prefix.is_empty();
-            probe::rehearse(&fair, is_prefixed).await?;
-            fair.rehearse_waiting().await.or_else(|error| probe::passed(error, is_prefixed))?;
-        }
-        fair.queue.entries = entries;
-        Ok(fair)
+        Ok(Self { queue, inspect: Script::new(include_str!("fair/inspect.lua")) })
     }
 
     /// Lets a claim wait for a test lock and acquire it. So a missing right or command is reported now, and not when a
@@ -196,11 +215,17 @@ impl Backend for Fair {
         Guarantees { wake_up, request_limit, ..Self::GUARANTEES }
     }
 
+    fn supports(&self, mode: Mode) -> bool {
+        matches!(mode, Mode::Exclusive | Mode::Shared | Mode::Permit { .. })
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
         self.queue.try_acquire(claim).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
         self.queue.acquire(claim, stop).await
     }
 
@@ -224,7 +249,11 @@ impl Backend for Fair {
         let found = self.inspect.run(&self.queue.connection, &Call { keys: &keys, args: &[] }).await;
         let (value, remaining, token, waiters) =
             found.map_err(|failure| self.queue.entries.explain(&failure, "inspect", key))?;
-        Ok(Found { value, remaining: Some(remaining), token }.inspection(Some(waiters)))
+        let inspection = Found { value, remaining: Some(remaining), token }.inspection(Some(waiters));
+        if holds::is_group(&inspection) {
+            return holds::inspect(&self.queue.connection, &self.queue.entries, key).await;
+        }
+        Ok(inspection)
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {

@@ -15,6 +15,12 @@ pub(crate) const RELEASED: &str = "hasp-released";
 pub(crate) const QUEUE: &str = "hasp-queue";
 pub(crate) const ALIVE: &str = "hasp-alive";
 
+/// The set of a lock's readers and permits. It is inside the namespace of the queue, which is reserved in every release.
+pub(crate) const HOLDS: &str = "hasp-queue:holds";
+
+/// The value of a lock that readers or permits hold.
+pub(crate) const GROUP: &str = "~shared";
+
 /// The namespace that `key` begins with, if it is one of those above. The own key of a lock never does.
 pub(crate) fn reserved(key: &str) -> Option<&'static str> {
     let namespaces = [FENCE, RELEASED, QUEUE, ALIVE];
@@ -64,6 +70,14 @@ pub(crate) fn of_claim(claim: &Claim) -> String {
         text.push_str(label);
     }
     text
+}
+
+/// The same with `~` and the size of its mode after the id, unless the claim is exclusive.
+pub(crate) fn of_hold(claim: &Claim) -> String {
+    let text = of_claim(claim);
+    let Some(size) = claim.mode.stored_size() else { return text };
+    let (id, label) = text.split_at(32);
+    joined(&[id, "~", &size.to_string(), label])
 }
 
 /// Appends `bits` as 32 hex digits.

@@ -14,11 +14,11 @@ use crate::strategy::keys;
 use crate::strategy::replication::MinReplicas;
 
 /// The request that renews one lock.
-pub(crate) struct Request<'a, const ARGS: usize> {
+pub(crate) struct Request<'a, const ARGS: usize, const KEYS: usize = 2> {
     pub(crate) claim: &'a Claim,
     pub(crate) ttl: Duration,
-    /// The lock and its fence. An empty key is left out.
-    pub(crate) keys: [Cow<'a, str>; 2],
+    /// The lock, its fence and any others. An empty last key is left out.
+    pub(crate) keys: [Cow<'a, str>; KEYS],
     pub(crate) args: [String; ARGS],
 }
 
@@ -42,12 +42,12 @@ pub(crate) fn arguments(ttl: &Ttl, renew: &Renew<'_>) -> [String; 3] {
 }
 
 /// Runs `script` for each valid request. The results are in the order of `requests`.
-pub(crate) async fn run<const ARGS: usize>(
+pub(crate) async fn run<const ARGS: usize, const KEYS: usize>(
     connection: &Connection,
     min_replicas: Option<&MinReplicas>,
     script: &Script,
     strategy: &str,
-    requests: Vec<Result<Request<'_, ARGS>>>,
+    requests: Vec<Result<Request<'_, ARGS, KEYS>>>,
 ) -> Vec<Result<Renewal>> {
     let texts: Vec<_> = requests
         .iter()

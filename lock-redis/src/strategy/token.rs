@@ -14,17 +14,19 @@
 //! A lease counts from `sent_at`, which is taken before the request, so it ends before the server expires the key.
 
 pub(crate) mod options;
+mod permits;
 
 use lock_core::backend::wait::Attempt;
 use lock_core::backend::{
     Backend, Claim, Fencing, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait,
 };
-use lock_core::{FencingToken, LockKey, Moment, Release, Result};
+use lock_core::{FencingToken, Lazy, LockKey, Mode, Moment, Release, Result};
 
 use self::options::{TokenOptions, Unlock};
 use crate::connection::{Call, Channel, Connection, Script, SetIfAbsent, Ttl, guarantees};
 use crate::error::Failure;
 use crate::strategy::entry::Entries;
+use crate::strategy::fair::holds;
 use crate::strategy::{Scripts, answer, keys, renewal};
 #[cfg(feature = "deadpool")]
 use crate::{connection::transport::pool::NamedPool, strategy::watch};
@@ -37,6 +39,7 @@ pub struct Token {
     entries: Entries,
     channel: Channel,
     pub(crate) scripts: Scripts<Script>,
+    permits: Lazy,
 }
 
 impl Token {
@@ -142,13 +145,23 @@ impl Backend for Token {
         Guarantees { fencing, wake_up: self.channel.wake_up(), request_limit, ..Self::GUARANTEES }
     }
 
+    fn supports(&self, mode: Mode) -> bool {
+        mode.is_exclusive() || (matches!(mode, Mode::Permit { .. }) && self.options.min_replicas.is_none())
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        if !claim.mode.is_exclusive() {
+            return self.acquire_permit(claim, None).await;
+        }
         let ttl = self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let key = self.entries.key(&claim.key, "acquire")?;
         Ok(answer::granted(self.attempt(claim, &ttl, &key).await?))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        if !claim.mode.is_exclusive() {
+            return self.acquire_permit(claim, Some(stop)).await;
+        }
         let ttl = self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let key = self.entries.key(&claim.key, "acquire")?;
         let channel = || keys::channel_of(&key);
@@ -156,21 +169,31 @@ impl Backend for Token {
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        if batch.iter().any(|renew| self.is_permit(&renew.grant.claim)) {
+            return self.renew_with_permits(batch).await;
+        }
         self.prolong(batch).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
+        if self.is_permit(&grant.claim) {
+            return self.permits.release(grant).await;
+        }
         self.unlock(&grant.claim, "release").await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        if self.is_permit(claim) {
+            return self.permits.abandon(claim).await;
+        }
         // A delayed acquire request may still reach the server after this one, and nothing that is sent now can rule
         // that out.
         self.unlock(claim, "abandon").await.map(|_| Undone::MayStillLand)
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        self.entries.inspect(&self.connection, &self.channel, key).await
+        let inspection = self.entries.inspect(&self.connection, &self.channel, key).await?;
+        if holds::is_group(&inspection) { self.inspect_group(key, inspection.waiters).await } else { Ok(inspection) }
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {

@@ -8,15 +8,18 @@
 //! 3. **Renew** as `Token` does.
 //! 4. **Release** (`release.lua`): delete the key if it has the claim's value. In the same step reserve the lock for
 //!    the first live waiter, with a short ttl, and send it a message. A waiter that gives up leaves by this script.
+//!
+//! Readers and permits wait in the same way. Their scripts are in [`holds`](super::holds).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures_util::future::OptionFuture;
 use lock_core::backend::wait::{Attempt, WakeSource};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop};
 use lock_core::{Effect, FencingToken, LockKey, Moment, Release, Result};
 use redis::RedisError;
 
-use super::NAME;
+use super::holds::HoldScripts;
 use super::options::FairOptions;
 use super::place::Place;
 use super::texts::Texts;
@@ -25,7 +28,7 @@ use crate::connection::subscriber::Subscriber;
 use crate::connection::{Call, Channel, Connection, Script};
 use crate::error::Failure;
 use crate::strategy::entry::Entries;
-use crate::strategy::{Scripts, answer, renewal};
+use crate::strategy::{Scripts, answer, keys, renewal};
 
 /// The queues that one client uses.
 #[derive(Debug)]
@@ -34,6 +37,7 @@ pub(crate) struct Queue {
     pub(super) entries: Entries,
     pub(super) channel: Channel,
     pub(crate) scripts: Scripts<Script>,
+    pub(crate) holds: HoldScripts<Script>,
     /// Releases the lock without a look at the queue.
     pub(super) release_alone: Script,
     pub(super) options: FairOptions,
@@ -43,6 +47,8 @@ pub(crate) struct Queue {
     /// Names the channel of this client: 64 random bits in hex.
     pub(super) client: String,
     pub(super) tickets: Tickets,
+    /// Whether a release of `Token`, which does not look at the queue, also wakes these waiters.
+    pub(crate) hears_token: bool,
 }
 
 /// The answer to an acquiring request.
@@ -51,10 +57,12 @@ pub(super) enum Answer {
     Waiting(Place),
 }
 
-/// What a script has left to do: nothing, to look at more waiters, or to send a message that the server refuses.
+/// What a script has left to do: nothing, to look at more waiters, to send a message that the server refuses, or to admit
+/// the waiters behind a writer that has given up.
 const DONE: i64 = 0;
-const MORE: i64 = 1;
-const REFUSED: i64 = 2;
+pub(super) const MORE: i64 = 1;
+pub(super) const REFUSED: i64 = 2;
+const ADMIT: i64 = 3;
 
 impl Queue {
     /// Asks for the lock without waiting.
@@ -110,10 +118,14 @@ impl Queue {
             }
         };
         let hand_overs = subscriber.subscriptions.hand_overs.expect(claim.id.bits());
+        // Boxed, like its future below, because most waiters have none.
+        let of_token =
+            self.hears_token.then(|| Box::new(subscriber.subscriptions.add(&keys::channel_of(&texts.keys[0]))));
         loop {
             subscriber.ensure_owner();
             // Before the request, so that a message that overtakes its reply is not missed.
             let (woken, handed_over) = (subscription.woken(), hand_overs.next());
+            let released = OptionFuture::from(of_token.as_deref().map(|of_token| Box::pin(of_token.woken())));
             let place = match self.ask_in_turn(claim, texts, stop, Some(ticket)).await? {
                 None => return Ok(None),
                 Some(Answer::Granted(grant)) => return Ok(Some(grant)),
@@ -126,6 +138,7 @@ impl Queue {
                 () = stop.fired() => return Ok(None),
                 () = woken => {}
                 () = handed_over => {}
+                Some(()) = released => {}
                 () = tokio::time::sleep(pause) => {}
             }
         }
@@ -170,9 +183,13 @@ impl Queue {
         let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
         let (ttl, life) = (&*texts.ttl.millis, &*self.life);
         let args = [value, entry, fence_ttl, publish, channels, pickup_ttl, ttl, life, &ticket_text];
-        let call = Call { keys: &texts.keys.each_ref().map(|key| &**key), args: &args };
+        let [lock, fence, order, alive] = texts.keys.each_ref().map(|key| &**key);
+        let keys = [lock, fence, order, alive, texts.holds.as_deref().unwrap_or_default()];
+        let (script, keys) =
+            if texts.holds.is_some() { (&self.holds.acquire, &keys[..]) } else { (&self.scripts.acquire, &keys[..4]) };
+        let call = Call { keys, args: &args };
         let sent_at = Moment::now();
-        let answer: Result<Vec<i64>, _> = self.scripts.acquire.run_idempotent(&self.connection, &call).await;
+        let answer: Result<Vec<i64>, _> = script.run_idempotent(&self.connection, &call).await;
         let answer = answer.map_err(|failure| self.entries.explain(&failure, "acquire", &claim.key))?;
         let number = |number: i64| u64::try_from(number).unwrap_or_default();
         match *answer {
@@ -194,15 +211,27 @@ impl Queue {
         }
     }
 
-    /// Renews all leases that are due. Their scripts share a round trip.
+    /// Renews all leases that are due.
     pub(super) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        if batch.iter().all(|renew| renew.grant.claim.mode.is_exclusive()) {
+            self.renew_locks(batch).await
+        } else {
+            self.renew_with_holds(batch).await
+        }
+    }
+
+    /// Renews exclusive locks. Their scripts share a round trip.
+    pub(super) async fn renew_locks(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let requests = batch.iter().map(|renew| renewal::Request::of_entry(&self.entries, renew)).collect();
-        renewal::run(&self.connection, None, &self.scripts.renew, NAME, requests).await
+        renewal::run(&self.connection, None, &self.scripts.renew, self.entries.strategy, requests).await
     }
 
     /// Releases the lock if the claim holds it, and removes the claim from the queue. Hands the lock over if it is free
     /// then.
     pub(super) async fn release(&self, claim: &Claim, operation: &'static str) -> Result<Release> {
+        if !claim.mode.is_exclusive() {
+            return self.release_hold(claim, operation).await;
+        }
         let texts = Texts::new(self, claim, operation)?;
         let freed = match self.free(&self.scripts.release, &texts).await {
             // While a cluster moves the keys of a lock to another node, it may refuse requests with several of them. The
@@ -234,15 +263,19 @@ impl Queue {
         let (released, mut left): (i64, i64) = script.run(&self.connection, &call).await?;
         while left == MORE {
             // The claim holds nothing now, so this only hands the lock over.
-            left = match self.scripts.release.run(&self.connection, &call).await {
-                Ok((_, left)) => left,
-                Err::<(i64, i64), _>(failure) => {
-                    // Without `forbidden`, which may contain the key.
-                    tracing::debug!(error = ?failure.cause, "the next waiter has not been told; it asks by itself");
-                    DONE
-                }
-            };
+            let answer = self.scripts.release.run::<(i64, i64)>(&self.connection, &call).await;
+            left = answer.map_or_else(|failure| hand_over_failed(&failure), |(_, left)| left);
+        }
+        if left == ADMIT {
+            left = Box::pin(self.leave_group(texts)).await.map_or_else(|failure| hand_over_failed(&failure), |_| DONE);
         }
         Ok(if released == 1 && left == REFUSED { 2 } else { released })
     }
+}
+
+/// Logs the failure of a request that only serves waiters. Nothing is left to do then.
+pub(super) fn hand_over_failed(failure: &Failure) -> i64 {
+    // Without `forbidden`, which may contain the key.
+    tracing::debug!(error = ?failure.cause, "the next waiter has not been told; it asks by itself");
+    DONE
 }

@@ -1,7 +1,8 @@
 
 -- Releases the lock if the claim holds it, removes the claim from the queue, and hands a free lock over. It may run any
 -- number of times, because anybody may hand over a free lock. A full server accepts it.
--- Returns two numbers: 1 if the lock was released, else 0; and what is left to do, as `hand_over`.
+-- Returns two numbers: 1 if the lock was released, else 0; and what is left to do, as `hand_over`, or 3 if the claim
+-- has waited for a group, which may now admit the waiters behind it.
 
 local held = redis.pcall('GET', KEYS[1])
 local released = held == ARGV[1] and 1 or 0
@@ -16,7 +17,7 @@ end
 local removed = redis.pcall('ZREM', KEYS[3], ARGV[2])
 if type(removed) == 'table' and string.find(removed.err, 'READONLY') then return removed end
 redis.pcall('ZREM', KEYS[4], ARGV[2])
-if released == 0 and held then return {0, 0} end
+if released == 0 and held then return {0, held == '~shared' and removed == 1 and 3 or 0} end
 -- The lock stays released if the queue or the fence is not what it should be.
 local done, _, left = pcall(hand_over, nil, clock())
 return {released, done and left or 0}

@@ -16,13 +16,15 @@ pub(super) struct Texts {
     /// waiters' channels; the ttl of a lock that is handed over.
     pub(super) args: [String; 6],
     pub(super) ttl: Ttl,
+    /// The set of the holds, unless the claim is exclusive.
+    pub(super) holds: Option<Box<str>>,
 }
 
 impl Texts {
     pub(super) fn new(queue: &Queue, claim: &Claim, operation: &'static str) -> Result<Self> {
         let ttl = queue.entries.ttl(claim.lease.ttl(), operation, &claim.key)?;
         let key = queue.entries.key(&claim.key, operation)?;
-        let value = keys::of_claim(claim);
+        let value = keys::of_hold(claim);
         let entry = entry(queue.channel.pushes(), &value, &queue.client, &ttl);
         let [fence, order, alive] = [keys::FENCE, keys::QUEUE, keys::ALIVE].map(|name| keys::sibling(name, &key));
         let publish = queue.channel.to_publish(queue.channel.publish().to_owned());
@@ -34,7 +36,8 @@ impl Texts {
             channels(&queue.connection, &key),
             queue.pickup_ttl.clone(),
         ];
-        Ok(Self { keys: [key, fence, order, alive], args, ttl })
+        let holds = (!claim.mode.is_exclusive()).then(|| keys::sibling(keys::HOLDS, &key).into());
+        Ok(Self { keys: [key, fence, order, alive], args, ttl, holds })
     }
 
     /// The channel on which `client` learns that the lock is handed over to it.

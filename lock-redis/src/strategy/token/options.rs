@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind, Result};
 
-use super::Token;
+use super::{Token, permits};
 use crate::connection::{Channel, Connection, Script, Ttl};
 use crate::strategy::entry::Entries;
 use crate::strategy::replication::MinReplicas;
@@ -74,7 +74,7 @@ impl TokenOptions {
     ///
     /// Each grant costs a second round trip, and needs a dedicated connection meanwhile. This is one of the
     /// [`Connection`]'s own ([`ConnectionOptions::pinned_connections`](crate::ConnectionOptions::pinned_connections)),
-    /// or one of its pool. Releases do not wait for replicas.
+    /// or one of its pool. Releases do not wait for replicas. There are no semaphores with this option.
     ///
     /// With this option a failover loses fewer locks, and an old master without any replica grants none. It does not
     /// make Redis consistent:
@@ -130,12 +130,13 @@ impl TokenOptions {
         let sample = keys::channel_of(&format!("{}probe", self.prefix));
         let channel = Channel::probe(&connection, &sample, name).await?;
         let scripts = if self.fencing { Token::SCRIPTS } else { Token::UNFENCED_SCRIPTS }.map(Script::new);
+        let permits = permits::backend(&connection, &self, &channel);
         if connection.options().quick_start {
-            return Ok(Token { connection, options: self, entries, channel, scripts });
+            return Ok(Token { connection, options: self, entries, channel, scripts, permits });
         }
         // The test lock does not wait for replicas.
         let min_replicas = self.min_replicas.take();
-        let mut token = Token { connection, options: self, entries: entries.of_test_lock(), channel, scripts };
+        let mut token = Token { connection, options: self, entries: entries.of_test_lock(), channel, scripts, permits };
         probe::rehearse(&token, !entries.prefix.is_empty()).await?;
         token.options.min_replicas = min_replicas;
         Ok(Token { entries, ..token })

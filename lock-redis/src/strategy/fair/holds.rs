@@ -1,0 +1,137 @@
+//! Shared locks and permits. Their *holds* form a *group*, which looks to a writer like one holder: the lock has the
+//! value `~shared`, and ends with the latest hold. A sorted set has the end of each hold. All scripts begin with
+//! `queue.lua` and `holds/group.lua`.
+//!
+//! 1. **Acquire** (`holds/acquire.lua`): start a group if the lock is free or handed over to the claim. Enter the group
+//!    if the claim fits and nobody waits. Otherwise wait in [the queue](super::queue), as a writer does.
+//! 2. **Admit**: each acquiring or releasing request moves the first waiters into the group while they fit, and wakes
+//!    them. Their holds are short until they confirm them with a request, which admits the next ones.
+//! 3. **Renew** (`holds/renew.lua`): move the end of a live hold, and with it that of the lock.
+//! 4. **Release** (`holds/release.lua`): remove the hold. The last one deletes the lock and hands it over.
+
+use futures_util::future::{BoxFuture, join};
+use lock_core::backend::{Claim, Inspection, Renew, Renewal};
+use lock_core::{LockKey, Release, Result};
+
+use super::queue::{MORE, Queue, REFUSED, hand_over_failed};
+use super::texts::Texts;
+use crate::connection::{Call, Connection, Script};
+use crate::error::Failure;
+use crate::strategy::entry::{Entries, Found};
+use crate::strategy::{keys, renewal};
+
+/// The scripts for holds, or their texts. A forced release needs none, because the holds end with their lock.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
+pub struct HoldScripts<T> {
+    pub acquire: T,
+    pub renew: T,
+    pub release: T,
+}
+
+impl<T> HoldScripts<T> {
+    #[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
+    pub fn map<U>(self, make: impl Fn(T) -> U) -> HoldScripts<U> {
+        HoldScripts { acquire: make(self.acquire), renew: make(self.renew), release: make(self.release) }
+    }
+}
+
+pub(crate) const SCRIPTS: HoldScripts<&str> = HoldScripts {
+    acquire: concat!(
+        include_str!("queue.lua"),
+        include_str!("join.lua"),
+        include_str!("holds/group.lua"),
+        include_str!("holds/acquire.lua")
+    ),
+    renew: concat!(include_str!("queue.lua"), include_str!("holds/group.lua"), include_str!("holds/renew.lua")),
+    release: concat!(include_str!("queue.lua"), include_str!("holds/group.lua"), include_str!("holds/release.lua")),
+};
+
+impl Queue {
+    /// Step 3. The scripts share a round trip.
+    async fn renew_holds(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let requests = batch.iter().map(|renew| {
+            let renewal::Request { claim, ttl, keys: [lock, fence], args: [_, millis, fence_millis, last] } =
+                renewal::Request::of_entry(&self.entries, renew)?;
+            let holds = keys::sibling(keys::HOLDS, &lock).into();
+            let args = [keys::of_hold(claim), millis, fence_millis, last];
+            Ok(renewal::Request { claim, ttl, keys: [lock, fence, holds], args })
+        });
+        renewal::run(&self.connection, None, &self.holds.renew, self.entries.strategy, requests.collect()).await
+    }
+
+    /// Renews a batch that contains holds.
+    pub(super) fn renew_with_holds<'a>(&'a self, batch: &'a [Renew<'a>]) -> BoxFuture<'a, Vec<Result<Renewal>>> {
+        Box::pin(async move {
+            let (locks, holds) = by_mode(batch);
+            in_order(batch, join(self.renew_locks(&locks), self.renew_holds(&holds)).await)
+        })
+    }
+
+    /// Step 4, also for a claim that only waits.
+    pub(super) fn release_hold<'a>(
+        &'a self,
+        claim: &'a Claim,
+        operation: &'static str,
+    ) -> BoxFuture<'a, Result<Release>> {
+        Box::pin(async move {
+            let texts = Texts::new(self, claim, operation)?;
+            self.released(self.leave_group(&texts).await, operation, &claim.key)
+        })
+    }
+
+    /// Removes the claim from the group and from the queue, and admits the waiters that fit. The result is that of
+    /// [`free`](Queue::free).
+    pub(super) async fn leave_group(&self, texts: &Texts) -> Result<i64, Failure> {
+        let [lock, fence, order, alive] = texts.keys.each_ref().map(|key| &**key);
+        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
+        let (holds, of_token) = (keys::sibling(keys::HOLDS, lock), keys::channel_of(lock));
+        let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &of_token];
+        let call = Call { keys: &[lock, fence, order, alive, &holds], args };
+        let (released, mut left): (i64, i64) = match self.holds.release.run(&self.connection, &call).await {
+            // While a cluster moves a slot, it refuses a request if one of its keys does not exist.
+            Err(failure) if failure.is_server_code("TRYAGAIN") => {
+                self.holds.release.run(&self.connection, &Call { keys: &[lock, &holds], args }).await?
+            }
+            answer => answer?,
+        };
+        while left == MORE {
+            let answer = self.holds.release.run::<(i64, i64)>(&self.connection, &call).await;
+            left = answer.map_or_else(|failure| hand_over_failed(&failure), |(_, left)| left);
+        }
+        Ok(if released == 1 && left == REFUSED { 2 } else { released })
+    }
+}
+
+/// Reads a lock again that has just had the value of a group, and counts its holds. Only this needs a right to their set.
+pub(crate) async fn inspect(connection: &Connection, entries: &Entries, key: &LockKey) -> Result<Inspection> {
+    let lock = entries.key(key, "inspect")?;
+    let [fence, alive, holds] = [keys::FENCE, keys::ALIVE, keys::HOLDS].map(|name| keys::sibling(name, &lock));
+    let call = Call { keys: &[&lock, &fence, &alive, &holds], args: &[] };
+    let found = Script::new(include_str!("holds/inspect.lua")).run(connection, &call).await;
+    let (value, remaining, token, waiters, holders): (_, _, Option<u64>, _, u64) =
+        found.map_err(|failure| entries.explain(&failure, "inspect", key))?;
+    let token = token.filter(|_| entries.has_fence());
+    let mut inspection = Found { value, remaining: Some(remaining), token }.inspection(Some(waiters));
+    if is_group(&inspection) {
+        inspection.holders = Some(holders);
+    }
+    Ok(inspection)
+}
+
+pub(crate) fn is_group(inspection: &Inspection) -> bool {
+    inspection.holder.as_deref() == Some(keys::GROUP)
+}
+
+/// Divides a batch into its exclusive locks and its holds.
+pub(crate) fn by_mode<'a>(batch: &[Renew<'a>]) -> (Vec<Renew<'a>>, Vec<Renew<'a>>) {
+    batch.iter().copied().partition(|renew| renew.grant.claim.mode.is_exclusive())
+}
+
+/// Puts the answers for the two parts of [`by_mode`] into the order of the batch.
+pub(crate) fn in_order<T>(batch: &[Renew<'_>], (locks, holds): (Vec<T>, Vec<T>)) -> Vec<T> {
+    let (mut locks, mut holds) = (locks.into_iter(), holds.into_iter());
+    let next = |renew: &Renew<'_>| if renew.grant.claim.mode.is_exclusive() { locks.next() } else { holds.next() };
+    batch.iter().map(next).map(|answer| answer.expect("each renewal has an answer")).collect()
+}

@@ -1,0 +1,72 @@
+//! The permits of [`Token`](super::Token). They are those of a private [`Fair`], so both strategies share a semaphore.
+
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join};
+use lock_core::backend::{Backend, Claim, Grant, Inspection, Renew, Renewal, Stop};
+use lock_core::{Lazy, LockKey, Result};
+
+use super::Token;
+use super::options::TokenOptions;
+use crate::connection::{Channel, Connection};
+use crate::strategy::fair::{Fair, holds, options::FairOptions};
+
+/// The backend for the permits. It is made on first use, because only their users have the rights that it needs.
+pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: &Channel) -> Lazy {
+    let fence_outlives = if options.fencing { options.fence_outlives } else { Duration::ZERO };
+    let of_fair = FairOptions::new().with_prefix(&options.prefix).with_fence_outlives(fence_outlives);
+    let (connection, name, pushes) = (connection.clone(), options.unlock.strategy(), channel.pushes());
+    Lazy::new(move || {
+        let (connection, options) = (connection.clone(), of_fair.clone());
+        async move {
+            let mut fair = Fair::untested(connection, options, name).await?;
+            fair.queue.hears_token = pushes;
+            Ok(fair)
+        }
+    })
+}
+
+impl Token {
+    /// Acquires a permit, or refuses the mode. It waits only with `stop`.
+    pub(super) fn acquire_permit<'a>(
+        &'a self,
+        claim: &'a Claim,
+        stop: Option<&'a Stop>,
+    ) -> BoxFuture<'a, Result<Option<Grant>>> {
+        Box::pin(async move {
+            claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
+            // Bad input is refused before the first use sends its requests.
+            self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
+            self.entries.key(&claim.key, "acquire")?;
+            let mut granted = match stop {
+                Some(stop) => self.permits.acquire(claim, stop).await?,
+                None => self.permits.try_acquire(claim).await?,
+            };
+            if let Some(grant) = granted.as_mut().filter(|_| !self.options.fencing) {
+                grant.fencing_token = None;
+            }
+            Ok(granted)
+        })
+    }
+
+    /// Whether `claim` may have left something with the private backend.
+    pub(super) fn is_permit(&self, claim: &Claim) -> bool {
+        !claim.mode.is_exclusive() && self.supports(claim.mode)
+    }
+
+    /// Renews a batch that contains permits.
+    pub(super) fn renew_with_permits<'a>(&'a self, batch: &'a [Renew<'a>]) -> BoxFuture<'a, Vec<Result<Renewal>>> {
+        Box::pin(async move {
+            let (locks, permits) = holds::by_mode(batch);
+            holds::in_order(batch, join(self.prolong(&locks), self.permits.renew(&permits)).await)
+        })
+    }
+
+    /// Counts the holds of a group. `subscribed` is the number of clients on the channel of its releases.
+    pub(super) async fn inspect_group(&self, key: &LockKey, subscribed: Option<u64>) -> Result<Inspection> {
+        let mut inspection = holds::inspect(&self.connection, &self.entries, key).await?;
+        // Writers do not queue. Those that wait for permits do, and most of them are subscribed, too.
+        inspection.waiters = inspection.waiters.max(subscribed);
+        Ok(inspection)
+    }
+}
