@@ -5,11 +5,16 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
+use lock_core::backend::{Claim, Grant, Undone, async_trait};
+use lock_core::{Mode, Result};
 use lock_lab::mutation;
 use lock_lab::named;
 use lock_lab::sweep::{self, Subject};
 use lock_naive::{BlindDelete, NaiveOptions};
+use lock_stores::endpoint::Endpoint;
+use lock_stores::flawed::{Flaw, SharedBackend, with_flaw};
 use lock_testkit::RedisServer;
+use lock_testkit::history::Anomaly;
 use lock_testkit::sweep::{Protocol, Sweep, on_servers};
 use tokio::sync::Mutex;
 
@@ -88,15 +93,84 @@ async fn a_failed_request_for_a_record_neither_repeats_nor_skips_a_job_wrongly()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_without_records_plays_no_jobs() {
+async fn a_store_plays_no_plot_whose_record_or_mode_it_lacks() {
     let target = Subject::of(named::one("postgres-advisory").unwrap())[0].start().await.unwrap();
-    for plot in ["at-most-once", "at-least-once"] {
+    for plot in ["at-most-once", "at-least-once", "shared", "permits"] {
         let mut sweep = Sweep::new();
         sweep.plot = Some(plot.to_owned());
         let report = sweep.run(Arc::clone(&target)).await.unwrap();
         assert_eq!((report.runs, report.failures.len()), (vec![0], 0), "{plot}");
         let error = Sweep::repeat(Arc::clone(&target), plot.parse().unwrap()).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
+    }
+}
+
+/// In `permits` only the rival is a writer.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_plots_detect_a_writer_beside_a_group_a_permit_too_many_and_a_missing_hold() {
+    let overlap = Anomaly::InLeaseOverlap.summary();
+    tokio::join!(
+        detects(GroupFlaw::WriterReads, "shared", overlap),
+        detects(GroupFlaw::WriterReads, "permits", overlap),
+        detects(GroupFlaw::OneMore, "permits", overlap),
+        detects(GroupFlaw::ForgetsB, "shared", "relies on the lock as one of 2"),
+        detects(GroupFlaw::UndoEndsAll, "shared,b/EVALSHA/1/cancel", overlap),
+    );
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum GroupFlaw {
+    /// A writer is sent as a reader.
+    WriterReads,
+    /// A semaphore has one permit more than its size.
+    OneMore,
+    /// The store forgets the hold of client `b`, and keeps the others.
+    ForgetsB,
+    /// The undo of a claim ends its whole group.
+    UndoEndsAll,
+}
+
+#[async_trait]
+impl Flaw for GroupFlaw {
+    fn claim(&self, claim: &Claim) -> Claim {
+        claim.clone().with_mode(match (self, claim.mode) {
+            (Self::WriterReads, Mode::Exclusive) => Mode::Shared,
+            (Self::OneMore, Mode::Permit { of }) => Mode::Permit { of: of.saturating_add(1) },
+            (_, mode) => mode,
+        })
+    }
+
+    async fn granted(&self, inner: &SharedBackend, grant: Grant) -> Result<Grant> {
+        if *self == Self::ForgetsB && grant.claim.label.as_deref() == Some("b") {
+            inner.release(&grant).await?;
+        }
+        Ok(grant)
+    }
+
+    async fn abandon(&self, inner: &SharedBackend, claim: &Claim) -> Result<Undone> {
+        if *self == Self::UndoEndsAll {
+            inner.force_release(&claim.key).await?;
+        }
+        inner.abandon(&self.claim(claim)).await
+    }
+}
+
+/// Plays a case on `Fair` with a flaw, and expects a violation with this text.
+async fn detects(flaw: GroupFlaw, case: &str, text: &str) {
+    let server = RedisServer::start().expect("the server starts");
+    let target = on_servers(Protocol::Redis, vec![server.addr()], move |at, request_limit| async move {
+        let endpoint = Endpoint::new(vec![format!("redis://{}", at[0])], &lock_memory::Memory::new());
+        let fair = named::one("redis-fair").expect("the strategy exists");
+        Ok(with_flaw(fair.backend(&Endpoint { request_limit, ..endpoint }).await?, flaw))
+    });
+    // On a busy machine, a lease may end before the flaw shows.
+    for tries in (0..5).rev() {
+        let outcome = Sweep::repeat(Arc::clone(&target), case.parse().expect("the case is valid")).await;
+        let outcome = outcome.expect("the clients connect");
+        if outcome.violations.iter().any(|violation| violation.contains(text)) {
+            return;
+        }
+        assert!(tries > 0, "{flaw:?} goes undetected: {outcome}");
     }
 }
 

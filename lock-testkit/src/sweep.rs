@@ -1,4 +1,4 @@
-//! Disturbs each message of a backend in each way, and checks that its lock never has two holders.
+//! Disturbs each message of a backend in each way, and checks that its lock never has a holder too many.
 //!
 //! The sweep plays a few short *plots* on real servers, and records their requests and pushes: the *positions*. Then it
 //! plays each plot again for each position and each *disturbance*, such as a lost reply or a late request. A rival
@@ -17,10 +17,17 @@
 //! | `all` | two clients take turns with a set of two keys, which they name in opposite orders |
 //! | `at-most-once` | two clients and the rival call it with one id; the rival goes on until the lease is long over |
 //! | `at-least-once` | a job fails, a waiter takes over and succeeds, and the first client waits to try again |
+//! | `shared` | two readers release out of order, before a waiting writer and a reader behind it |
+//! | `shared-queue` | the release of a writer admits two readers |
+//! | `shared-extend` | one reader extends its lease, and the other delays its release beyond that of the first |
+//! | `shared-fence`, `shared-late-fence` | as `fence` and `late-fence`, with a reader's transaction |
+//! | `permits` | three clients want two permits; the first waiter gives up, and the later holder releases first |
+//! | `permit-expiry` | one of two permits expires, a waiter takes it, and its former holder releases too late |
 //!
-//! `missing-vote` needs a target [with votes](Target::has_votes), and the two fences need its
-//! [transactions](Target::transactions). The last two plots need a store that
-//! [keeps a lock without its client](lock_core::backend::Guarantees::outlives_client). Other targets leave them out.
+//! `missing-vote` needs a target [with votes](Target::has_votes), and the fences need its
+//! [transactions](Target::transactions). The two plots with a job need a store that
+//! [keeps a lock without its client](lock_core::backend::Guarantees::outlives_client). Those with readers or permits
+//! need a backend that [supports](lock_core::backend::Backend::supports) the mode. Other targets leave them out.
 //!
 //! | disturbance | what happens |
 //! | --- | --- |

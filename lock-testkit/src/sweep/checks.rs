@@ -1,10 +1,11 @@
 use std::fmt::Display;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use lock_core::backend::{Backend, Inspection};
-use lock_core::{FencingToken, LockGuard, LockKey, LossReason, Moment, Watch};
+use lock_core::backend::{Backend, Inspection, Predecessors};
+use lock_core::{FencingToken, LockGuard, LockKey, LossReason, Mode, Moment, Watch};
 use tokio::time::sleep;
 
 use super::timeline::{Timeline, lock};
@@ -19,11 +20,14 @@ pub(super) struct Checks {
     history: History,
     /// One for each grant, in their order; `None` after its end.
     promises: Mutex<Vec<Option<Promise>>>,
+    /// The number of the last exclusive grant.
+    last_writer: AtomicUsize,
     violations: Mutex<Vec<String>>,
 }
 
 struct Promise {
     client: &'static str,
+    mode: Mode,
     token: Option<FencingToken>,
     hold: Hold,
     /// `None` for a record, whose guard the sweep never sees.
@@ -34,20 +38,34 @@ struct Promise {
 
 impl Checks {
     pub(super) fn new(key: LockKey, name: &'static str, timeline: Timeline) -> Self {
-        Self { key, name, timeline, history: History::new(), promises: Mutex::default(), violations: Mutex::default() }
+        Self {
+            key,
+            name,
+            timeline,
+            history: History::new(),
+            promises: Mutex::default(),
+            last_writer: AtomicUsize::new(0),
+            violations: Mutex::default(),
+        }
     }
 
-    /// Records a new guard, and returns its number.
-    pub(super) fn granted(&self, client: &'static str, guard: &LockGuard) -> usize {
+    /// Records a new guard for a claim with this mode, and returns its number.
+    pub(super) fn granted(&self, client: &'static str, mode: Mode, guard: &LockGuard) -> usize {
         let (token, left) = (guard.fencing_token(), guard.remaining());
-        let value = token.map(FencingToken::value);
-        self.timeline.note(client, format_args!("holds {} for {left:.1?}, with the token {value:?}", self.name));
+        let (name, value) = (self.name, token.map(FencingToken::value));
+        let how = if mode.is_exclusive() { String::new() } else { format!(" ({mode})") };
+        self.timeline.note(client, format_args!("holds {name}{how} for {left:.1?}, with the token {value:?}"));
         let mut promises = lock(&self.promises);
         update(&mut promises);
-        // Valid guards follow each other, so their tokens must grow even if they were requested at the same time.
-        let hold = || self.history.actor(client).acquiring("lock").granted(token, guard.deadline());
+        if mode.is_exclusive() {
+            self.last_writer.store(promises.len(), Ordering::SeqCst);
+        }
+        // Valid guards that exclude each other follow each other, so their tokens must grow even if they were requested
+        // at the same time.
+        let hold = || self.history.actor(client).acquiring_in("lock", mode).granted(token, guard.deadline());
         promises.push(guard.is_held().then(|| Promise {
             client,
+            mode,
             token,
             hold: hold(),
             watch: Some(guard.watch()),
@@ -62,7 +80,7 @@ impl Checks {
         update(&mut promises);
         promises.push((until > Moment::now()).then(|| {
             let hold = self.history.actor(client).acquiring("lock").granted(None, until);
-            Promise { client, token: None, hold, watch: None, until: Some(until) }
+            Promise { client, mode: Mode::Exclusive, token: None, hold, watch: None, until: Some(until) }
         }));
     }
 
@@ -76,37 +94,66 @@ impl Checks {
         update(&mut promises);
     }
 
-    pub(super) fn is_latest(&self, number: usize) -> bool {
-        lock(&self.promises).len() == number + 1
+    /// Whether a writer was granted the lock after the guard with this number.
+    pub(super) fn has_writer_after(&self, number: usize) -> bool {
+        self.last_writer.load(Ordering::SeqCst) > number
     }
 
-    /// The oldest hold that is valid.
-    pub(super) fn holder(&self) -> Option<Holder> {
+    /// The holds that are valid, the oldest first.
+    pub(super) fn holders(&self) -> Vec<Holder> {
         let mut promises = lock(&self.promises);
         update(&mut promises);
-        let (number, promise) = promises.iter().enumerate().find_map(|(at, promise)| Some((at, promise.as_ref()?)))?;
-        Some(Holder { number, client: promise.client, token: promise.token, deadline: promise.deadline() })
+        let holder = |(number, promise): (usize, &Option<Promise>)| {
+            let promise @ &Promise { client, mode, token, .. } = promise.as_ref()?;
+            Some(Holder { number, client, mode, token, deadline: promise.deadline() })
+        };
+        promises.iter().enumerate().filter_map(holder).collect()
     }
 
-    /// Checks that the store keeps the holder's entry until its deadline. A replica may answer with an old state, so a
+    /// Whether a claim with this mode may be granted beside the valid holds.
+    pub(super) fn admits(&self, mode: Mode) -> bool {
+        self.holders().iter().map(|holder| holder.mode).collect::<Predecessors>().admit(mode)
+    }
+
+    /// Checks that the store keeps each holder's entry until its deadline. A replica may answer with an old state, so a
     /// finding counts only if it lasts.
     pub(super) async fn entry(&self, store: &dyn Backend) {
         for pause in [0, 50, 100, 200] {
             sleep(Duration::from_millis(pause)).await;
-            let Some(before) = self.holder() else { return };
+            let before = self.holders();
+            if before.is_empty() {
+                return;
+            }
             let found = store.inspect(&self.key).await;
-            let Some(after) = self.holder().filter(|after| after.number == before.number) else { return };
-            let (client, needed) = (before.client, before.deadline.min(after.deadline).remaining());
-            match found {
-                Ok(found) if before.has(&found, needed.saturating_sub(store.guarantees().ttl_step)) => return,
-                Ok(found) if pause == 200 => {
-                    let name = self.name;
-                    self.violated(format!("{client} relies on {name} for {needed:.1?}, but the store has {found:?}"));
+            let holders = self.still_valid(&before);
+            let found = match found {
+                Ok(found) => found,
+                Err(error) => {
+                    self.timeline.note("rival", error);
+                    continue;
                 }
-                Ok(found) => self.timeline.note("rival", format_args!("finds {found:?}")),
-                Err(error) => self.timeline.note("rival", error),
+            };
+            let step = store.guarantees().ttl_step;
+            let Some(holder) = holders.iter().find(|holder| !holder.has(&found, holders.len(), step)) else { return };
+            if pause == 200 {
+                let (client, name, needed) = (holder.client, self.name, holder.deadline.remaining());
+                let others = if holders.len() > 1 { format!(" as one of {}", holders.len()) } else { String::new() };
+                self.violated(format!(
+                    "{client} relies on {name}{others} for {needed:.1?}, but the store has {found:?}"
+                ));
+            } else {
+                self.timeline.note("rival", format_args!("finds {found:?}"));
             }
         }
+    }
+
+    /// Those of these holds that are still valid, each with the earlier of its former and its present deadline.
+    fn still_valid(&self, former: &[Holder]) -> Vec<Holder> {
+        let known = |holder: Holder| {
+            let former = former.iter().find(|former| former.number == holder.number)?;
+            Some(Holder { deadline: holder.deadline.min(former.deadline), ..holder })
+        };
+        self.holders().into_iter().filter_map(known).collect()
     }
 
     pub(super) fn violated(&self, what: impl Display) {
@@ -150,16 +197,22 @@ fn update(promises: &mut [Option<Promise>]) {
 pub(super) struct Holder {
     number: usize,
     pub(super) client: &'static str,
+    mode: Mode,
     token: Option<FencingToken>,
     pub(super) deadline: Moment,
 }
 
 impl Holder {
-    /// Whether this is its entry, and lasts long enough. An entry with another token belongs to another grant.
-    fn has(&self, found: &Inspection, needed: Duration) -> bool {
-        found.held
-            && found.label.as_ref().is_none_or(|label| label == self.client)
-            && found.fencing_token.zip(self.token).is_none_or(|(stored, own)| stored == own)
-            && found.remaining.is_none_or(|remaining| remaining >= needed)
+    /// Whether this is its entry, and lasts long enough. An entry with another token belongs to another grant. A group
+    /// has no label or token of one hold, but must count all `holders`.
+    fn has(&self, found: &Inspection, holders: usize, ttl_step: Duration) -> bool {
+        let is_own = if self.mode.is_exclusive() {
+            found.label.as_ref().is_none_or(|label| label == self.client)
+                && found.fencing_token.zip(self.token).is_none_or(|(stored, own)| stored == own)
+        } else {
+            found.holders >= Some(holders as u64)
+        };
+        let needed = self.deadline.remaining().saturating_sub(ttl_step);
+        found.held && is_own && found.remaining.is_none_or(|remaining| remaining >= needed)
     }
 }

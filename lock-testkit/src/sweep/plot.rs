@@ -1,16 +1,26 @@
+use std::num::NonZeroU16;
+
+use lock_core::Mode::{self, Exclusive, Shared};
+
 use self::Step::{
     Acquire, AcquireFixed, AtLeastOnce, AtMostOnce, Expire, Extend, Fail, Finish, GiveUp, Occupy, Outlast, Release,
-    ReleaseAfter, ReleaseAll, Serve, Try, Vacate, Wait, WaitForAll, Write,
+    ReleaseAfter, ReleaseAll, ReleaseNewest, ReleaseNewestAfter, Serve, ServeAll, Try, Vacate, Wait, WaitForAll, Write,
 };
 
 /// What a few clients do with one lock, one set of locks or one job.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Plot {
     pub(super) name: &'static str,
+    /// That of all clients except the [`WRITER`].
+    pub(super) mode: Mode,
     pub(super) steps: &'static [Step],
 }
 
 impl Plot {
+    const fn new(name: &'static str, mode: Mode, steps: &'static [Step]) -> Self {
+        Self { name, mode, steps }
+    }
+
     pub(super) fn named(name: &str) -> Result<&'static Self, String> {
         PLOTS.iter().find(|plot| plot.name == name).ok_or_else(|| {
             let names: Vec<_> = PLOTS.iter().map(|plot| plot.name).collect();
@@ -18,12 +28,17 @@ impl Plot {
         })
     }
 
+    pub(super) fn mode_of(&self, client: &str) -> Mode {
+        if client == WRITER { Exclusive } else { self.mode }
+    }
+
     pub(super) const fn topic(&self) -> Topic {
         match self.steps[0] {
             WaitForAll(..) => Topic::Set,
             AtMostOnce(_) => Topic::AtMostOnce,
             AtLeastOnce(..) => Topic::AtLeastOnce,
-            _ => Topic::Lock,
+            _ if self.mode.is_exclusive() => Topic::Lock,
+            _ => Topic::Group,
         }
     }
 
@@ -37,31 +52,60 @@ impl Plot {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
     Lock,
+    /// One lock, with readers or permits.
+    Group,
     Set,
     AtMostOnce,
     AtLeastOnce,
 }
 
+/// The client that is exclusive in every plot.
+const WRITER: &str = "w";
+
+const ONE_OF_TWO: Mode = Mode::Permit { of: NonZeroU16::new(2).expect("2 is not 0") };
+
 pub(super) const PLOTS: &[Plot] = &[
-    Plot { name: "free", steps: &[Acquire("a"), Release, Try("a"), Release] },
-    Plot { name: "queue", steps: &[Acquire("a"), Wait("b"), Wait("c"), Release, Serve, Release, Serve, Release] },
-    Plot { name: "extend", steps: &[Acquire("a"), Extend, Release] },
-    Plot { name: "cancel", steps: &[Acquire("a"), Wait("b"), Wait("c"), GiveUp("b"), Release, Serve, Release] },
-    Plot { name: "release-after", steps: &[Acquire("a"), ReleaseAfter, Expire] },
-    Plot { name: "expiry", steps: &[AcquireFixed("a"), Wait("b"), Expire, Serve, Release, Expire, Release] },
-    Plot { name: "missing-vote", steps: &[Occupy, Acquire("a"), Vacate, Expire, Release, Acquire("b"), Release] },
-    Plot { name: "fence", steps: &[AcquireFixed("a"), Write, Release] },
-    Plot { name: "late-fence", steps: &[AcquireFixed("a"), Expire, Acquire("b"), Write, Release, Release] },
+    Plot::new("free", Exclusive, &[Acquire("a"), Release, Try("a"), Release]),
+    Plot::new("queue", Exclusive, &[Acquire("a"), Wait("b"), Wait("c"), Release, Serve, Release, Serve, Release]),
+    Plot::new("extend", Exclusive, &[Acquire("a"), Extend, Release]),
+    Plot::new("cancel", Exclusive, &[Acquire("a"), Wait("b"), Wait("c"), GiveUp("b"), Release, Serve, Release]),
+    Plot::new("release-after", Exclusive, &[Acquire("a"), ReleaseAfter, Expire]),
+    Plot::new("expiry", Exclusive, &[AcquireFixed("a"), Wait("b"), Expire, Serve, Release, Expire, Release]),
+    Plot::new("missing-vote", Exclusive, &[Occupy, Acquire("a"), Vacate, Expire, Release, Acquire("b"), Release]),
+    Plot::new("fence", Exclusive, &[AcquireFixed("a"), Write, Release]),
+    Plot::new("late-fence", Exclusive, &[AcquireFixed("a"), Expire, Acquire("b"), Write, Release, Release]),
     // Both start in the background, so that `b` can come between the two requests of `a`.
-    Plot {
-        name: "all",
-        steps: &[WaitForAll("a", [0, 1]), WaitForAll("b", [1, 0]), Serve, ReleaseAll, Serve, ReleaseAll],
-    },
-    Plot { name: "at-most-once", steps: &[AtMostOnce("a"), AtMostOnce("b"), Finish, Outlast, Outlast] },
-    Plot {
-        name: "at-least-once",
-        steps: &[AtLeastOnce("a", Err(())), AtLeastOnce("b", Ok(())), Fail, AtLeastOnce("a", Ok(())), Finish],
-    },
+    Plot::new(
+        "all",
+        Exclusive,
+        &[WaitForAll("a", [0, 1]), WaitForAll("b", [1, 0]), Serve, ReleaseAll, Serve, ReleaseAll],
+    ),
+    Plot::new("at-most-once", Exclusive, &[AtMostOnce("a"), AtMostOnce("b"), Finish, Outlast, Outlast]),
+    Plot::new(
+        "at-least-once",
+        Exclusive,
+        &[AtLeastOnce("a", Err(())), AtLeastOnce("b", Ok(())), Fail, AtLeastOnce("a", Ok(())), Finish],
+    ),
+    Plot::new(
+        "shared",
+        Shared,
+        &[Acquire("a"), Acquire("b"), Wait(WRITER), Wait("c"), ReleaseNewest, Release, Serve, Release, Serve, Release],
+    ),
+    Plot::new("shared-queue", Shared, &[Acquire(WRITER), Wait("a"), Wait("b"), Release, ServeAll, Release, Release]),
+    Plot::new("shared-extend", Shared, &[Acquire("a"), Acquire("b"), Extend, ReleaseNewestAfter, Release, Expire]),
+    // The reader that fences has not started its group.
+    Plot::new("shared-fence", Shared, &[Acquire("a"), AcquireFixed("b"), Release, Write, Release]),
+    Plot::new("shared-late-fence", Shared, &[AcquireFixed("a"), Expire, Acquire(WRITER), Write, Release, Release]),
+    Plot::new(
+        "permits",
+        ONE_OF_TWO,
+        &[Acquire("a"), Acquire("b"), Wait("c"), Wait("a"), GiveUp("c"), ReleaseNewest, ServeAll, Release, Release],
+    ),
+    Plot::new(
+        "permit-expiry",
+        ONE_OF_TWO,
+        &[AcquireFixed("a"), Acquire("b"), Wait("c"), Expire, ServeAll, Release, Release, Release],
+    ),
 ];
 
 /// A step that names no client uses the oldest guard. It does nothing if a disturbance has left no guard.
@@ -77,6 +121,8 @@ pub(super) enum Step {
     GiveUp(&'static str),
     /// Lasts until a waiter holds the lock, or the set.
     Serve,
+    /// Lasts until no client waits.
+    ServeAll,
     Extend,
     /// Lasts until the present deadline has passed. A renewed lease is renewed meanwhile.
     Expire,
@@ -84,6 +130,8 @@ pub(super) enum Step {
     Write,
     Release,
     ReleaseAfter,
+    ReleaseNewest,
+    ReleaseNewestAfter,
     /// Makes a minority of the servers refuse every client.
     Occupy,
     /// Ends `Occupy`.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::{ErrorKind, Lease, Lock, LockKey, Locks, Moment, Options};
+use lock_core::{ErrorKind, Lease, Lock, LockKey, Locks, Mode, Moment, Options};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -71,7 +71,7 @@ pub(super) struct Run {
     sets: Mutex<VecDeque<HeldSet>>,
     jobs: Jobs,
     errors: Mutex<usize>,
-    /// Whether another client had been granted the lock when the fenced transaction began to commit.
+    /// Whether a later writer had been granted the lock when the fenced transaction began to commit.
     is_write_stale: OnceLock<bool>,
 }
 
@@ -108,7 +108,7 @@ impl Run {
         let key_of = |end: &str| LockKey::new(format!("{name}{end}")).map_err(io::Error::other);
         let (key, jobs) = (key_of("")?, Jobs::new(ttl));
         let second = match case.plot.topic() {
-            Topic::Lock => None,
+            Topic::Lock | Topic::Group => None,
             Topic::Set => Some((key_of("-2")?, "the second lock")),
             Topic::AtMostOnce | Topic::AtLeastOnce => {
                 Some((jobs.once(&rival, &key).record_key().clone(), "the record"))
@@ -187,7 +187,7 @@ impl Run {
     async fn check_cleared(&self, checks: &Checks, limit: Duration) {
         let mut left = format!("the rival does not get {}", checks.name);
         let cleared = timeout(limit, async {
-            while !self.rival_tries(checks).await {
+            while !self.rival_tries(checks, Mode::Exclusive).await {
                 sleep(PAUSE).await;
             }
             loop {
@@ -226,18 +226,34 @@ impl Run {
     /// would skip their job then.
     async fn rival_acts(&self) {
         match self.case.plot.topic() {
-            Topic::Lock | Topic::AtLeastOnce => drop(self.rival_tries(&self.checks).await),
-            Topic::Set => drop(join_all(self.keys().map(|checks| self.rival_tries(checks))).await),
+            Topic::Lock | Topic::AtLeastOnce => drop(self.rival_tries(&self.checks, Mode::Exclusive).await),
+            Topic::Group => {
+                self.rival_tries(&self.checks, Mode::Exclusive).await;
+                self.rival_intrudes(&[self.case.plot.mode]).await;
+                // The store shows only the latest end in a group. An earlier hold that ends too soon lowers the count.
+                self.checks.entry(&**self.rival.backend()).await;
+            }
+            Topic::Set => drop(join_all(self.keys().map(|checks| self.rival_tries(checks, Mode::Exclusive))).await),
             Topic::AtMostOnce => self.rival_calls_at_most_once().await,
         }
     }
 
+    /// The rival tries each of these modes that the holders do not admit. It does not join them, because its grant and
+    /// its release would repair the end of their group.
+    async fn rival_intrudes(&self, modes: &[Mode]) {
+        for &mode in modes {
+            if !self.checks.admits(mode) {
+                self.rival_tries(&self.checks, mode).await;
+            }
+        }
+    }
+
     /// Returns whether the rival got the lock. It releases the lock at once.
-    async fn rival_tries(&self, checks: &Checks) -> bool {
+    async fn rival_tries(&self, checks: &Checks, mode: Mode) -> bool {
         let attempt = async {
-            let wanted = lock_of(&self.rival, &checks.key, Lease::renewed(self.ttl));
+            let wanted = lock_of(&self.rival, &checks.key, Lease::renewed(self.ttl)).with_mode(mode);
             let Some(guard) = wanted.try_acquire().await? else { return Ok(false) };
-            checks.ends(checks.granted("rival", &guard), Moment::now());
+            checks.ends(checks.granted("rival", mode, &guard), Moment::now());
             guard.release().await.map(|_| true)
         };
         attempt.await.inspect_err(|error| self.timeline.note("rival", error)).unwrap_or(false)

@@ -11,6 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::case::{Case, Disturbance};
 use super::network::{Fault, reserve_ports, route};
+use super::plot::Plot;
 use super::run::{Outcome, Run};
 use super::target::Target;
 use crate::fault::{Proxy, Scripts};
@@ -43,9 +44,13 @@ impl Runner {
         Ok(Arc::new(Self { target, scripts, rival, proxies, turn: Mutex::new(()) }))
     }
 
-    /// Whether the store can keep the record of a job.
-    pub(super) fn keeps_records(&self) -> bool {
-        self.rival.backend().guarantees().outlives_client
+    /// What the plot needs and the backend lacks, if anything.
+    pub(super) fn lacks_for(&self, plot: &Plot) -> Option<String> {
+        let backend = self.rival.backend();
+        if plot.has_record() && !backend.guarantees().outlives_client {
+            return Some("a store that keeps a lock without its client".to_owned());
+        }
+        (!backend.supports(plot.mode)).then(|| format!("a backend that supports the mode `{}`", plot.mode))
     }
 
     /// Plays a case without a planned event.

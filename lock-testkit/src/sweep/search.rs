@@ -74,7 +74,7 @@ impl Sweep {
         let only = self.plot.as_deref().map(Plot::named).transpose().map_err(invalid)?;
         let mut plots: Vec<_> = plots.filter(|plot| only.is_none_or(|only| only == *plot)).collect();
         let runner = Runner::start(target).await?;
-        plots.retain(|plot| runner.keeps_records() || !plot.has_record());
+        plots.retain(|plot| runner.lacks_for(plot).is_none());
         let mut search = Search { sweep: self, runner: &runner, report: Report::default(), next: Vec::new() };
         for outcome in try_join_all(plots.into_iter().map(|plot| record(&runner, plot))).await? {
             search.add(outcome);
@@ -96,19 +96,16 @@ impl Sweep {
     ///
     /// # Errors
     ///
-    /// `InvalidInput` if a disturbance cannot happen on this target, or if its store cannot keep the plot's record;
-    /// otherwise as for [`run`](Self::run).
+    /// `InvalidInput` if a disturbance cannot happen on this target, or if its backend lacks the plot's mode or cannot
+    /// keep its record; otherwise as for [`run`](Self::run).
     ///
     /// # Cancel safety
     ///
     /// As for [`run`](Self::run).
     pub async fn repeat(target: Arc<dyn Target>, case: Case) -> io::Result<Outcome> {
         let runner = Runner::start(target).await?;
-        if case.plot.has_record() && !runner.keeps_records() {
-            let name = case.plot.name;
-            return Err(invalid(format!(
-                "`{name}` needs a store that keeps a lock without its client; choose another plot"
-            )));
+        if let Some(need) = runner.lacks_for(case.plot) {
+            return Err(invalid(format!("`{}` needs {need}; choose another plot", case.plot.name)));
         }
         record(&runner, case.plot).await?;
         let (events, known): (Vec<_>, _) = (case.events().collect(), runner.target.events());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use lock_core::{Lease, LockGuard, LockKey, Locks, Moment, Once, Result, Run as Answer};
+use lock_core::{Lease, LockGuard, LockKey, Locks, Mode, Moment, Once, Result, Run as Answer};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -106,7 +106,7 @@ impl Run {
             self.timeline.note(client, "runs the job");
             self.jobs.successes.fetch_add(1, Ordering::SeqCst);
             let record = self.second();
-            if let Some(first) = record.holder() {
+            if let Some(first) = record.holders().first() {
                 let (other, left) = (first.client, first.deadline.remaining());
                 record.violated(format_args!(
                     "{client} runs the job again, {left:.1?} before the record of {other} ends"
@@ -119,7 +119,7 @@ impl Run {
 
     async fn at_least_once(&self, client: &'static str, locks: &Locks, result: Result<(), ()>) -> Result<()> {
         let job = async |guard: &LockGuard| {
-            let _running = Running(&self.checks, self.checks.granted(client, guard));
+            let _running = Running(&self.checks, self.checks.granted(client, Mode::Exclusive, guard));
             let end = if result.is_ok() { Stage::Finishing } else { Stage::Failing };
             self.jobs
                 .stage

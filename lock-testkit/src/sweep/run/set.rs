@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lock_core::{Lease, LockGuard, LockSetGuard, Moment};
+use lock_core::{Lease, LockGuard, LockSetGuard, Mode, Moment};
 
 use super::{Run, lock_of};
 use crate::sweep::timeline::lock;
@@ -22,7 +22,7 @@ impl Run {
         let mut numbers = Vec::new();
         for checks in self.keys() {
             match guard.guards().iter().find(|guard| *guard.key() == checks.key) {
-                Some(guard) => numbers.push(checks.granted(client, guard)),
+                Some(guard) => numbers.push(checks.granted(client, Mode::Exclusive, guard)),
                 None => checks.violated(format_args!("the set of {client} lacks {}", checks.name)),
             }
         }

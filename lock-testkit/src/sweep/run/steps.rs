@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lock_core::{Lease, LockGuard, Moment, Release};
+use lock_core::{Lease, Lock, LockGuard, Mode, Moment, Release};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
@@ -46,6 +46,9 @@ impl Run {
         }
         if self.case.plot.topic() == Topic::AtLeastOnce {
             self.check_record().await;
+        } else if self.case.plot.topic() == Topic::Group {
+            // Most steps are shorter than the rival's pause.
+            self.rival_intrudes(&[Mode::Exclusive, self.case.plot.mode]).await;
         }
     }
 
@@ -56,8 +59,7 @@ impl Run {
             Step::AcquireFixed(client) => Arc::clone(self).acquire(client, Lease::fixed(self.ttl)).await,
             Step::Wait(client) => drop(waiters.spawn(Arc::clone(self).acquire(client, renewed))),
             Step::Try(client) => {
-                let wanted = lock_of(&self.clients[client].locks, &self.checks.key, renewed);
-                self.keep(client, self.call(client, wanted.try_acquire()).await??);
+                self.keep(client, self.call(client, self.wanted_by(client, renewed).try_acquire()).await??);
             }
             Step::GiveUp(client) => self.clients[client].cancel.notify_waiters(),
             Step::Serve => {
@@ -65,12 +67,17 @@ impl Run {
                     waiters.join_next().await?.expect("an acquisition does not panic");
                 }
             }
+            Step::ServeAll => {
+                while let Some(call) = waiters.join_next().await {
+                    call.expect("an acquisition does not panic");
+                }
+            }
             Step::Extend => {
                 let held = self.oldest()?;
                 self.call(held.client, held.guard.extend(self.ttl * 2)).await;
                 lock(&self.guards).push_front(held);
             }
-            Step::Expire => sleep(self.checks.holder()?.deadline.remaining()).await,
+            Step::Expire => sleep(self.checks.holders().first()?.deadline.remaining()).await,
             Step::Write => self.write().await?,
             Step::Occupy | Step::Vacate => {
                 let run = Arc::clone(self);
@@ -81,15 +88,9 @@ impl Run {
                 }
             }
             Step::Release => self.release(self.oldest()?).await,
-            Step::ReleaseAfter => {
-                let (Held { client, number, guard }, delay) = (self.oldest()?, self.ttl * 3 / 2);
-                // The store's clock may be 1 % faster than ours.
-                let end = Moment::now().saturating_add(delay - delay / 100);
-                self.checks.ends(number, end.min(guard.deadline()));
-                if self.call(client, guard.release_after(delay)).await? == Release::Released {
-                    self.checks.ends(number, end);
-                }
-            }
+            Step::ReleaseAfter => self.release_after(self.oldest()?).await,
+            Step::ReleaseNewest => self.release(self.newest()?).await,
+            Step::ReleaseNewestAfter => self.release_after(self.newest()?).await,
             Step::WaitForAll(client, order) => drop(waiters.spawn(Arc::clone(self).acquire_all(client, order))),
             Step::ReleaseAll => self.release_all().await?,
             Step::AtMostOnce(client) => drop(waiters.spawn(Arc::clone(self).call_at_most_once(client))),
@@ -109,8 +110,7 @@ impl Run {
     }
 
     async fn acquire(self: Arc<Self>, client: &'static str, lease: Lease) {
-        let wanted = lock_of(&self.clients[client].locks, &self.checks.key, lease);
-        if let Some(guard) = self.call(client, wanted.acquire()).await {
+        if let Some(guard) = self.call(client, self.wanted_by(client, lease).acquire()).await {
             self.keep(client, guard);
         }
     }
@@ -122,11 +122,21 @@ impl Run {
         }
     }
 
+    async fn release_after(&self, Held { client, number, guard }: Held) {
+        let delay = self.ttl * 3 / 2;
+        // The store's clock may be 1 % faster than ours.
+        let end = Moment::now().saturating_add(delay - delay / 100);
+        self.checks.ends(number, end.min(guard.deadline()));
+        if self.call(client, guard.release_after(delay)).await == Some(Release::Released) {
+            self.checks.ends(number, end);
+        }
+    }
+
     async fn write(&self) -> Option<()> {
         let (transactions, held) = (self.target.transactions()?, self.oldest()?);
         let pause = Box::pin(async {
             sleep(held.guard.remaining().min(self.ttl) + PAUSE * 2).await;
-            self.is_write_stale.get_or_init(|| !self.checks.is_latest(held.number));
+            self.is_write_stale.get_or_init(|| self.checks.has_writer_after(held.number));
         });
         let write = transactions.write(self.network.addrs(held.client), &held.guard, pause);
         if let Some(answer) = self.call(held.client, timeout(self.ttl * 2, write)).await {
@@ -136,12 +146,20 @@ impl Run {
         Some(())
     }
 
+    fn wanted_by(&self, client: &str, lease: Lease) -> Lock {
+        lock_of(&self.clients[client].locks, &self.checks.key, lease).with_mode(self.case.plot.mode_of(client))
+    }
+
     fn keep(&self, client: &'static str, guard: LockGuard) {
-        let number = self.checks.granted(client, &guard);
+        let number = self.checks.granted(client, self.case.plot.mode_of(client), &guard);
         lock(&self.guards).push_back(Held { client, number, guard });
     }
 
     fn oldest(&self) -> Option<Held> {
         lock(&self.guards).pop_front()
+    }
+
+    fn newest(&self) -> Option<Held> {
+        lock(&self.guards).pop_back()
     }
 }
