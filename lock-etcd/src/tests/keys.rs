@@ -1,12 +1,12 @@
 //! The keys and values in the store.
 
 use lock_core::backend::ClaimId;
-use lock_core::{ErrorKind, LockKey};
+use lock_core::{ErrorKind, LockKey, Mode};
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::{seeded, text};
-use crate::keys::{Layout, common_key, is_of, label, lease_of_marker, separate_key, value};
+use crate::keys::{Layout, Range, Ranges, common_key, is_of, label, lease_of_marker, mode, separate_key, stem, value};
 use crate::{EtcdOptions, Names};
 
 const PIECES: &[&str] =
@@ -66,6 +66,26 @@ proptest! {
                 prop_assert!(key.starts_with(&layout.beginning_with(&name[..end])));
             }
         }
+    }
+
+    #[test]
+    fn each_key_of_a_queue_is_in_the_one_range_of_its_mode(
+        name in prop::collection::vec(select(&b"\0/09:a}~~~\x7f\xff"[..]), 0..8),
+    ) {
+        let Ranges { holds, writers: [below, above] } = Ranges::of("a/");
+        let ranges_of = |key: Vec<u8>| [&holds, &below, &above].map(|Range { start, end }| (start..end).contains(&&key));
+        let [is_hold, is_below, is_above] = ranges_of([b"a/", &*name].concat());
+        prop_assert_eq!(is_hold, !mode(&name).is_exclusive());
+        prop_assert_eq!(u8::from(is_hold) + u8::from(is_below) + u8::from(is_above), 1);
+        for other in [b"a.", b"a0"] {
+            prop_assert_eq!(ranges_of([other, &*name].concat()), [false; 3]);
+        }
+    }
+
+    #[test]
+    fn a_key_keeps_its_mode(size in prop::option::of(0..=1_000_u16)) {
+        let written = Mode::from_stored_size(size);
+        prop_assert_eq!(mode(common_key(&stem("", written), "1f").as_bytes()), written);
     }
 
     #[test]

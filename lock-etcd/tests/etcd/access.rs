@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Permission, PermissionType, RoleRevokePermissionOptions};
 use lock_core::backend::{Backend, Renew, Undone};
-use lock_core::{Effect, ErrorKind, Locks, Release};
+use lock_core::{Effect, ErrorKind, Locks, Mode, Release};
 use lock_etcd::{Etcd, EtcdOptions};
 use lock_testkit::EtcdCluster;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, fixed_claim, renewed_claim};
@@ -42,6 +42,11 @@ async fn a_user_with_rights_on_the_prefix_can_lock() {
     assert_eq!(app.release(&held).await.unwrap(), Release::Released);
     let held = waiter.granted().await;
     assert_eq!(app.force_release(&held.claim.key).await.unwrap(), Release::Released);
+    let with_mode = |mode| renewed_claim("a", secs(30)).with_mode(mode);
+    let reader = acquire(&app, &with_mode(Mode::Shared)).await;
+    let waiter = Waiter::start(Arc::clone(&app), with_mode(Mode::permit(1).unwrap())).await;
+    assert_eq!(app.force_release(&reader.claim.key).await.unwrap(), Release::Released);
+    assert_eq!(app.release(&waiter.granted().await).await.unwrap(), Release::Released);
     app.close().await.unwrap();
 
     for (etcd, message) in [

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::Backend;
-use lock_core::{Moment, Release};
+use lock_core::{Mode, Moment, Release};
 use lock_etcd::{Etcd, EtcdOptions, Names};
 use lock_testkit::EtcdCluster;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_claim};
@@ -110,4 +110,30 @@ async fn both_clients_share_one_queue() {
     second.kill().await.unwrap();
     let grant = waiter.granted().await;
     assert_eq!(third.release(&grant).await.unwrap(), Release::Released);
+}
+
+#[tokio::test]
+async fn etcdctl_waits_for_a_whole_group_and_keeps_its_place_before_the_next() {
+    let cluster = one();
+    let (etcd, admin) = (ours(&cluster).await, admin(&cluster).await);
+    let claims = || [Mode::Shared, Mode::permit(2).unwrap()].map(|mode| renewed_claim(NAME, secs(30)).with_mode(mode));
+    let [reader, permit] = claims();
+    let (reader, permit) = (acquire(&etcd, &reader).await, acquire(&etcd, &permit).await);
+    let mut theirs = etcdctl(&cluster);
+    eventually("etcdctl is in the queue", async || keys(&admin, "/it/one/").await.len() == 3).await;
+    let mut later = Vec::new();
+    for claim in claims() {
+        later.push(Waiter::start(Arc::clone(&etcd), claim).await);
+    }
+    assert_eq!(etcd.release(&permit).await.unwrap(), Release::Released);
+    let early = tokio::time::timeout(Duration::from_millis(500), wait_for_lock(&mut theirs)).await;
+    assert!(early.is_err(), "etcdctl got the lock beside a reader");
+    assert_eq!(etcd.release(&reader).await.unwrap(), Release::Released);
+    wait_for_lock(&mut theirs).await;
+    assert!(!later.iter().any(Waiter::is_finished));
+    // After a SIGTERM, it deletes its key.
+    assert!(Command::new("kill").arg(theirs.id().unwrap().to_string()).status().await.unwrap().success());
+    for waiter in later {
+        waiter.granted().await;
+    }
 }

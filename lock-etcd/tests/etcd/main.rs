@@ -14,6 +14,7 @@ mod idle;
 mod leases;
 mod logins;
 mod members;
+mod modes;
 mod names;
 mod requests;
 mod waiting;

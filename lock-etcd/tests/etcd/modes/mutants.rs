@@ -1,0 +1,145 @@
+//! Cases in which a waiter must be woken, played with our waiter and with a copy of its steps that has one flaw.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_client::{Client, DeleteOptions, GetOptions, KeyValue, WatchFilterType, WatchOptions};
+use lock_core::backend::Predecessors;
+use lock_core::{Mode, Moment};
+use lock_testkit::EtcdCluster;
+use lock_testkit::fault::Request;
+use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually};
+
+use super::{QUEUE, acquire_many, behind_proxy, claim, permit, release};
+use crate::fixture::{admin, etcd, one};
+
+/// Less than the time until a waiter's first regular check, which would hide a missed event.
+const PROMPT: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flaw {
+    LaterWritersCount,
+    /// A permit watches only the key that is as many places ahead as its size.
+    WatchesOneEntry,
+}
+
+/// The hold with the index `ends` is released while a claim waits behind the holds, and a writer behind that claim.
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    holds: (Mode, usize),
+    waiter: Mode,
+    ends: usize,
+}
+
+fn cases() -> [(Case, Flaw); 3] {
+    let semaphore = |ends| Case { holds: (permit(3), 3), waiter: permit(3), ends };
+    [
+        (Case { holds: (Mode::Exclusive, 1), waiter: Mode::Shared, ends: 0 }, Flaw::LaterWritersCount),
+        (semaphore(1), Flaw::WatchesOneEntry),
+        (semaphore(2), Flaw::WatchesOneEntry),
+    ]
+}
+
+/// A copy of the steps of a waiter, without leases or regular checks. Returns at its first watch, with the rest of the
+/// wait.
+async fn copy_waits(client: &Client, mode: Mode, flaw: Option<Flaw>) -> impl Future<Output = ()> {
+    let size = mode.stored_size().unwrap();
+    let put = client.kv_client().put(format!("{QUEUE}~{size}.copy"), "", None).await.unwrap();
+    let ours = put.header().unwrap().revision();
+    // The size of another key makes no difference.
+    let mode_of = |kv: &KeyValue| if kv.key().contains(&b'~') { Mode::Shared } else { Mode::Exclusive };
+    let watch_unless_admitted = async move || {
+        let mut before = client.kv_client().get(QUEUE, Some(GetOptions::new().with_prefix())).await.unwrap().take_kvs();
+        let counts_anyway = |kv: &KeyValue| flaw == Some(Flaw::LaterWritersCount) && mode_of(kv).is_exclusive();
+        before.retain(|kv| kv.create_revision() < ours || counts_anyway(kv));
+        before.sort_by_key(KeyValue::create_revision);
+        if before.iter().map(mode_of).collect::<Predecessors>().admit(mode) {
+            return None;
+        }
+        let options = WatchOptions::new().with_filters([WatchFilterType::NoPut]);
+        let (key, options) = match before.iter().rfind(|kv| mode_of(kv).is_exclusive()) {
+            Some(writer) => (writer.key(), options),
+            None if flaw == Some(Flaw::WatchesOneEntry) => (before[before.len() - usize::from(size)].key(), options),
+            None => (QUEUE.as_bytes(), options.with_prefix()),
+        };
+        let mut events = client.watch_client().watch(key, Some(options)).await.unwrap();
+        assert!(events.message().await.unwrap().unwrap().created());
+        Some(events)
+    };
+    let mut watch = watch_unless_admitted().await;
+    assert!(watch.is_some(), "the copy must wait");
+    async move {
+        while let Some(mut events) = watch {
+            events.message().await.unwrap();
+            watch = watch_unless_admitted().await;
+        }
+    }
+}
+
+/// Plays a case with the waiter that `start` starts. Returns whether it is granted within `limit` of the release.
+async fn play<F: Future>(cluster: &EtcdCluster, case: Case, limit: Duration, start: impl Future<Output = F>) -> bool {
+    let others = etcd(cluster).await;
+    let held = acquire_many(&others, case.holds.0, case.holds.1).await;
+    let wait = start.await;
+    let writer = Waiter::start(Arc::clone(&others), claim(Mode::Exclusive)).await;
+    release(&others, &held[case.ends]).await;
+    let is_granted = tokio::time::timeout(limit, wait).await.is_ok();
+    writer.cancel();
+    admin(cluster).await.delete(QUEUE, Some(DeleteOptions::new().with_prefix())).await.unwrap();
+    is_granted
+}
+
+#[tokio::test]
+async fn each_case_detects_its_flaw() {
+    let cluster = one();
+    let client = admin(&cluster).await;
+    for (case, flaw) in cases() {
+        assert!(play(&cluster, case, TEST_LIMIT, copy_waits(&client, case.waiter, None)).await, "{case:?}");
+        assert!(!play(&cluster, case, PROMPT, copy_waits(&client, case.waiter, Some(flaw))).await, "{flaw:?}");
+    }
+}
+
+/// A busy machine can delay a grant, so each case is repeated until one is prompt.
+#[tokio::test]
+async fn our_waiter_is_woken_in_each_case() {
+    let cluster = one();
+    for (case, _) in cases() {
+        eventually(&format!("{case:?} is prompt"), async || {
+            let (proxy, etcd) = behind_proxy(&cluster).await;
+            let mut started = Moment::now();
+            let start = async {
+                started = Moment::now();
+                let waiter = Waiter::start(etcd, claim(case.waiter)).await;
+                // The other watch is on the leases.
+                eventually("it watches", async || proxy.count("Watch") >= 2).await;
+                waiter.granted()
+            };
+            assert!(play(&cluster, case, TEST_LIMIT, start).await);
+            Moment::now().saturating_duration_since(started) < PROMPT
+        })
+        .await;
+    }
+}
+
+/// The watch does not report that deletion.
+#[tokio::test]
+async fn a_permit_notices_at_once_a_release_between_its_read_and_its_watch() {
+    let cluster = one();
+    let (others, (proxy, etcd)) = (etcd(&cluster).await, behind_proxy(&cluster).await);
+    release(&etcd, &acquire(&etcd, &claim(Mode::Shared)).await).await;
+    eventually("the leases are watched", async || proxy.count("Watch") == 1).await;
+    let _stays = acquire(&others, &claim(permit(2))).await;
+    eventually("the grant is prompt", async || {
+        let ends = acquire(&others, &claim(permit(2))).await;
+        let (watch, started) = (proxy.when(Request::command("Watch")).hold_request(), Moment::now());
+        let waiter = Waiter::start(Arc::clone(&etcd), claim(permit(2))).await;
+        watch.seen().await;
+        release(&others, &ends).await;
+        watch.release();
+        let grant = waiter.granted().await;
+        let is_prompt = Moment::now().saturating_duration_since(started) < PROMPT;
+        release(&etcd, &grant).await;
+        is_prompt
+    })
+    .await;
+}
