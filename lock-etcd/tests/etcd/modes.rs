@@ -20,8 +20,9 @@ fn permit(of: usize) -> Mode {
     Mode::permit(of).unwrap()
 }
 
+/// Its ttl is so long that no keep-alive makes a waiter check its position.
 fn claim(mode: Mode) -> Claim {
-    renewed_claim("a", secs(60)).with_mode(mode)
+    renewed_claim("a", secs(600)).with_mode(mode)
 }
 
 /// A client whose requests do not fail on a busy machine.

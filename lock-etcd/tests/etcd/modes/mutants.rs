@@ -99,23 +99,32 @@ async fn each_case_detects_its_flaw() {
     }
 }
 
-/// A busy machine can delay a grant, so each case is repeated until one is prompt.
+/// A busy machine can delay a grant, or the start of a watch, so each case is repeated until an event
+/// leads to a prompt grant.
 #[tokio::test]
 async fn our_waiter_is_woken_in_each_case() {
     let cluster = one();
     for (case, _) in cases() {
         eventually(&format!("{case:?} is prompt"), async || {
             let (proxy, etcd) = behind_proxy(&cluster).await;
+            let event = proxy.when_pushed(Request::any().with_part(QUEUE)).hold();
             let mut started = Moment::now();
             let start = async {
                 started = Moment::now();
                 let waiter = Waiter::start(etcd, claim(case.waiter)).await;
                 // The other watch is on the leases.
                 eventually("it watches", async || proxy.count("Watch") >= 2).await;
-                waiter.granted()
+                async {
+                    let deliver = async {
+                        event.seen().await;
+                        event.release();
+                        std::future::pending().await
+                    };
+                    tokio::select! { grant = waiter.granted() => grant, never = deliver => never }
+                }
             };
             assert!(play(&cluster, case, TEST_LIMIT, start).await);
-            Moment::now().saturating_duration_since(started) < PROMPT
+            event.times_seen() > 0 && Moment::now().saturating_duration_since(started) < PROMPT
         })
         .await;
     }
