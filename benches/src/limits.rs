@@ -5,7 +5,7 @@ use std::thread::available_parallelism;
 
 use comfy_table::{Cell, Table};
 use lock_workloads::round;
-use lock_workloads::workload::Workload::{self, Handover, Herd, Leases, Throughput, Uncontended};
+use lock_workloads::workload::Workload::{self, Handover, Herd, Leases, Sharing, Throughput, Uncontended};
 
 use self::Bound::{AtLeast, AtMost, PerCore};
 use self::Value::{Figure, RatioTo, RelativeTo};
@@ -79,6 +79,22 @@ const LIMITS: &[Limit] = &[
     limit(Leases, Some(100_000), "lock-core", Figure("allocations"), AtMost(6.0)),
     limit(Leases, Some(100_000), "redis-token", Figure("reads_per_op"), AtMost(0.02)),
     limit(Leases, Some(10_000), "redis-token", Figure("shutdown_ms"), AtMost(2_000.0)),
+    limit(Sharing, None, "memory", Figure("permit_ratio"), AtMost(1.3)),
+    limit(Sharing, None, "memory", Figure("shared_ratio"), AtMost(1.3)),
+    limit(Sharing, None, "memory", Figure("admit_ratio"), AtMost(15.0)),
+    limit(Sharing, None, "redis-token", Figure("permit_ratio"), AtMost(1.3)),
+    limit(Sharing, None, "redis-fair", Figure("permit_ratio"), AtMost(1.3)),
+    limit(Sharing, None, "redis-fair", Figure("shared_ratio"), AtMost(1.3)),
+    limit(Sharing, None, "redis-fair", Figure("admit_ratio"), AtMost(15.0)),
+    limit(Sharing, None, "etcd", Figure("permit_ratio"), AtMost(1.3)),
+    limit(Sharing, None, "etcd", Figure("shared_ratio"), AtMost(1.3)),
+    limit(Sharing, None, "etcd", Figure("admit_ratio"), AtMost(15.0)),
+    limit(Sharing, None, "zookeeper", Figure("permit_ratio"), AtMost(1.3)),
+    limit(Sharing, None, "zookeeper", Figure("shared_ratio"), AtMost(1.3)),
+    limit(Sharing, None, "zookeeper", Figure("admit_ratio"), AtMost(15.0)),
+    limit(Sharing, None, "postgres-lease", Figure("permit_ratio"), AtMost(2.0)),
+    limit(Sharing, None, "postgres-lease", Figure("shared_ratio"), AtMost(2.0)),
+    limit(Sharing, None, "postgres-lease", Figure("admit_ratio"), AtMost(15.0)),
 ];
 
 const fn limit(workload: Workload, at: Option<u32>, of: &'static str, value: Value, bound: Bound) -> Limit {

@@ -21,9 +21,10 @@ pub(crate) fn table_of(workload: Workload, measurements: &[Measurement], medium:
         let at = measurement.at.map(|at| format!(", {at}")).unwrap_or_default();
         let name = format!("{}{at}", measurement.subject);
         let name = if measurement.has_broken() { wrong(format!("{name} BROKE")) } else { Cell::new(name) };
-        let figures = figures.iter().map(|info| {
-            let spread = measurement.figures.get(&info.name);
-            spread.map_or_else(|| "-".to_owned(), |spread| figure(spread.median))
+        let figures = figures.iter().map(|info| match measurement.figures.get(&info.name) {
+            Some(spread) if info.name.ends_with("_ratio") => range(spread),
+            Some(spread) => figure(spread.median),
+            None => "-".to_owned(),
         });
         let ratios = [measurement.ratios.first(), measurement.to_one_redis()]
             .into_iter()

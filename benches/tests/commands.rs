@@ -201,6 +201,27 @@ fn every_round_of_the_renewal_workload_sees_renewals() {
 }
 
 #[test]
+fn a_strategy_has_the_figures_and_limits_of_the_modes_that_it_supports() {
+    let folder = tempfile::tempdir().unwrap();
+    let run =
+        ["bench", "--quick", "--workload", "sharing", "--strategy", "memory,redis-token,redis-reentrant,redis-fair"];
+    let (code, stdout, stderr) = lock_bench(&[&run[..], &["--out", folder.path().to_str().unwrap()]].concat());
+    assert_eq!(code, 0, "{stderr}");
+    let lines = fs::read_to_string(folder.path().join("bench-1.jsonl")).unwrap();
+    let lines: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let all = ["permit_ratio", "exclusive_us", "shared_ratio", "admit_100_ms", "admit_1000_ms", "admit_ratio"];
+    let expected = [("hasp-Memory", &all[..]), ("hasp-Token", &all[..2]), ("hasp-Fair", &all[..])];
+    assert_eq!(lines.len(), expected.len(), "{lines:?}");
+    for (line, (peer, figures)) in lines.iter().zip(expected) {
+        let measured: Vec<_> = all.into_iter().filter(|figure| line[figure].as_f64() > Some(0.0)).collect();
+        assert_eq!((line["peer"].as_str(), &measured[..]), (Some(peer), figures), "{line}");
+    }
+    let [few, many, ratio] = [3, 4, 5].map(|at| lines[2][all[at]].as_f64().unwrap());
+    assert!((many / few / ratio - 1.0).abs() < 0.01, "{}", lines[2]);
+    assert_eq!(["at most 1.3 ", "at most 15 "].map(|limit| stdout.matches(limit).count()), [5, 2], "{stdout}");
+}
+
+#[test]
 fn other_lock_libraries_are_measured_beside_the_strategies() {
     let strategies = "redis-token,redlock,etcd,zookeeper";
     let workloads = "uncontended,throughput,handover";

@@ -13,6 +13,7 @@ mod renewal;
 mod results;
 mod run;
 pub mod series;
+mod sharing;
 pub mod size;
 mod subject;
 mod takeover;
@@ -58,11 +59,13 @@ pub enum Workload {
     SlowNetwork,
     /// The latency of an acquire and a release of Redlock if some of its servers are far away.
     FarNode,
+    /// The latency of a free shared lock or permit, and the time to admit 100 and 1,000 waiting readers.
+    Sharing,
 }
 
 impl Workload {
     /// All workloads, in the order in which they are measured.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Uncontended,
         Self::Throughput,
         Self::Contended,
@@ -74,6 +77,7 @@ impl Workload {
         Self::Takeover,
         Self::SlowNetwork,
         Self::FarNode,
+        Self::Sharing,
     ];
 
     /// The workloads of a comparison.
@@ -108,7 +112,10 @@ impl Workload {
 
     /// How many locks it may use on a store.
     pub fn locks_on(self, store: Store, size: Size, strategies: &[Strategy]) -> u64 {
-        let most = size.at.iter().copied().max().unwrap_or(1);
+        let most = match self {
+            Self::Sharing => sharing::MANY,
+            _ => size.at.iter().copied().max().unwrap_or(1),
+        };
         let subjects = self.subjects(None, strategies, &[]);
         subjects.iter().filter(|subject| subject.store() == store).map(|_| u64::from(most)).sum()
     }
@@ -130,6 +137,7 @@ impl Workload {
             Self::Takeover => takeover::rounds(run).await?,
             Self::SlowNetwork => vec![pairs::round_on_a_slow_network(run, at).await?],
             Self::FarNode => vec![pairs::round_with_far_nodes(run, at).await?],
+            Self::Sharing => vec![sharing::round(run).await?],
         })
     }
 
@@ -175,7 +183,7 @@ impl Workload {
 
     const fn has_floor(self, floor: FloorKind) -> bool {
         match self {
-            Self::Leases | Self::Loss | Self::Takeover => false,
+            Self::Leases | Self::Loss | Self::Takeover | Self::Sharing => false,
             Self::FarNode => matches!(floor, FloorKind::Quorum),
             Self::Uncontended | Self::Throughput | Self::Handover => true,
             _ => !matches!(floor, FloorKind::TokenScripts),

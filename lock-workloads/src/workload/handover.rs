@@ -8,7 +8,7 @@ use lock_lab::failure::Failure;
 use lock_memory::Memory;
 
 use super::run::{Round, Run};
-use super::subject::{Subject, on_a_worker};
+use super::subject::{AnyGuard, Subject, on_a_worker};
 use crate::floor::FloorKind;
 use crate::measure::{Samples, Stopwatch};
 
@@ -39,12 +39,7 @@ async fn hand_over(run: &Run<'_>, subject: &Subject) -> Result<Samples, Failure>
             Ok::<_, Failure>((guard, Stopwatch::start()))
         });
         pause().await;
-        let released = on_a_worker(async move {
-            let watch = Stopwatch::start();
-            held.release().await?;
-            Ok(watch)
-        })
-        .await?;
+        let released = release(held).await?;
         let (guard, granted) = waiting.await??;
         guard.release().await?;
         if !std::mem::take(&mut is_first) {
@@ -52,6 +47,16 @@ async fn hand_over(run: &Run<'_>, subject: &Subject) -> Result<Samples, Failure>
         }
     }
     Ok(samples)
+}
+
+/// Releases the lock, and returns when the release started.
+pub(super) async fn release(held: AnyGuard) -> Result<Stopwatch, Failure> {
+    on_a_worker(async move {
+        let watch = Stopwatch::start();
+        held.release().await?;
+        Ok(watch)
+    })
+    .await
 }
 
 /// Measures a single request after the same pause, because idle processes and connections take time to wake up.
@@ -75,6 +80,6 @@ async fn request(run: &Run<'_>, kind: FloorKind, key: &str) -> Result<Samples, F
 }
 
 /// The pause is random, because a fixed one could coincide with the retry interval of a strategy.
-async fn pause() {
+pub(super) async fn pause() {
     tokio::time::sleep(Duration::from_millis(fastrand::u64(20..=120))).await;
 }

@@ -203,6 +203,23 @@ impl Texts {
                 parameter: Some("far servers"),
                 figures: PAIRS,
             },
+            Workload::Sharing => Self {
+                title: "Shared locks and permits",
+                method: "One task acquires and releases a free permit, a free shared lock and an exclusive lock, in \
+                         turns. There is no floor: the ratios are to the exclusive pair of the same strategy, and on \
+                         Redis to that of redis-fair. Then 100 readers wait for a writer, and later 1,000. Measured \
+                         from the start of its release until all hold the lock. The readers are tasks of 10 clients, \
+                         and the tasks of a client contend at the store one at a time.",
+                parameter: None,
+                figures: &[
+                    ("permit_ratio", "the median pair of a permit of 8, divided by the exclusive one", ""),
+                    ("shared_ratio", "the median pair of a shared lock, divided by the exclusive one", ""),
+                    ("exclusive_us", "the median of the exclusive pairs", "us"),
+                    ("admit_100_ms", "the time to admit 100 waiting readers", "ms"),
+                    ("admit_1000_ms", "the time to admit 1,000 waiting readers", "ms"),
+                    ("admit_ratio", "the time for 1,000 readers, divided by that for 100", ""),
+                ],
+            },
         }
     }
 }

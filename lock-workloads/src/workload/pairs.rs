@@ -49,7 +49,8 @@ pub(super) async fn round_with_far_nodes(run: &Run<'_>, count: u32) -> Result<Ro
     take_turns(run, &clients, 1).await
 }
 
-async fn take_turns(run: &Run<'_>, clients: &[Arc<Connected>], tasks: u32) -> Result<Round, Failure> {
+/// One round of these clients, one for each subject.
+pub(super) async fn take_turns(run: &Run<'_>, clients: &[Arc<Connected>], tasks: u32) -> Result<Round, Failure> {
     let mut work = vec![(Samples::default(), Effort::default()); clients.len()];
     let slices = (run.time().div_duration_f64(FOR_EACH_TASK * tasks) as u32).clamp(1, SLICES);
     let slice = run.time() / slices;

@@ -34,7 +34,9 @@ pub(super) fn measurements(
             ratios: subject.floors().iter().filter_map(|floor| ratio(number, floor)).collect(),
         }
     };
-    subjects.iter().enumerate().map(measurement).collect()
+    // Only a connected backend tells whether it has shared locks or permits.
+    let takes_part = |one: &Measurement| workload != Workload::Sharing || !one.figures.is_empty();
+    subjects.iter().enumerate().map(measurement).filter(takes_part).collect()
 }
 
 /// The spread of these values; none without values.

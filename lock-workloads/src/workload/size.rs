@@ -12,6 +12,7 @@ pub struct Size {
     pub rounds: usize,
     /// What each subject does in one round: for `contended` and `herd` a number of grants, for the others a time in
     /// milliseconds. For `loss` and `takeover` it is the ttl of the lease, for `leases` the time between two renewals.
+    /// For `sharing` it is the time for the pairs of each mode.
     pub work: u32,
 }
 
@@ -23,7 +24,8 @@ impl Size {
     pub const fn of(workload: Workload, profile: Profile) -> Self {
         use Profile::{Default, Full, Quick};
         use Workload::{
-            Contended, FarNode, Handover, Herd, Leases, Loss, Renewal, SlowNetwork, Takeover, Throughput, Uncontended,
+            Contended, FarNode, Handover, Herd, Leases, Loss, Renewal, Sharing, SlowNetwork, Takeover, Throughput,
+            Uncontended,
         };
 
         let (at, rounds, work): (&'static [u32], _, _) = match (workload, profile) {
@@ -60,6 +62,9 @@ impl Size {
             (FarNode, Quick) => (&[0, 1], 3, 50),
             (FarNode, Default) => (&[0, 1], 9, 100),
             (FarNode, Full) => (&[0, 1, 2, 3], 9, 200),
+            (Sharing, Quick) => (&[], 1, 40),
+            (Sharing, Default) => (&[], 3, 60),
+            (Sharing, Full) => (&[], 9, 150),
         };
         Self { at, rounds, work }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use lock_core::{Lock, LockGuard, Locks, Release, blocking};
+use lock_core::{Lock, LockGuard, Locks, Mode, Release, blocking};
 use lock_lab::failure::Failure;
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::endpoint::Endpoint;
@@ -101,6 +101,8 @@ pub(super) const NO_PEERS: &str = "`Workload::has_peers` is false";
 /// A connected subject.
 pub(super) enum Connected {
     Locks(Locks),
+    /// Acquires its locks in this mode.
+    InMode(Locks, Mode),
     Blocking(blocking::Locks),
     Peer(Arc<dyn yardstick::Peer>),
     Floor(Arc<dyn Floor>),
@@ -162,7 +164,9 @@ impl Connected {
     fn key(&self, name: &str) -> Result<ConnectedKey, Failure> {
         Ok(match self {
             Self::Floor(floor) => ConnectedKey::Floor(FloorKey::new(floor, name)),
-            Self::Locks(_) | Self::Blocking(_) | Self::Peer(_) => ConnectedKey::Lock(self.lock(name)?),
+            Self::Locks(_) | Self::InMode(..) | Self::Blocking(_) | Self::Peer(_) => {
+                ConnectedKey::Lock(self.lock(name)?)
+            }
         })
     }
 
@@ -170,6 +174,7 @@ impl Connected {
     fn lock(&self, name: &str) -> Result<AnyLock, Failure> {
         match self {
             Self::Locks(locks) => Ok(AnyLock::Ours(locks.lock(name)?)),
+            Self::InMode(locks, mode) => Ok(AnyLock::Ours(locks.lock(name)?.with_mode(*mode))),
             Self::Peer(client) => Ok(AnyLock::Peer(Arc::clone(client), name.to_owned())),
             Self::Blocking(_) => Err("a task cannot wait for a blocking lock".into()),
             Self::Floor(_) => Err("raw commands cannot wait for a lock".into()),

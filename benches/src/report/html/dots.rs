@@ -9,6 +9,8 @@ use crate::report::number::{quantity, ratio, ratio_range, round};
 
 /// How many other figures have a column beside the main one.
 const OTHERS: usize = 3;
+/// The columns of the ratio to the floor. Without a floor, other figures take their place.
+const RATIO_COLUMNS: usize = 2;
 /// How much was done in a round says something about the method, and nothing about a strategy.
 const ROUND_SIZE: &str = "ops";
 
@@ -50,14 +52,14 @@ impl<'a> Dots<'a> {
         let tail = ["p95", "p99"].map(|percentile| workload.main.replacen("p50", percentile, 1));
         let tail = Some(tail).filter(|tail| workload.main.contains("p50") && tail.iter().all(has));
         let is_drawn = |info: &&FigureInfo| tail.as_ref().is_some_and(|[p95, _]| info.name == *p95);
+        let has_ratios = measured.iter().any(|entry| !entry.ratios.is_empty());
         let columns = workload.figures.iter().filter(|info| info.name == workload.main).chain(
             workload
                 .figures
                 .iter()
                 .filter(|info| info.name != workload.main && info.name != ROUND_SIZE && !is_drawn(info))
-                .take(OTHERS),
+                .take(if has_ratios { OTHERS } else { OTHERS + RATIO_COLUMNS }),
         );
-        let has_ratios = measured.iter().any(|entry| !entry.ratios.is_empty());
         let columns = columns.collect();
         let mut chart = Self { workload, measured, scale: Scale::new([]), tail, columns, has_ratios };
         chart.scale = Scale::new(measured.iter().flat_map(|entry| {
