@@ -12,7 +12,7 @@ use lock_testkit::support::soon;
 
 use crate::block_on;
 use crate::pace::judged;
-use crate::store::Servers;
+use crate::store::{Servers, fresh_key};
 
 /// The shortest that etcd grants.
 const TTL: Duration = Duration::from_secs(1);
@@ -88,9 +88,4 @@ fn connect(servers: &Servers) -> Result<Locks> {
         Kind::PostgresAdvisory => Locks::connect(lock_postgres::Advisory::connect(url)),
         other => panic!("{other:?} has no constructor here"),
     }
-}
-
-/// A play that is repeated must not meet the lock of the one before.
-fn fresh_key() -> String {
-    format!("report-{}", fastrand::u64(..))
 }

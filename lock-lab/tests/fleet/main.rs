@@ -1,9 +1,10 @@
-//! Sets, elections, single runs and blocking locks on real servers. Each worker process is this program, started with a
-//! role.
+//! Sets, elections, single runs, blocking locks, shared locks and semaphores on real servers. Each worker process is
+//! this program, started with a role.
 
 mod blocking;
 mod cron;
 mod election;
+mod modes;
 mod pace;
 mod records;
 mod sets;
@@ -34,6 +35,7 @@ fn main() {
         [transfers::ROLE, setup] => worker::play(setup, transfers::work),
         [election::ROLE, setup] => worker::play(setup, election::stand),
         [cron::ROLE, setup] => worker::play(setup, cron::work),
+        [modes::ROLE, setup] => worker::play(setup, modes::hold),
         _ => {
             let mut arguments = Arguments::from_args();
             // The first six mostly wait for leases to end, so this leaves three threads for the others.
@@ -63,7 +65,8 @@ fn trials() -> Vec<Trial> {
     let trial = |name: &str, kind, test: Test| {
         Trial::test(format!("{name}::{}", store::strategy(kind).name()), move || Ok(test(&Servers::start(kind)?)?))
     };
-    tests.into_iter().flat_map(|(name, kinds, test)| kinds.iter().map(move |kind| trial(name, *kind, test))).collect()
+    let trials = tests.into_iter().flat_map(|(name, kinds, test)| kinds.iter().map(move |at| trial(name, *at, test)));
+    trials.chain(modes::trials()).collect()
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {

@@ -8,7 +8,7 @@ use lock_core::Moment;
 use lock_stores::Failure;
 
 use crate::block_on;
-use crate::store::{Client, Servers, patient};
+use crate::store::{Client, Servers, fresh_key, patient};
 
 const TRIES: usize = 3;
 const TICK: Duration = Duration::from_millis(50);
@@ -42,11 +42,11 @@ pub(crate) fn judged<T>(
 
 /// The longest time that it took to wake up, and to acquire and release a free lock.
 async fn probe(client: &Client, ended: Receiver<()>) -> Result<Duration, Failure> {
-    let locks = client.connect(patient()).await?;
+    let (locks, key) = (client.connect(patient()).await?, fresh_key());
     let (mut slowest, mut due) = (Duration::ZERO, Moment::now());
     loop {
         let is_last = ended.try_recv() == Err(TryRecvError::Disconnected);
-        locks.lock("probe")?.run(async |_| ()).await?;
+        locks.lock(&key)?.run(async |_| ()).await?;
         slowest = slowest.max(Moment::now().saturating_duration_since(due));
         if is_last {
             locks.shutdown().await?;

@@ -1,6 +1,7 @@
 //! Worker processes, and their reports. All workers of a test write to one pipe, so their reports have one order.
 
 use std::io::{self, BufRead, BufReader, PipeWriter, Write};
+use std::process::Stdio;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 use std::{env, panic, process, thread};
@@ -34,7 +35,7 @@ impl<R: DeserializeOwned> Fleet<R> {
     pub(crate) fn start(&self, setup: &impl Serialize, slot: Option<&Slot>) -> Result<Process, Failure> {
         let mut command = Process::command(env::current_exe()?);
         command.arg(self.role).arg(serde_json::to_string(setup)?).envs(slot.into_iter().flat_map(Slot::env));
-        command.stdout(self.pipe.try_clone()?);
+        command.stdin(Stdio::piped()).stdout(self.pipe.try_clone()?);
         Ok(Process::spawn(command)?)
     }
 
