@@ -1,5 +1,6 @@
 //! Locks in PostgreSQL.
 
+mod migrating;
 mod parameters;
 mod self_signed;
 mod ssl_mode;
@@ -14,6 +15,7 @@ use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind, LockKey, Result};
 use lock_postgres::{Lease, LeaseOptions};
 
+use self::migrating::Migrating;
 use crate::failure::Failure;
 use crate::input;
 use crate::store::tls::Files;
@@ -109,7 +111,7 @@ impl Postgres {
             Err(error) if lacks_tables(&error) => lease.migrate().await?,
             found => drop(found?),
         }
-        Ok(Arc::new(lease))
+        Ok(Arc::new(Migrating(lease)))
     }
 
     /// Whether psql accepts a certificate that the client has refused with this message.
