@@ -65,3 +65,25 @@ fn the_doctor_looks_behind_a_pooler_and_says_what_it_could_not_check() {
     let table = run(&server.url_as("app"), "doctor").output;
     assert!(table.lines().any(|line| line.starts_with("UNKNOWN") && line.contains("transactions")), "{table}");
 }
+
+#[test]
+fn only_a_mode_migrates_the_tables_of_an_earlier_version() {
+    let server = PostgresServer::start().unwrap();
+    let (owner, app) = (server.url(), server.url_as("app"));
+    assert_eq!(run(&owner, "status k").code, 0);
+    let rights = "CREATE ROLE app LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app";
+    server.query(rights).unwrap();
+    for (pooler, mode) in [("", "--shared"), ("?pooler=true", "--permits 2 --no-wait")] {
+        server.query("DROP FUNCTION hasp_share_acquire, hasp_share_release, hasp_share_leave").unwrap();
+        let (owner, app, command) = (owner.clone() + pooler, app.clone() + pooler, format!("run k {mode} -- true"));
+        for store in [&owner, &app] {
+            assert_eq!(run(store, "run k -- true").code, 0);
+        }
+        let Outcome { code, messages, .. } = run(&app, &command);
+        assert!(code != 0 && messages.contains("once as the owner of the tables"), "{messages}");
+        for store in [&owner, &app] {
+            let Outcome { code, messages, .. } = run(store, &command);
+            assert_eq!(code, 0, "{messages}");
+        }
+    }
+}

@@ -21,6 +21,7 @@ mod release;
 mod rows;
 mod schemas;
 mod settings;
+mod share;
 mod upgrade;
 mod upkeep;
 mod waiting;

@@ -1,0 +1,95 @@
+//! Which waiters a request wakes, and what stopped ones cost.
+
+use std::sync::Arc;
+
+use lock_core::backend::Backend as _;
+use lock_testkit::support::{Waiter, acquire, soon};
+use sqlx::Executor as _;
+use sqlx::postgres::PgListener;
+
+use super::{id, is_granted, permit, reader, request, writer};
+use crate::fixture::Fixture;
+
+/// Replaces the queue of `a` by entries whose waiters never ask.
+fn enter(fixture: &Fixture, entries: &str) {
+    let sql = format!(
+        "DELETE FROM hasp_waiter; INSERT INTO hasp_waiter SELECT 'a', claim, ticket, 'infinity' \
+         FROM unnest(string_to_array('{entries}', ' ')) WITH ORDINALITY AS w (claim, ticket)"
+    );
+    fixture.server.query(&sql).unwrap();
+}
+
+/// The messages since the last call.
+async fn messages(fixture: &Fixture, listener: &mut PgListener) -> Vec<String> {
+    fixture.server.query("NOTIFY hasp_waiter, 'end'").unwrap();
+    let mut messages = Vec::new();
+    loop {
+        match soon(listener.recv()).await.unwrap().payload() {
+            "end" => return messages,
+            message => messages.push(message.to_owned()),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_release_wakes_those_that_fit_and_names_the_next() {
+    let fixture = Fixture::start().await;
+    let lease = fixture.lease().await;
+    let mut listener = PgListener::connect(&fixture.server.url()).await.unwrap();
+    listener.listen("hasp_waiter").await.unwrap();
+    let cases: [(usize, &str, &[&str]); 6] = [
+        (0, "w ~0.r", &["w,~0.r a"]),
+        (1, "w ~2.p", &[]),
+        (0, "~0.r ~0.s w ~0.t", &["~0.r,w a", "~0.s,w a"]),
+        (0, "~2.p ~2.q ~2.r", &["~2.p,~2.r a", "~2.q,~2.r a"]),
+        (1, "~2.p ~2.q", &["~2.p,~2.q a"]),
+        (2, "~2.p ~4.q ~4.r", &["~4.q,~2.p a"]),
+    ];
+    for (staying, entries, expected) in cases {
+        fixture.server.query("DELETE FROM hasp_waiter; DELETE FROM hasp_lease").unwrap();
+        let leaving = acquire(&lease, &reader("a")).await;
+        for _ in 0..staying {
+            acquire(&lease, &reader("a")).await;
+        }
+        enter(&fixture, entries);
+        lease.release(&leaving).await.unwrap();
+        assert_eq!(messages(&fixture, &mut listener).await, expected, "{staying} holds before {entries}");
+    }
+
+    // A writer's release wakes one reader, which wakes the others. Those wake nobody.
+    fixture.server.query("DELETE FROM hasp_lease").unwrap();
+    enter(&fixture, "~0.r ~0.s ~0.t");
+    for (id, expected) in [("r", &["~0.s a", "~0.t a"][..]), ("s", &[])] {
+        assert_eq!(fixture.value(&request(id, 0, true)).unwrap(), "granted");
+        assert_eq!(messages(&fixture, &mut listener).await, expected);
+    }
+
+    let leaving = permit("a", 3);
+    enter(&fixture, &format!("~3.{} ~3.q", id(&leaving)));
+    lease.abandon(&leaving).await.unwrap();
+    assert_eq!(messages(&fixture, &mut listener).await, ["~3.q a"]);
+}
+
+/// Their entries would never end by themselves.
+#[tokio::test]
+async fn waiters_that_have_stopped_keep_their_turn_only_for_a_moment() {
+    let fixture = Fixture::start().await;
+    let lease = Arc::new(fixture.lease().await);
+    let wait = async |claim| Waiter::start(Arc::clone(&lease), claim).await.granted().await;
+    enter(&fixture, "writer");
+    wait(reader("a")).await;
+    enter(&fixture, "~2.permit");
+    wait(permit("a", 2)).await;
+}
+
+/// A writer skips a locked row, and a lock on a row must be written to the disk.
+#[tokio::test]
+async fn a_claim_behind_a_writer_and_a_poll_of_a_full_semaphore_leave_the_row_alone() {
+    let fixture = Fixture::start().await;
+    let (lease, mut connection) = (fixture.lease().await, fixture.connection().await);
+    acquire(&lease, &permit("a", 1)).await;
+    connection.execute("BEGIN; SELECT FROM hasp_lease FOR UPDATE").await.unwrap();
+    assert!(!is_granted(&lease, permit("a", 1)).await);
+    enter(&fixture, "writer");
+    assert!(!is_granted(&lease, reader("a")).await && !is_granted(&lease, writer("a")).await);
+}
