@@ -138,6 +138,8 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str)
             return (Lost, Effect::None, "the transaction was idle for longer than the lease, and nothing was written");
         }
         "25006" => (Unavailable, "it is a replica or read-only, so connect to the primary"),
+        // The table of the waiters is not logged.
+        "0A000" if message.contains("during recovery") => (Unavailable, "it is a replica, so connect to the primary"),
         "57P01" | "57P02" | "57P04" | "57P05" => {
             return (Unavailable, Effect::Unknown, "the server or an operator ended the connection, so try again");
         }
