@@ -79,13 +79,14 @@ impl Failure {
     }
 
     /// Whether the connection can be used after this failure. If the server may have become a replica, is broken, or
-    /// says something unknown, the next request looks for the primary again.
+    /// says something unknown, the next request looks for the primary again. After a missing function, the connection
+    /// may have prepared a call of the wrong one.
     pub(crate) fn keeps_connection(&self) -> bool {
         let Self::Request(SqlError::Database(error)) = self else { return false };
         let Diagnosis { kind, effect, .. } = self.diagnosis();
         effect == Effect::None
             && kind != ErrorKind::Backend
-            && !matches!(error.code().as_deref(), Some("25006" | PROTOCOL))
+            && !matches!(error.code().as_deref(), Some("25006" | "0A000" | "42883" | PROTOCOL))
     }
 
     /// The same failure for a further request.

@@ -135,9 +135,7 @@ impl Table {
                 Value::Optional(claim.label.as_deref()),
                 Value::Boolean(waiter.is_some()),
                 Value::Integer(waiter.map_or(0, Waiter::ticket)),
-                // Only for a hold.
-                Value::Integer(size.unwrap_or(0).into()),
-                Value::Text(&self.statements.share.table),
+                Value::Integer(size.unwrap_or(0).into()), // only for a hold
             ];
             let (statement, values) = match size {
                 None => (&self.statements.acquire, &values[..6]),

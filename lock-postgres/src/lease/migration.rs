@@ -81,22 +81,34 @@ fn functions(statements: &Statements) -> String {
 
 /// The functions for shared locks and permits. The client sets `synchronous_commit` and the limits for them.
 fn share_functions(reply: &str) -> [String; 7] {
-    let acquire = format!(
-        "(key text, id text, ttl bigint, own_label text, waits boolean, known_ticket bigint, size bigint, \
-         callers_table regclass) RETURNS TABLE ({reply}, group_claim text)"
-    );
-    let renew = "(keys text[], ids text[], ttls bigint[], are_last boolean[], tokens bigint[], patience bigint) \
-                 RETURNS TABLE (claim text, answer text)";
-    let release = "(key text, ids text[], forced_token bigint) RETURNS TABLE (was_held boolean)";
+    let request = |name: &str, parameters: &str, result: &str, body: &str| {
+        function(name, &format!("(callers_table regclass, {parameters}) RETURNS {result}"), body)
+    };
+    // Only the requests call these, and have set the `search_path`.
+    let step = |name, signature, body| row(name, signature, false, body);
     [
-        function("hasp_share_acquire", &acquire, include_str!("../sql/share/acquire.sql")),
-        function("hasp_share_renew", renew, include_str!("../sql/share/renew.sql")),
-        function("hasp_share_release", release, include_str!("../sql/share/release.sql")),
-        function("hasp_share_leave", "(key text, entry text) RETURNS void", include_str!("../sql/share/leave.sql")),
-        // Only those above call these, and have set the `search_path`.
-        row("hasp_share_begin", "() RETURNS void", false, include_str!("../sql/share/begin.sql")),
-        row("hasp_share_settle", "(key text) RETURNS boolean", false, include_str!("../sql/share/settle.sql")),
-        row("hasp_share_wake", "(key text) RETURNS void", false, include_str!("../sql/share/wake.sql")),
+        request(
+            "hasp_share_acquire",
+            "key text, id text, ttl bigint, own_label text, waits boolean, known_ticket bigint, size bigint",
+            &format!("TABLE ({reply}, group_claim text)"),
+            include_str!("../sql/share/acquire.sql"),
+        ),
+        request(
+            "hasp_share_renew",
+            "keys text[], ids text[], ttls bigint[], are_last boolean[], tokens bigint[], patience bigint",
+            "TABLE (claim text, answer text)",
+            include_str!("../sql/share/renew.sql"),
+        ),
+        request(
+            "hasp_share_release",
+            "key text, ids text[], forced_token bigint",
+            "TABLE (was_held boolean)",
+            include_str!("../sql/share/release.sql"),
+        ),
+        request("hasp_share_leave", "key text, entry text", "void", include_str!("../sql/share/leave.sql")),
+        step("hasp_share_begin", "(callers_table regclass) RETURNS void", include_str!("../sql/share/begin.sql")),
+        step("hasp_share_settle", "(key text) RETURNS boolean", include_str!("../sql/share/settle.sql")),
+        step("hasp_share_wake", "(key text) RETURNS void", include_str!("../sql/share/wake.sql")),
     ]
 }
 

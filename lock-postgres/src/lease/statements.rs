@@ -34,8 +34,6 @@ pub(crate) struct ShareStatements {
     pub(crate) release: Statement,
     pub(crate) leave: Statement,
     pub(crate) holds: Statement,
-    /// The name of the table of the leases, for `acquire`.
-    pub(crate) table: String,
 }
 
 impl Statements {
@@ -50,6 +48,9 @@ impl Statements {
         let release = include_str!("../sql/release.sql");
         let blockers = include_str!("../sql/blockers.sql");
         let with_prefix = blockers.replace("l.name = $1", "l.name >= $1 AND starts_with(l.name, $1)");
+        // For `share/begin.sql`. A function in a named schema is certain to use its tables.
+        let table = if names.schema().is_some() { "NULL" } else { "'hasp_lease'::regclass" };
+        let call = |function: &str, values: &str| format!("SELECT * FROM {function}({table}, {values})");
         Self {
             acquire: statement("acquire", Some(ACQUIRE_FUNCTION), include_str!("../sql/acquire.sql")),
             renew: statement("renew", Some("hasp_renew"), include_str!("../sql/renew.sql")),
@@ -65,16 +66,11 @@ impl Statements {
             oldest: statement("oldest", Some("hasp_oldest"), include_str!("../sql/oldest.sql")),
             callable: statement("callable", None, include_str!("../sql/callable.sql")),
             share: ShareStatements {
-                acquire: statement(
-                    "acquire",
-                    None,
-                    "SELECT * FROM hasp_share_acquire($1, $2, $3, $4, $5, $6, $7, $8::regclass)",
-                ),
-                renew: statement("renew", None, "SELECT * FROM hasp_share_renew($1, $2, $3, $4, $5, $6)"),
-                release: statement("release", None, "SELECT * FROM hasp_share_release($1, $2, $3)"),
-                leave: statement("leave", None, "SELECT hasp_share_leave($1, $2)"),
+                acquire: statement("acquire", None, &call("hasp_share_acquire", "$1, $2, $3, $4, $5, $6, $7")),
+                renew: statement("renew", None, &call("hasp_share_renew", "$1, $2, $3, $4, $5, $6")),
+                release: statement("release", None, &call("hasp_share_release", "$1, $2, $3")),
+                leave: statement("leave", None, &call("hasp_share_leave", "$1, $2")),
                 holds: statement("holds", None, include_str!("../sql/share/holds.sql")),
-                table: names.apply("hasp_lease"),
             },
         }
     }

@@ -48,7 +48,7 @@ fn pass(fixture: &Fixture, time: Duration) {
 
 /// The request of a claim `id` for a hold of `a`, which enters the queue if it `waits`.
 fn request(id: &str, size: u16, waits: bool) -> String {
-    format!("SELECT answer FROM hasp_share_acquire('a', '{id}', 300000000, NULL, {waits}, 0, {size}, 'hasp_lease')")
+    format!("SELECT answer FROM hasp_share_acquire(NULL, 'a', '{id}', 300000000, NULL, {waits}, 0, {size})")
 }
 
 #[tokio::test]
@@ -133,10 +133,13 @@ async fn tables_of_0_1_0_serve_writers_and_tell_others_to_migrate() {
         }
     }
     let lease = fixture.lease().await;
+    // Its connection must not keep calling the other functions.
     lease.try_acquire(&reader("a")).await.unwrap_err();
+    lease.abandon(&reader("a")).await.unwrap();
     lease.migrate().await.unwrap();
-    acquire(&lease, &reader("a")).await;
+    let hold = acquire(&lease, &reader("a")).await;
     assert!(!is_granted(&fixture.lease().await, writer("a")).await);
+    assert_eq!(lease.release(&hold).await.unwrap(), Release::Released);
 }
 
 #[tokio::test]

@@ -15,11 +15,7 @@ DECLARE
     earliest timestamptz;
     l record;
 BEGIN
-    PERFORM hasp_share_begin();
-    -- If the caller's schema lacks this function, its `search_path` may lead to that of other tables.
-    IF callers_table <> 'hasp_lease'::regclass THEN
-        RAISE undefined_function USING MESSAGE = 'the schema of the tables lacks the functions for this mode';
-    END IF;
+    PERFORM hasp_share_begin(callers_table);
 
     -- These refusals lock nothing. A writer skips a locked row, so claims that keep asking would starve it.
     SELECT coalesce(own.ticket, nullif(known_ticket, 0), (extract(epoch FROM clock_timestamp()) * 1000000)::bigint),

@@ -6,7 +6,7 @@ DECLARE
     latest timestamptz;
     is_free boolean := false;
 BEGIN
-    PERFORM hasp_share_begin();
+    PERFORM hasp_share_begin(callers_table);
     SELECT token, expires_at INTO l FROM hasp_lease WHERE name = key AND claim LIKE '~%' FOR NO KEY UPDATE;
     IF NOT FOUND OR forced_token NOT IN (0, l.token) THEN
         RETURN;

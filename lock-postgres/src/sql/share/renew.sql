@@ -10,7 +10,7 @@ DECLARE
     ends timestamptz;
     latest timestamptz;
 BEGIN
-    PERFORM hasp_share_begin();
+    PERFORM hasp_share_begin(callers_table);
     IF patience > 0 THEN
         PERFORM set_config('lock_timeout', patience::text, true);
         PERFORM FROM hasp_lease WHERE name = keys[1] AND claim LIKE '~%' FOR NO KEY UPDATE;

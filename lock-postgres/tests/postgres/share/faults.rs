@@ -136,7 +136,7 @@ async fn holds_survive_a_crash_and_a_failover_and_a_replica_answers_for_none() {
     renew(&lease, &first, LONG).await.unwrap_err(); // finds the connections closed
     for error in [
         lease.try_acquire(&permit("a", 2)).await.unwrap_err(),
-        lease.try_acquire(&reader("b")).await.unwrap_err(),
+        lease.try_acquire(&writer("b")).await.unwrap_err(),
         renew(&lease, &first, LONG).await.unwrap_err(),
         lease.release(&first).await.unwrap_err(),
         lease.abandon(&first.claim).await.unwrap_err(),

@@ -124,7 +124,7 @@ async fn no_claim_overtakes_a_waiter_that_was_just_woken() {
             // One request, so that the next claim comes at once.
             let sql = format!(
                 "DO $$ BEGIN {}; INSERT INTO hasp_waiter VALUES ('a', '{waiter}', 1, 'infinity');
-                 PERFORM hasp_share_release('a', ARRAY['first'], 0); END $$; {}",
+                 PERFORM hasp_share_release(NULL, 'a', ARRAY['first'], 0); END $$; {}",
                 request("first", size, false).replace("SELECT", "PERFORM"),
                 request("next", size, false),
             );
