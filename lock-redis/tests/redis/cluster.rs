@@ -19,7 +19,7 @@ async fn connect(cluster: &RedisCluster) -> Connection {
     Connection::connect_cluster(&cluster.urls(), ConnectionOptions::new().with_request_limit(LIMIT)).await.unwrap()
 }
 
-async fn token(cluster: &RedisCluster) -> Arc<dyn Backend> {
+pub(crate) async fn token(cluster: &RedisCluster) -> Arc<dyn Backend> {
     Arc::new(Token::from_connection(connect(cluster).await, TokenOptions::new()).await.unwrap())
 }
 
@@ -235,23 +235,30 @@ async fn a_waiter_subscribes_at_the_new_node_when_its_slot_moves() {
     soon(waiter).await.unwrap();
 }
 
+/// Moves the keys in the slot of `key`, but not yet the slot. Returns the slot, and its old and its new node.
+pub(crate) fn move_keys(cluster: &RedisCluster, key: &str) -> (String, usize, usize) {
+    let slot = cluster.slot(key).unwrap();
+    let from = cluster.master_of(slot).unwrap();
+    let to = (from + 1) % 3;
+    let id = |node: usize| cluster[node].command::<String>(&["CLUSTER", "MYID"]).unwrap();
+    let (slot_text, port) = (slot.to_string(), cluster[to].port().to_string());
+    cluster[to].command::<()>(&["CLUSTER", "SETSLOT", &slot_text, "IMPORTING", &id(from)]).unwrap();
+    cluster[from].command::<()>(&["CLUSTER", "SETSLOT", &slot_text, "MIGRATING", &id(to)]).unwrap();
+    let keys: Vec<String> = cluster[from].command(&["CLUSTER", "GETKEYSINSLOT", &slot_text, "10"]).unwrap();
+    let mut migrate = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "KEYS"];
+    migrate.extend(keys.iter().map(String::as_str));
+    cluster[from].command::<()>(&migrate).unwrap();
+    (slot_text, from, to)
+}
+
 /// The keys of a lock may move one by one. Meanwhile its requests go to the new node, or are refused for now.
 #[tokio::test]
 async fn a_lock_is_found_while_its_slot_moves() {
     let cluster = RedisCluster::start().unwrap();
     for backend in both(&cluster).await {
         let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
-        let slot = cluster.slot(&key_of(&*backend, "a")).unwrap();
-        let from = cluster.master_of(slot).unwrap();
-        let to = (from + 1) % 3;
+        let (slot_text, from, to) = move_keys(&cluster, &key_of(&*backend, "a"));
         let id = |node: usize| cluster[node].command::<String>(&["CLUSTER", "MYID"]).unwrap();
-        let (slot_text, port) = (slot.to_string(), cluster[to].port().to_string());
-        cluster[to].command::<()>(&["CLUSTER", "SETSLOT", &slot_text, "IMPORTING", &id(from)]).unwrap();
-        cluster[from].command::<()>(&["CLUSTER", "SETSLOT", &slot_text, "MIGRATING", &id(to)]).unwrap();
-        let keys: Vec<String> = cluster[from].command(&["CLUSTER", "GETKEYSINSLOT", &slot_text, "10"]).unwrap();
-        let mut migrate = vec!["MIGRATE", "127.0.0.1", &port, "", "0", "5000", "KEYS"];
-        migrate.extend(keys.iter().map(String::as_str));
-        cluster[from].command::<()>(&migrate).unwrap();
 
         assert!(backend.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap().is_none());
         backend.renew(&[Renew::new(&grant, millis(90_000))]).await.remove(0).unwrap();

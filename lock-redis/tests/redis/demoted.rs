@@ -4,16 +4,17 @@
 use std::sync::Arc;
 
 use lock_core::backend::{Backend, Renew};
-use lock_core::{ErrorKind, LockGuard, Release};
+use lock_core::{ErrorKind, LockGuard, Mode, Release};
 use lock_redis::{
     Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock,
 };
 use lock_testkit::fault::Proxy;
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
 use tokio::task::JoinHandle;
 
 use crate::fixture::{connections, millis, open, renewed};
+use crate::holds::{self, permit};
 
 /// A master and its replica, and an address that leads to the master.
 struct Pair {
@@ -135,6 +136,32 @@ async fn a_replica_that_lags_does_not_report_a_lock_as_lost() {
         };
         assert_eq!(soon(released).await, Release::Released);
     }
+}
+
+#[tokio::test]
+async fn a_replica_reports_no_hold_as_lost_and_the_new_master_continues_the_group() {
+    let pair = Pair::new().await;
+    let fair = holds::fair(&pair.url()).await;
+    let copied = [acquire(&fair, &permit(3)).await, acquire(&fair, &permit(3)).await];
+    eventually("the replica has both holds", async || holds::end_of(&pair.replica, &copied[1].claim).is_some()).await;
+    pair.replica.command::<()>(&["REPLICAOF", "127.0.0.1", "1"]).unwrap();
+    let missing = acquire(&fair, &permit(3)).await;
+    let other = acquire(&fair, &fixed_claim("b", millis(60_000)).with_mode(Mode::Shared)).await;
+    pair.address.set_server(pair.replica.addr());
+    pair.address.cut_connections();
+    let is_replica = |error: lock_core::Error| error.to_string().contains("it is a replica");
+    for grant in [&copied[0], &missing, &other] {
+        eventually("the renewal is refused", async || holds::renew(&fair, grant, 60_000).await.is_err_and(is_replica))
+            .await;
+        eventually("the release is refused", async || fair.release(grant).await.is_err_and(is_replica)).await;
+    }
+
+    pair.replica.command::<()>(&["REPLICAOF", "NO", "ONE"]).unwrap();
+    eventually("the hold is renewed", async || holds::renew(&fair, &copied[0], 60_000).await.is_ok()).await;
+    assert_eq!(holds::renew(&fair, &missing, 60_000).await.unwrap_err().kind(), ErrorKind::Lost);
+    assert!(fair.try_acquire(&permit(2)).await.unwrap().is_none());
+    assert_eq!(fair.release(&copied[1]).await.unwrap(), Release::Released);
+    assert_eq!(acquire(&fair, &permit(2)).await.fencing_token, copied[0].fencing_token);
 }
 
 #[tokio::test]

@@ -13,7 +13,8 @@ use crate::fixture::{millis, open};
 use crate::rights::server_for;
 
 /// It publishes a grant with its token before it writes the lock.
-const RELEASE_OF_0_1_0: &str = concat!(include_str!("fair_0_1_0/queue.lua"), include_str!("fair_0_1_0/release.lua"));
+pub(crate) const RELEASE_OF_0_1_0: &str =
+    concat!(include_str!("fair_0_1_0/queue.lua"), include_str!("fair_0_1_0/release.lua"));
 
 /// A client whose waiters ask again only after a message.
 async fn fair(url: &str) -> Fair {

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use lock_core::backend::{Backend, Claim, Grant, Renew, Stop};
-use lock_core::{FencingToken, Result};
+use lock_core::{FencingToken, Mode, Result};
 use lock_redis::{Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions, lab};
 use lock_testkit::RedisServer;
 use lock_testkit::support::{TEST_LIMIT, eventually, renewed_claim, soon};
@@ -38,9 +38,9 @@ struct Plot<'a> {
 }
 
 impl Plot<'_> {
-    async fn play(&self) {
+    async fn play(&self, mode: Mode) {
         let backend = &self.backend;
-        let claim = renewed_claim("a", millis(60_000));
+        let claim = renewed_claim("a", millis(60_000)).with_mode(mode);
         let held = self.retried(async || backend.try_acquire(&claim).await).await.unwrap();
         self.assert_granted(&held);
         if backend.guarantees().reentrant {
@@ -48,7 +48,12 @@ impl Plot<'_> {
             let inner = self.retried(async || backend.try_acquire(&inner).await).await.unwrap();
             self.retried(async || backend.release(&inner).await).await;
         }
-        let (next, stop) = (renewed_claim("a", millis(60_000)), Stop::new());
+        if !mode.is_exclusive() {
+            let beside = renewed_claim("a", millis(60_000)).with_mode(Mode::Shared);
+            let beside = self.retried(async || backend.try_acquire(&beside).await).await.unwrap();
+            self.retried(async || backend.release(&beside).await).await;
+        }
+        let (next, stop) = (renewed_claim("a", millis(60_000)).with_mode(mode), Stop::new());
         let (granted, ()) = tokio::join!(self.retried(async || backend.acquire(&next, &stop).await), async {
             eventually("the next claim waits", async || stop.is_waiting()).await;
             self.retried(async || backend.renew(&[Renew::new(&held, millis(60_000))]).await.remove(0)).await;
@@ -81,6 +86,10 @@ impl Plot<'_> {
 }
 
 async fn refuse_each_command(server: &RedisServer, backend: Arc<dyn Backend>) {
+    refuse_each_command_in(server, backend, Mode::Exclusive).await;
+}
+
+async fn refuse_each_command_in(server: &RedisServer, backend: Arc<dyn Backend>, mode: Mode) {
     let fence = format!("hasp-fence:{{{}}}", key_of(&*backend, "a"));
     for number in 1_u64.. {
         server.command::<()>(&["FLUSHALL"]).unwrap();
@@ -89,7 +98,7 @@ async fn refuse_each_command(server: &RedisServer, backend: Arc<dyn Backend>) {
         }
         let about = format!("{}, command {number}", backend.name());
         Plot { server, backend: Arc::clone(&backend), about, last_token: Cell::new(FencingToken::new(AHEAD)) }
-            .play()
+            .play(mode)
             .await;
         if server.command::<i64>(&["GET", "countdown"]).unwrap() > 0 {
             return;
@@ -122,4 +131,13 @@ async fn a_fair_lock_survives_each_refusal() {
     let options = FairOptions::new().with_prefix("fair:").with_heartbeat(millis(200));
     let fair = Fair::from_connection(open(&server.url(), TEST_LIMIT).await, options).await.unwrap();
     refuse_each_command(&server, Arc::new(lab::fair_with_scripts(fair, lab::FAIR_SCRIPTS.map(refusing)))).await;
+}
+
+#[tokio::test]
+async fn a_semaphore_survives_each_refusal() {
+    let server = RedisServer::start().unwrap();
+    let options = FairOptions::new().with_prefix("fair:").with_heartbeat(millis(200));
+    let fair = Fair::from_connection(open(&server.url(), TEST_LIMIT).await, options).await.unwrap();
+    let fair = lab::fair_with_hold_scripts(fair, lab::HOLD_SCRIPTS.map(refusing));
+    refuse_each_command_in(&server, Arc::new(fair), Mode::permit(1).unwrap()).await;
 }
