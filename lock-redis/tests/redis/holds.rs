@@ -204,8 +204,8 @@ async fn a_writer_learns_that_the_group_now_ends_with_a_dead_reader() {
 #[tokio::test]
 async fn a_permit_for_a_stopped_waiter_is_kept_for_half_a_heartbeat() {
     let fixture = Fixture::new();
-    let releasing = Fair::connect_with(&fixture.server.url(), FairOptions::new().with_heartbeat(millis(400)));
-    let releasing = Arc::new(releasing.await.unwrap());
+    let options = FairOptions::new().with_heartbeat(millis(400));
+    let releasing = Arc::new(Fair::connect_with(&fixture.server.url(), options).await.unwrap());
     let held = [acquire(&*releasing, &permit(2)).await, acquire(&*releasing, &permit(2)).await];
     let stopped = Waiter::start(fair(&fixture.proxy_url()).await, permit(2)).await;
     let next = Waiter::start(Arc::clone(&releasing), permit(2)).await;

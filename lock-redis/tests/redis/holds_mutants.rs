@@ -80,7 +80,7 @@ async fn a_release_ends_no_other_hold() {
 
 #[tokio::test]
 async fn a_hold_does_not_return_with_the_next_group() {
-    assert_detects("redis.call('PEXPIRE', HOLDS, 0)", "", async |_, fair| {
+    assert_detects("redis.call('DEL', HOLDS) -- A forced", "-- A forced", async |_, fair| {
         let forced = acquire(&*fair, &reader()).await;
         fair.force_release(&forced.claim.key).await.unwrap();
         acquire(&*fair, &reader()).await;

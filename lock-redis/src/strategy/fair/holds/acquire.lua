@@ -19,10 +19,13 @@ end
 
 -- Makes the claim the first hold of a group.
 local function start(token)
-  -- This deletes the holds that a forced release has left. It also fails in time if the set could get no ttl.
-  redis.call('PEXPIRE', HOLDS, 0)
+  redis.call('DEL', HOLDS) -- A forced release leaves the set behind.
   prolong(ARGV[1], now + ARGV[7])
-  redis.call('PEXPIRE', HOLDS, ARGV[7])
+  local is_kept, refusal = pcall(function() redis.call('PEXPIRE', HOLDS, ARGV[7]) end)
+  if not is_kept then
+    redis.call('DEL', HOLDS)
+    error(refusal, 0)
+  end
   -- The lock is written last, so that an error at any step leaves no lock behind.
   redis.call('SET', KEYS[1], GROUP, 'PXAT', text(now + ARGV[7]))
   if has_waiters then
