@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
-use lock_core::backend::{Claim, Grant, Undone, async_trait};
-use lock_core::{Mode, Result};
+use lock_core::backend::{Claim, Grant, async_trait};
+use lock_core::{Mode, Release, Result};
 use lock_lab::mutation;
 use lock_lab::named;
 use lock_lab::sweep::{self, Subject};
@@ -114,7 +114,7 @@ async fn the_plots_detect_a_writer_beside_a_group_a_permit_too_many_and_a_missin
         detects(GroupFlaw::WriterReads, "permits", overlap),
         detects(GroupFlaw::OneMore, "permits", overlap),
         detects(GroupFlaw::ForgetsB, "shared", "relies on the lock as one of 2"),
-        detects(GroupFlaw::UndoEndsAll, "shared,b/EVALSHA/1/cancel", overlap),
+        detects(GroupFlaw::LateReleaseEndsAll, "permit-expiry", overlap),
     );
 }
 
@@ -126,8 +126,8 @@ enum GroupFlaw {
     OneMore,
     /// The store forgets the hold of client `b`, and keeps the others.
     ForgetsB,
-    /// The undo of a claim ends its whole group.
-    UndoEndsAll,
+    /// The release of a hold that has ended ends the others.
+    LateReleaseEndsAll,
 }
 
 #[async_trait]
@@ -147,11 +147,11 @@ impl Flaw for GroupFlaw {
         Ok(grant)
     }
 
-    async fn abandon(&self, inner: &SharedBackend, claim: &Claim) -> Result<Undone> {
-        if *self == Self::UndoEndsAll {
-            inner.force_release(&claim.key).await?;
+    async fn release(&self, inner: &SharedBackend, grant: &Grant) -> Result<Release> {
+        match inner.release(grant).await? {
+            Release::NotHeld if *self == Self::LateReleaseEndsAll => inner.force_release(&grant.claim.key).await,
+            answer => Ok(answer),
         }
-        inner.abandon(&self.claim(claim)).await
     }
 }
 
