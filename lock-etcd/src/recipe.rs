@@ -163,7 +163,7 @@ impl<'a> QueueEntry<'a> {
         self.check_position(found.create_revision()).await
     }
 
-    /// Steps 2 and 3, until the claim holds the lock. Also keeps the lease alive, because the keeper renews only grants.
+    /// Steps 2 and 3, until the claim is admitted. Also keeps the lease alive, because the keeper renews only grants.
     pub(crate) async fn wait(&self, mut position: Position, stop: &Stop) -> Result<WaitOutcome, Failure> {
         let mut watch = PredecessorWatch::new(self.leases, &self.lease);
         while let Position::Behind { revision, predecessor } = position {

@@ -4,7 +4,7 @@
 //! new key for each claim, each past holder would slow down an acquire. So a client has one common key per queue and
 //! uses it for one claim after another. Only a claim that finds the common key in use gets a separate key.
 //!
-//! For readers and permits, several claims at a time are the rule. So they have numbered keys, which are used again too.
+//! A client often has several readers or permits at a time. So they have numbered keys, which are used again too.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};

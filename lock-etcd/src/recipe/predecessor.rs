@@ -110,7 +110,7 @@ impl<'a> PredecessorWatch<'a> {
                     let Awaited::Room { before, deletions: needed, .. } = predecessor.awaited else {
                         return Ok(NextStep::CheckAndWatch);
                     };
-                    // After a compaction, an event may lack the previous state. A check that comes too early does no harm.
+                    // After a compaction, an event may lack the previous state. An early check does no harm.
                     let is_older = |event: &&Event| event.prev_kv().is_none_or(|kv| kv.create_revision() < before);
                     deleted += deletions(&message).filter(is_older).count();
                     if deleted >= needed {

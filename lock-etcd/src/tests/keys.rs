@@ -73,7 +73,8 @@ proptest! {
         name in prop::collection::vec(select(&b"\0/09:a}~~~\x7f\xff"[..]), 0..8),
     ) {
         let Ranges { holds, writers: [below, above] } = Ranges::of("a/");
-        let ranges_of = |key: Vec<u8>| [&holds, &below, &above].map(|Range { start, end }| (start..end).contains(&&key));
+        let ranges = [&holds, &below, &above];
+        let ranges_of = |key: Vec<u8>| ranges.map(|Range { start, end }| (start..end).contains(&&key));
         let [is_hold, is_below, is_above] = ranges_of([b"a/", &*name].concat());
         prop_assert_eq!(is_hold, !mode(&name).is_exclusive());
         prop_assert_eq!(u8::from(is_hold) + u8::from(is_below) + u8::from(is_above), 1);
