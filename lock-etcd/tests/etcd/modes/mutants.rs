@@ -109,6 +109,7 @@ async fn our_waiter_is_woken_in_each_case() {
             let (proxy, etcd) = behind_proxy(&cluster).await;
             let event = proxy.when_pushed(Request::any().with_part(QUEUE)).hold();
             let mut started = Moment::now();
+            #[allow(clippy::async_yields_async, reason = "the rest of the wait follows the release")]
             let start = async {
                 started = Moment::now();
                 let waiter = Waiter::start(etcd, claim(case.waiter)).await;
