@@ -54,7 +54,7 @@ enum Running {
     Cluster(RedisCluster),
     Etcd(EtcdCluster),
     ZooKeeper(ZooKeeperEnsemble),
-    Postgres { server: PostgresServer, _pooler: Option<PgBouncer> },
+    Postgres { server: PostgresServer, _pooler: Option<Box<PgBouncer>> },
     Other { _servers: Box<dyn Any + Send + Sync> },
 }
 
@@ -104,7 +104,7 @@ impl Servers {
                 let start_pooler = || PgBouncer::builder(&server).config("server_login_retry", "1").start();
                 let pooler = (way == Way::Pooler).then(start_pooler).transpose()?;
                 let deployment = pooler.as_ref().map_or_else(|| Deployment::postgres(&server), Deployment::pooler);
-                (deployment, Running::Postgres { server, _pooler: pooler })
+                (deployment, Running::Postgres { server, _pooler: pooler.map(Box::new) })
             }
         };
         let servers = Self { kind, deployment, way, running };
