@@ -146,6 +146,10 @@ impl QueueEntry {
         uncertain::keep_first(&mut self, &mut queue, stem).await.map_err(Failure::uncertain)?;
         let obstacle = queue.obstacle(&self.path).map_err(Failure::uncertain)?;
         self.used.note_found(LastNode::listed(sequence, last, queue.len() == 1));
+        if queue.len() > 1 && queue.has_group() {
+            // Our next node may join the group before this one is gone, and then needs the list as well.
+            self.session.known_paths().put(self.parent(), LastNode::listed(sequence, last, false));
+        }
         Ok((self, PositionCheck { sent_at: call.sent_at, obstacle }))
     }
 

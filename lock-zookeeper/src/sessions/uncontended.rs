@@ -32,7 +32,7 @@ use super::session::Call;
 /// How many paths are remembered.
 const REMEMBERED: usize = 1_024;
 
-/// The paths on which this session had a node that is gone since.
+/// The paths on which this session had a node that is gone since, or that stands in a queue with a group.
 #[derive(Debug)]
 pub(crate) struct KnownPaths {
     known: Mutex<HashMap<String, LastNode>>,
@@ -73,7 +73,7 @@ impl KnownPaths {
         self.watches.is_half_free() && self.known().len() < REMEMBERED / 2
     }
 
-    /// Notes that our last node at `path` is gone.
+    /// Notes what our last node at `path` has shown. If `last` has a watch, that node must be gone.
     pub(crate) fn put(&self, path: &str, last: LastNode) {
         let mut known = self.known();
         if known.len() >= REMEMBERED {

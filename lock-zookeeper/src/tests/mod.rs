@@ -1,3 +1,4 @@
+mod groups;
 mod nodes;
 mod paths;
 mod servers;

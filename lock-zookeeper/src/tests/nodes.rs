@@ -73,7 +73,8 @@ proptest! {
             prop_assert!(matches!(position, Err(Failure::NodeGone)));
         }
         let of_claim: Vec<_> = model.clone().into_iter().filter(|(_, claim)| *claim == 0).map(name).collect();
-        let (stem, order) = (naming.stem(ClaimId::from_bits(0), Mode::Exclusive), Vec::from_iter(model.into_iter().map(name)));
+        let stem = naming.stem(ClaimId::from_bits(0), Mode::Exclusive);
+        let order = Vec::from_iter(model.into_iter().map(name));
         prop_assert_eq!(queue.of(&stem).collect::<Vec<_>>(), of_claim);
         prop_assert_eq!(queue.first(), order.first().map(|first| &**first));
         prop_assert_eq!((queue.len(), queue.holders().len()), (order.len(), order.len().min(1)));

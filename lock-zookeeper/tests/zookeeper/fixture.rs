@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::{Backend, Claim};
-use lock_core::{Lease, LockKey, Locks, Options, Owner, Release};
+use lock_core::{Lease, LockKey, Locks, Mode, Options, Owner, Release};
 use lock_testkit::ZooKeeperEnsemble;
 use lock_testkit::fault::{Direction, Proxy};
 use lock_testkit::support::acquire;
@@ -24,6 +24,13 @@ impl Fixture {
     pub(crate) fn new() -> Self {
         let ensemble = ZooKeeperEnsemble::start(1).expect("ZooKeeper starts");
         let proxy = Proxy::start_opaque(ensemble.addr(0)).expect("a proxy starts");
+        Self { ensemble, proxy }
+    }
+
+    /// A server whose proxy understands the requests.
+    pub(crate) fn with_requests() -> Self {
+        let ensemble = ZooKeeperEnsemble::start(1).expect("ZooKeeper starts");
+        let proxy = Proxy::start_zookeeper(ensemble.addr(0)).expect("a proxy starts");
         Self { ensemble, proxy }
     }
 
@@ -67,6 +74,14 @@ pub(crate) fn claim(name: &str) -> Claim {
     Claim::new(LockKey::new(name).expect("a key"), Owner::random(), Lease::default())
 }
 
+pub(crate) fn claim_in(name: &str, mode: Mode) -> Claim {
+    claim(name).with_mode(mode)
+}
+
+pub(crate) fn permit(of: usize) -> Mode {
+    Mode::permit(of).expect("a valid size")
+}
+
 /// Takes and releases the lock. Then its path exists, and the next acquisition begins with a create.
 pub(crate) async fn make_path(backend: &Arc<dyn Backend>, name: &str) {
     let grant = acquire(backend, &claim(name)).await;
@@ -87,6 +102,13 @@ pub(crate) async fn nodes(client: &Client, path: &str) -> Vec<String> {
         Err(zookeeper_client::Error::NoNode) => Vec::new(),
         children => children.expect("the server runs"),
     }
+}
+
+/// The paths of a lock's nodes, in the order of its queue.
+pub(crate) async fn queue(client: &Client, name: &str) -> Vec<String> {
+    let mut nodes = nodes(client, &format!("/hasp/{name}")).await;
+    nodes.sort_by_key(|node| node[node.len() - 10..].to_owned());
+    nodes.iter().map(|node| format!("/hasp/{name}/{node}")).collect()
 }
 
 pub(crate) const fn millis(millis: u64) -> Duration {

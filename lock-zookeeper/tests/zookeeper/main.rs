@@ -6,6 +6,8 @@ mod errors;
 mod failing;
 mod failures;
 mod fixture;
+mod group_faults;
+mod groups;
 mod hostile;
 mod idle;
 mod input;
