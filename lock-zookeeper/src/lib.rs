@@ -16,7 +16,9 @@
 //! - A lock never has two holders before their deadlines, as long as a majority of the servers keeps its data, and no
 //!   other program deletes its node or ends its session. The servers agree on every grant, and a deadline is never
 //!   later than the time for which the session is proven to live.
-//! - Waiters are served in the order in which they came, and a release wakes only the next waiter.
+//! - Waiters are served in the order in which they came, and a release wakes at most one writer.
+//! - It has [shared locks](lock_core::Lock::shared) and [semaphores](lock_core::Locks::semaphore), with the same
+//!   guarantees: no writer beside a reader, and no permit too many.
 //! - Fencing tokens come from the servers' consensus (the node's czxid) and never go back.
 //! - Curator or kazoo can share the same locks, as [`Naming`] describes.
 //!

@@ -21,8 +21,9 @@ const NAME: &str = "zookeeper";
 /// Keeps each lock as a queue of ephemeral sequential nodes below the lock's path. The first node holds the lock. This
 /// is the recipe "Locks" of `ZooKeeper`'s documentation, with a GUID in the node's name.
 ///
-/// Each waiter watches only the node before its own. A renewal is an empty write followed by reads. The session keeps
-/// the nodes; when it has ended, its locks are lost, and later claims get a new session. The locks are not re-entrant.
+/// A waiting writer watches only the node before its own. A renewal is an empty write followed by reads. The session
+/// keeps the nodes; when it has ended, its locks are lost, and later claims get a new session. The locks are not
+/// re-entrant.
 ///
 /// Readers and permits stand in the same queue, and are served in its order. A reader watches the nearest writer before
 /// it. A permit that waits for room watches the whole queue.
