@@ -153,8 +153,8 @@ impl Found {
     }
 }
 
-/// The claim in a value that this crate has written, whether it is a reader or a permit to which the lock is handed over,
-/// and its label.
+/// The claim in a value that this crate has written, whether it is a reader or a permit to which the lock is handed
+/// over, and its label.
 fn parse_value(value: &str) -> Option<(&str, bool, Option<&str>)> {
     let (claim, label) = value.split_once(':').map_or((value, None), |(claim, label)| (claim, Some(label)));
     let with_size = claim.split_once('~').filter(|(_, size)| size.parse::<u16>().is_ok());

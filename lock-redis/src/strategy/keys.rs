@@ -15,7 +15,7 @@ pub(crate) const RELEASED: &str = "hasp-released";
 pub(crate) const QUEUE: &str = "hasp-queue";
 pub(crate) const ALIVE: &str = "hasp-alive";
 
-/// The set of a lock's readers and permits. It is inside the namespace of the queue, which is reserved in every release.
+/// The set of a lock's readers and permits. It is in the namespace of the queue, which every release reserves.
 pub(crate) const HOLDS: &str = "hasp-queue:holds";
 
 /// The value of a lock that readers or permits hold.

@@ -1,5 +1,5 @@
-//! The scripts for writers, readers and permits in a random order. Any request of a claim may follow any other, as if it
-//! were late or repeated. The rule of the contract judges each grant.
+//! The scripts for writers, readers and permits in a random order. Any request of a claim may follow any other, as if
+//! it were late or repeated. The rule of the contract judges each grant.
 
 use std::collections::BTreeMap;
 

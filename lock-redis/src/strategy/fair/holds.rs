@@ -104,7 +104,8 @@ impl Queue {
     }
 }
 
-/// Reads a lock again that has just had the value of a group, and counts its holds. Only this needs a right to their set.
+/// Reads a lock again that has just had the value of a group, and counts its holds. This is a second request, so that
+/// the inspection of an exclusive lock needs no right to their set.
 pub(crate) async fn inspect(connection: &Connection, entries: &Entries, key: &LockKey) -> Result<Inspection> {
     let lock = entries.key(key, "inspect")?;
     let [fence, alive, holds] = [keys::FENCE, keys::ALIVE, keys::HOLDS].map(|name| keys::sibling(name, &lock));

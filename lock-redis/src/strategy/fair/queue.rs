@@ -57,8 +57,8 @@ pub(super) enum Answer {
     Waiting(Place),
 }
 
-/// What a script has left to do: nothing, to look at more waiters, to send a message that the server refuses, or to admit
-/// the waiters behind a writer that has given up.
+/// What a script has left to do: nothing, to look at more waiters, to send a message that the server refuses, or to
+/// admit the waiters behind a writer that has given up.
 const DONE: i64 = 0;
 pub(super) const MORE: i64 = 1;
 pub(super) const REFUSED: i64 = 2;

@@ -2,7 +2,7 @@
 -- In one step: starts a group or enters it, or finds that the claim is in it, or joins the queue. Every request also
 -- admits the waiters that fit. The arguments and the result are those of `fair/acquire.lua`.
 
--- After how many ms a claim behind a writer asks again. A writer that is killed, or of an earlier release, wakes nobody.
+-- After how many ms a claim behind a writer asks again. A writer wakes nobody if it is killed, or of release 0.1.0.
 local BEHIND_WRITER = 1000
 
 local time = clock()
@@ -38,7 +38,8 @@ end
 -- Gives the claim its whole ttl in the group, if it has a hold, or if it fits and nobody waits.
 local function enter()
   if is_live(now) then
-    -- The claim was admitted, or the reply to its last request was lost. After this write a full server accepts the others.
+    -- The claim was admitted, or the reply to its last request was lost.
+    -- After this write a full server accepts the others.
     remove(ARGV[2])
   elseif has_waiters or not fits(ARGV[1], now) then
     return nil

@@ -1,11 +1,11 @@
 
 -- The group of a lock: the readers and permits that hold it together. The scripts for holds begin with `queue.lua` and
 -- this text. The value of their claim is `<claim>~<size>[:label]`, where the size 0 means a reader.
--- The last of the KEYS is the set of the holds: the value of each claim, with its last millisecond by the server's clock.
+-- The last of the KEYS is the set of the holds: the value of each claim, with its last ms by the server's clock.
 
 local HOLDS = KEYS[#KEYS]
 
--- The value of a lock that a group holds. The set counts only while the lock has it, so deleting the lock ends all holds.
+-- The value of a lock that a group holds. The set counts only while the lock has it, so the holds end with it.
 local GROUP = '~shared'
 
 local function is_live(now)

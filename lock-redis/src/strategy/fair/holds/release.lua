@@ -47,7 +47,8 @@ if #KEYS > 2 and redis.call('EXISTS', KEYS[3]) == 1 then
   if remaining then settle(now) end
 end
 if released == 1 and not held and ARGV[4] ~= '' then
-  -- The users of `Fair` need no right to this channel. Since Redis 7.0 a script can test it without an entry in the ACL log.
+  -- The users of `Fair` need no right to this channel. Since Redis 7.0 a script can test it without an entry in the
+  -- ACL log.
   local is_known, is_allowed = pcall(redis.acl_check_cmd, ARGV[4], ARGV[7], '0')
   if is_allowed or not is_known then publish(ARGV[7], '0') end
 end
