@@ -169,7 +169,7 @@ impl Script {
         let commands: Vec<_> = line.split("call('").skip(1).filter_map(|rest| rest.split('\'').next()).collect();
         let key = line.split_once("KEYS[").and_then(|(_, rest)| rest.split(']').next()?.parse::<usize>().ok());
         // The scripts for shared locks and permits have this name for their last key.
-        let key = key.or(line.contains("HOLDS").then_some(call.keys.len()));
+        let key = key.or_else(|| line.contains("HOLDS").then_some(call.keys.len()));
         let commands = (!commands.is_empty()).then(|| commands.join(", "))?;
         match key.and_then(|at| call.keys.get(at.checked_sub(1)?)) {
             Some(key) => Some(format!("{commands} on the key `{key}`")),
