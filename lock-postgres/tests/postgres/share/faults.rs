@@ -94,7 +94,7 @@ async fn a_locked_row_does_not_fail_the_renewals_of_others() {
     assert_eq!(lease.try_acquire(&reader("group")).await.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
-/// The other transaction stands for the requests of a busy group. A renewal waits only briefly, so it may need repeating.
+/// The other transaction stands for the requests of a busy group. A renewal waits only briefly, so it is repeated.
 #[tokio::test]
 async fn a_renewal_waits_for_the_row_of_its_group_and_revives_no_hold_that_ends_meanwhile() {
     let fixture = Fixture::start().await;
