@@ -53,7 +53,7 @@ pub(super) fn permit_holder(stage: Stage, servers: &Servers) -> Result<(), Failu
 }
 
 pub(super) fn stopped_reader(stage: Stage, servers: &Servers) -> Result<(), Failure> {
-    Play::safely(stage, servers, |play| {
+    Play::safely(stage, servers.client(), |play| {
         let (fence, stale) = (Fence::new(), play.hold("stopped", stage.reader(), TTL)?);
         play.process("stopped").stop()?;
         play.start("writer", Mode::Exclusive, LONG, None)?;
@@ -87,5 +87,5 @@ pub(super) fn waiting_writer(stage: Stage, servers: &Servers) -> Result<(), Fail
 
 /// For steps that need a short lease to be renewed in time.
 fn timed<T>(stage: Stage, servers: &Servers, steps: impl Fn(&mut Play) -> Result<T, Failure>) -> Result<T, Failure> {
-    judged(servers, TOO_SLOW, || Play::safely(stage, servers, &steps))
+    judged(servers, TOO_SLOW, || Play::safely(stage, servers.client(), &steps))
 }

@@ -15,7 +15,7 @@ use lock_testkit::history::{Event, Op, Phase};
 
 use super::holder::{Order, Setup};
 use super::{ROLE, Stage, assert_safe};
-use crate::store::{Client, LONG_LEASE, Servers, fresh_key, patient};
+use crate::store::{Client, LONG_LEASE, fresh_key, patient};
 use crate::worker::Fleet;
 
 /// For a holder that must not lose its lease, however busy the machine is.
@@ -34,17 +34,16 @@ impl Play {
     /// Plays the steps, and panics if their history is not safe, even if a step has failed.
     pub(super) fn safely<T>(
         stage: Stage,
-        servers: &Servers,
+        client: Client,
         steps: impl FnOnce(&mut Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let mut play = Self::new(stage, servers)?;
+        let mut play = Self::new(stage, client)?;
         let result = steps(&mut play);
         assert_safe(&play.end());
         result
     }
 
-    pub(super) fn new(stage: Stage, servers: &Servers) -> Result<Self, Failure> {
-        let client = servers.client();
+    pub(super) fn new(stage: Stage, client: Client) -> Result<Self, Failure> {
         let observer = Locks::connect_with(client.backend(), patient())?;
         Ok(Self { stage, key: fresh_key(), client, observer, fleet: Fleet::new(ROLE)?, holders: HashMap::new() })
     }

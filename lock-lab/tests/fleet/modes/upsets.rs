@@ -10,21 +10,31 @@ use lock_testkit::support::block_until;
 
 use super::holder::Order;
 use super::play::{LONG, Play};
-use super::{Stage, permit};
-use crate::store::Servers;
+use super::{Stage, ZOOKEEPER, permit};
+use crate::store::{Client, Servers};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
 pub(super) fn restart(stage: Stage) -> Result<(), Failure> {
     let servers = stage.start(None)?;
-    survive(stage, &servers, [None; 4], |key| servers.restart(key))
+    if stage != ZOOKEEPER {
+        return survive(stage, servers.client(), [None; 4], |key| servers.restart(key));
+    }
+    // A server that is still starting may accept a client and never answer it. With the long sessions of these tests,
+    // that client would wait for most of a minute.
+    let proxies = servers.deployment.proxies()?;
+    survive(stage, Client { urls: servers.deployment.urls_through(&proxies), ..servers.client() }, [None; 4], |key| {
+        proxies[0].refuse_connections();
+        servers.restart(key)?;
+        Ok(proxies[0].accept_connections()?)
+    })
 }
 
 /// No assumption is about the wall clock of a client.
 pub(super) fn client_clocks(stage: Stage, servers: &Servers) -> Result<(), Failure> {
     let clocks = Clocks::start()?;
     let (fast, slow) = (clocks.slot()?, clocks.slot()?);
-    survive(stage, servers, [&fast, &slow, &slow, &fast].map(Some), |_| {
+    survive(stage, servers.client(), [&fast, &slow, &slow, &fast].map(Some), |_| {
         fast.step_wall_forward(DAY)?;
         Ok(slow.step_wall_back(DAY)?)
     })
@@ -34,8 +44,8 @@ pub(super) fn client_clocks(stage: Stage, servers: &Servers) -> Result<(), Failu
 pub(super) fn unused_wall_clock(stage: Stage) -> Result<(), Failure> {
     let slot = Clocks::start()?.slot()?;
     let servers = stage.start(Some(&slot))?;
-    survive(stage, &servers, [None; 4], |_| Ok(slot.step_wall_forward(DAY)?))?;
-    survive(stage, &servers, [None; 4], |_| Ok(slot.step_wall_back(2 * DAY)?))
+    survive(stage, servers.client(), [None; 4], |_| Ok(slot.step_wall_forward(DAY)?))?;
+    survive(stage, servers.client(), [None; 4], |_| Ok(slot.step_wall_back(2 * DAY)?))
 }
 
 /// A step back only prolongs the holds. A step forward breaks A3, and only the tokens protect the resource.
@@ -45,9 +55,9 @@ pub(super) fn wall_clock(stage: Stage) -> Result<(), Failure> {
     // Valkey notices a step only after a while.
     let shown =
         |()| block_until("the server shows the step", || slot.prove(Clock::Wall, || servers.wall_clock()).is_ok());
-    survive(stage, &servers, [None; 4], |_| Ok(slot.step_wall_back(DAY).map(shown)?))?;
+    survive(stage, servers.client(), [None; 4], |_| Ok(slot.step_wall_back(DAY).map(shown)?))?;
 
-    let mut play = Play::new(stage, &servers)?;
+    let mut play = Play::new(stage, servers.client())?;
     let stale = [play.hold("a", stage.reader(), LONG)?, play.hold("b", stage.reader(), LONG)?];
     slot.step_wall_forward(2 * DAY).map(shown)?;
     let fence = Fence::new();
@@ -71,11 +81,11 @@ pub(super) fn wall_clock(stage: Stage) -> Result<(), Failure> {
 /// before gets it, and a writer that has come afterwards. The slots are theirs, in this order.
 fn survive(
     stage: Stage,
-    servers: &Servers,
+    client: Client,
     slots: [Option<&Slot>; 4],
     upset: impl FnOnce(&str) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    Play::safely(stage, servers, |play| {
+    Play::safely(stage, client, |play| {
         for (reader, slot) in ["a", "b"].into_iter().zip(slots) {
             play.start(reader, stage.reader(), LONG, slot)?;
             play.answer(reader, Op::Acquire, Phase::Ok)?;
