@@ -203,6 +203,8 @@ proptest! {
         remaining in any::<i64>(),
     ) {
         let digits = value.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
+        // A size may follow the claim of a reader or a permit.
+        prop_assume!(value.get(32) != Some(&b'~'));
         let is_claim = digits == 32 && matches!(value.get(32), None | Some(b':'));
         let inspection = Found { value: Some(value), remaining: Some(remaining), token: Some(7) }.inspection(None);
         prop_assert_eq!((inspection.held, inspection.fencing_token.is_some()), (true, is_claim));

@@ -80,6 +80,16 @@ async fn a_group_is_stored_as_documented() {
 }
 
 #[tokio::test]
+async fn a_lock_that_is_handed_over_to_a_permit_has_one_hold() {
+    let server = RedisServer::start().unwrap();
+    let claim = permit(2).with_label("host:7");
+    server.command::<()>(&["SET", LOCK, &lab::value_of(&claim), "PX", "600000"]).unwrap();
+    let found = fair(&server.url()).await.inspect(&claim.key).await.unwrap();
+    let id = format!("{:032x}", claim.id.bits());
+    assert_eq!((found.holder, found.holders, found.label.as_deref()), (Some(id), Some(1), Some("host:7")));
+}
+
+#[tokio::test]
 async fn a_free_hold_costs_two_requests_and_few_commands() {
     let fixture = Fixture::new();
     let (fair, token) = (fair(&fixture.proxy_url()).await, fixture.token(TEST_LIMIT).await);
