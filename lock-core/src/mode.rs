@@ -18,7 +18,8 @@ pub enum Mode {
     Exclusive,
     /// With any number of readers and permits, but with no writer.
     Shared,
-    /// Like `Shared`, but only if fewer than `of` others hold the lock. Each claim applies its own size.
+    /// Like `Shared`, but only while it has fewer than `of` [predecessors](Predecessors). Each claim applies its own
+    /// size, so the largest size in use is the bound.
     Permit {
         /// The size of the semaphore, at most [`Mode::MAX_PERMITS`].
         of: NonZeroU16,
@@ -104,7 +105,8 @@ impl fmt::Display for Mode {
     }
 }
 
-/// The claims before a claim: those that hold the lock, and those that have waited longer.
+/// The claims that have come before a claim, and still hold the lock or wait for it. A store may also count the readers
+/// and larger permits that have passed it since.
 ///
 /// # Examples
 ///
