@@ -85,7 +85,7 @@ impl<'h, 'a> Group<'h, 'a> {
         // The new hold is also a predecessor of those with a later rank. The last of each rank has the most.
         for (_, (later, holds)) in self.by_rank.range(place..).filter(|(rank, _)| **rank > place) {
             others += holds.len();
-            refused = refused.or((!admits(others, *later)).then_some(*later));
+            refused = refused.or_else(|| (!admits(others, *later)).then_some(*later));
         }
         let Some(refused) = refused else { return Vec::new() };
         let holds = self.by_rank.values().flat_map(|(_, holds)| holds.values().copied());
