@@ -12,12 +12,14 @@ use lock_testkit::history::{Attempt, History, Hold};
 use lock_testkit::support::{TEST_LIMIT, eventually};
 use tokio::time::{sleep, timeout};
 
-use super::{Stage, assert_safe, permit};
+use super::{POSTGRES, Stage, assert_safe, permit};
 use crate::block_on;
 use crate::store::{Servers, fresh_key, patient};
 
-/// How often each client in a loop may overtake a queued claim. PostgreSQL does not serve its waiters in order.
+/// How often each client in a loop may overtake a queued claim, which can miss a turn on a busy machine.
 const OVERTAKES: usize = 10;
+/// Writers on PostgreSQL take a free lock without looking at the queue, so a waiter has only a chance at each release.
+const OVERTAKES_BY_CHANCE: usize = 100;
 /// The time for a waiter to enter wrongly.
 const CHANCE: Duration = Duration::from_millis(50);
 
@@ -100,11 +102,12 @@ pub(super) fn thousand(stage: Stage, servers: &Servers) -> Result<(), Failure> {
 /// queued, so the count of the grants that overtake it does not depend on how long it needs to queue.
 fn compete(stage: Stage, servers: &Servers, loops: usize, mode: Mode, other: Mode) -> Result<(), Failure> {
     let (first, last) = (loops, loops + 1);
+    let limit = loops * if stage == POSTGRES && mode.is_exclusive() { OVERTAKES_BY_CHANCE } else { OVERTAKES };
     let (is_queued, is_served, overtakes) = (Cell::new(false), Cell::new(false), Cell::new(0));
     Crowd::play(servers, loops + 2, async |crowd| {
         let held = crowd.acquire(first, mode).await?;
         let repeat = async |client| {
-            while !is_served.get() && overtakes.get() <= OVERTAKES * loops {
+            while !is_served.get() && overtakes.get() <= limit {
                 let (is_later, held) = (is_queued.get(), crowd.acquire(client, mode).await?);
                 overtakes.set(overtakes.get() + usize::from(is_later && !is_served.get()));
                 held.work().await?;
@@ -127,7 +130,7 @@ fn compete(stage: Stage, servers: &Servers, loops: usize, mode: Mode, other: Mod
         try_join(try_join_all((0..loops).map(repeat)), try_join(wait, open)).await.map(drop)
     })?;
     println!("{}: {} {mode} grants overtake a queued {other} claim", stage.name(), overtakes.get());
-    assert!(overtakes.get() <= OVERTAKES * loops, "the {other} claim starves");
+    assert!(overtakes.get() <= limit, "the {other} claim starves");
     Ok(())
 }
 
