@@ -8,8 +8,7 @@ use std::fmt;
 ///
 /// Keep it secret: whoever knows an owner can enter its locks. So `Debug` prints only the first four hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[repr(Rust, packed(8))] // as `ClaimId`
-pub struct Owner(u128);
+pub struct Owner(Bits);
 
 impl Owner {
     /// Draws an owner from the operating system's random numbers. Processes never share a random state, not even after
@@ -21,27 +20,32 @@ impl Owner {
     #[must_use]
     pub fn random() -> Self {
         let [bits] = random_bits();
-        Self(bits)
+        Self(Bits(bits))
     }
 
     /// Creates an owner from these bits, for an owner that was stored or sent.
     #[must_use]
     pub const fn from_bits(bits: u128) -> Self {
-        Self(bits)
+        Self(Bits(bits))
     }
 
     /// Returns the bits, to store or send them.
     #[must_use]
     pub const fn bits(self) -> u128 {
-        self.0
+        self.0.0
     }
 }
 
 impl fmt::Debug for Owner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Owner({:04x}…)", self.0 >> 112)
+        write!(f, "Owner({:04x}…)", self.bits() >> 112)
     }
 }
+
+/// A `u128` without its alignment, which would cost each lease 16 bytes of padding.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[repr(Rust, packed(8))]
+pub(crate) struct Bits(pub(crate) u128);
 
 /// Draws `N` random numbers of 128 bits with one system call.
 pub(crate) fn random_bits<const N: usize>() -> [u128; N] {

@@ -1,7 +1,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::owner::random_bits;
+use crate::owner::{Bits, random_bits};
 use crate::{Lease, LockKey, Mode, Owner};
 
 /// One attempt to acquire a lock, with everything that a backend needs to know about it. Cheap to clone.
@@ -49,33 +49,32 @@ impl Claim {
 
 /// Identifies a claim: 128 random bits, or a number of a sequence if the locks are in the memory of this process.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[repr(Rust, packed(8))] // The alignment of `u128` would cost each lease 16 bytes of padding.
-pub struct ClaimId(u128);
+pub struct ClaimId(Bits);
 
 impl ClaimId {
     /// Draws an id from the operating system's random numbers.
     #[must_use]
     pub fn random() -> Self {
         let [bits] = random_bits();
-        Self(bits)
+        Self(Bits(bits))
     }
 
     /// Creates an id from these bits. It may be equal to the id of another claim.
     #[doc(hidden)]
     #[must_use]
     pub const fn from_bits(bits: u128) -> Self {
-        Self(bits)
+        Self(Bits(bits))
     }
 
     /// Returns the bits, to write them to a store.
     #[must_use]
     pub const fn bits(self) -> u128 {
-        self.0
+        self.0.0
     }
 }
 
 impl fmt::Debug for ClaimId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ClaimId({:04x}…)", self.0 >> 112)
+        write!(f, "ClaimId({:04x}…)", self.bits() >> 112)
     }
 }
