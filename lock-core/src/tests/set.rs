@@ -147,8 +147,8 @@ fn a_set_that_cannot_work_is_refused() {
         (locks.all(numbered.clone().take(1_001)), "at most 1000 keys"),
         (locks.all(numbered.clone()), "at most 1000 keys"),
         (locks.all([lock("a"), other.lock("b").unwrap()]), "`b`: this lock belongs to another `Locks`"),
-        (locks.all([lock("a"), lock("a").with_lease(Lease::fixed(TTL))]), "different leases or owners"),
-        (locks.all([lock("a"), lock("a").with_owner(&Owner::random())]), "different leases or owners"),
+        (locks.all([lock("a"), lock("a").with_lease(Lease::fixed(TTL))]), "different leases, owners or modes"),
+        (locks.all([lock("a"), lock("a").with_owner(&Owner::random())]), "different leases, owners or modes"),
     ] {
         let error = refused.unwrap_err();
         assert!(error.kind() == ErrorKind::InvalidInput && error.to_string().contains(says), "{error}");
