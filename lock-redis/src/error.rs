@@ -121,6 +121,11 @@ impl Failure {
         matches!(&self.cause, Cause::Redis(error) if server_code(error).is_some())
     }
 
+    /// Whether a node of a cluster has named another one for the request.
+    pub(crate) fn is_redirect(&self) -> bool {
+        matches!(&self.cause, Cause::Redis(error) if error.redirect_node().is_some())
+    }
+
     /// The text of the refusal, if the server refused the request.
     pub(crate) fn refusal(&self) -> Option<&str> {
         match &self.cause {

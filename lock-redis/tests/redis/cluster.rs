@@ -168,6 +168,28 @@ async fn subscriptions_on_a_full_node_end_when_it_has_memory_again() {
     eventually("there is no subscriber", async || subscribers(node, "a") == 0).await;
 }
 
+/// A replica redirects that transaction, although it keeps the subscription. So does a master whose slot is moving.
+#[tokio::test]
+async fn a_subscription_ends_although_its_node_redirects_the_request() {
+    for fails_over in [true, false] {
+        let cluster = RedisCluster::start().unwrap();
+        let backend = token(&cluster).await;
+        let _held = acquire_with_retries(&*backend, &fixed_claim("a", Duration::from_secs(600))).await;
+        let waiter = Waiter::start(Arc::clone(&backend), fixed_claim("a", millis(60_000))).await;
+        let at = master_of(&cluster, &*backend, "a");
+        eventually("the waiter is subscribed", async || subscribers(&cluster[at], "a") == 1).await;
+        waiter.stop();
+        assert!(waiter.ended().await.unwrap().is_none());
+        // The client keeps the subscription for another second.
+        if fails_over {
+            cluster[at + 3].command::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
+        } else {
+            move_keys(&cluster, &key_of(&*backend, "a"));
+        }
+        eventually("there is no subscriber", async || subscribers(&cluster[at], "a") == 0).await;
+    }
+}
+
 /// A subscription is ended in a transaction, so a user without that right does not subscribe.
 #[tokio::test]
 async fn without_the_right_to_transactions_waiters_poll() {

@@ -94,8 +94,13 @@ impl Multiplexed {
         let (mut connection, _in_flight) = link.session.for_request();
         let answer = bounded_by(left, limit, Request::Many(&request).on(&mut connection));
         let outcomes = command.outcomes(self.observe(&link, answer).await?, channels);
-        if outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(|failure| !failure.is_refusal())) {
+        let failures = || outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
+        if failures().any(|failure| !failure.is_refusal()) {
             tracing::debug!(server = &*link.server, "replies are out of order; reconnecting");
+            self.shared().discard(&link);
+        } else if command == PubSubCommand::Unsubscribe && failures().any(Failure::is_redirect) {
+            // A replica, or a master whose slot is moving, redirects the transaction and keeps the subscription.
+            tracing::debug!(server = &*link.server, "only closing the connection ends the subscription");
             self.shared().discard(&link);
         }
         Ok(Some(PubSubReply { liveness: Arc::clone(&link.liveness), outcomes }))
