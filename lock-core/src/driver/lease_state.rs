@@ -20,7 +20,9 @@ pub(crate) struct LeaseState {
     /// When the request that led to `kept_until` was sent.
     answered_at: Moment,
     /// When the lease ends although it could be renewed: by `max_hold`, or by a release that was planned for later.
-    ends_at: Option<(Moment, LossReason)>,
+    ends_at: Option<Moment>,
+    /// Which of the two it is.
+    ends_by: LossReason,
     /// The ttl that the holder wants. The store may give less.
     ttl: Duration,
     /// The longest ttl that was sent to the store. A renewal is never shorter, because a delayed shorter request could
@@ -28,8 +30,8 @@ pub(crate) struct LeaseState {
     pub(crate) longest: Duration,
     renewed: bool,
     renew_at: Moment,
-    /// The number of renewals, which is the id of the last one.
-    renewals: u64,
+    /// The number of renewals, which is the id of the last one. It may wrap around, because no answer is that late.
+    renewals: u32,
     /// Whether the last renewal is in flight.
     renewing: bool,
     rare: Option<Box<Rare>>,
@@ -80,7 +82,7 @@ impl PlannedEnd {
 
 /// Identifies one renewal of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RenewalId(u64);
+pub(crate) struct RenewalId(u32);
 
 /// What most leases never have. So it is allocated only when it is needed: a program may hold 100,000 leases.
 #[derive(Debug, Default)]
@@ -132,7 +134,8 @@ impl LeaseState {
             deadline: lease::deadline(grant.sent_at, given),
             kept_until: lease::deadline(grant.sent_at, grant.ttl),
             answered_at: grant.sent_at,
-            ends_at: max_hold.and_then(|limit| Some((Moment::now().checked_add(limit)?, LossReason::MaxHold))),
+            ends_at: max_hold.and_then(|limit| Moment::now().checked_add(limit)),
+            ends_by: LossReason::MaxHold,
             ttl,
             longest: ttl,
             renewed: grant.claim.lease.is_renewed(),
@@ -149,7 +152,7 @@ impl LeaseState {
     }
 
     pub(crate) fn deadline(&self) -> Moment {
-        self.ends_at.map_or(self.deadline, |(end, _)| end.min(self.deadline))
+        self.ends_at.map_or(self.deadline, |end| end.min(self.deadline))
     }
 
     /// Why the lease is no longer held, as of the last [`expire`](Self::expire).
@@ -165,8 +168,8 @@ impl LeaseState {
     pub(crate) fn expire(&mut self, signalled: bool, now: Moment) {
         if signalled {
             self.end(Phase::Lost(LossReason::NotHeld));
-        } else if let Some((_, reason)) = self.ends_at.filter(|(end, _)| *end <= now) {
-            self.end(Phase::Lost(reason));
+        } else if self.ends_at.is_some_and(|end| end <= now) {
+            self.end(Phase::Lost(self.ends_by));
         } else if self.deadline <= now {
             self.end(Phase::Lost(LossReason::Expired));
         }
@@ -228,7 +231,7 @@ impl LeaseState {
     /// and the keeper releases the lock.
     pub(crate) fn keep(&mut self, until: Option<Moment>) {
         self.renewed = true;
-        self.ends_at = until.map(|end| (end, LossReason::Released));
+        (self.ends_at, self.ends_by) = (until, LossReason::Released);
     }
 
     /// Brings the next renewal forward by a random time. So leases that were granted or answered together, for example
@@ -315,7 +318,7 @@ impl LeaseState {
         if self.phase != Phase::Held || self.renewing || !due {
             return None;
         }
-        self.renewals += 1;
+        self.renewals = self.renewals.wrapping_add(1);
         self.renewing = true;
         let id = RenewalId(self.renewals);
         if let Some(rare) = &mut self.rare {
