@@ -60,6 +60,23 @@ pub(super) fn trials(suite: &mut Suite) {
         assert_holders(&*client, &key, "with two readers and a permit", 3).await
     });
 
+    suite.when(shared && permits, "shared::later_readers_and_larger_permits_do_not_delay_a_permit", async |fixture| {
+        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+        for mode in [Mode::Shared, permit(10)] {
+            let key = key("smaller");
+            let first = hold_as(fixture, &*ours, &key, mode).await?;
+            let small = Waiter::start_in_place(Arc::clone(&theirs), claim_as(fixture, &key, permit(1)), 1).await;
+            // A store either refuses this claim, or does not count it against the waiter.
+            let later = ours.try_acquire(&claim_as(fixture, &key, mode)).await?;
+            release_held(&*ours, &first).await?;
+            release_held(&*theirs, &small.granted().await?).await?;
+            if let Some(later) = later {
+                release_held(&*ours, &later).await?;
+            }
+        }
+        Ok(())
+    });
+
     suite.when(shared, "shared::six_readers_and_two_writers_never_overlap", async |fixture| {
         contend_in_modes(fixture, &[[Mode::Shared; 6].as_slice(), &[Mode::Exclusive; 2]].concat()).await
     });

@@ -5,7 +5,7 @@ DECLARE
     hold text := key || chr(1) || id;
     entry text := '~' || size || '.' || id;
     place bigint;
-    writer bigint; -- the ticket of the first one that waits
+    stricter bigint; -- the ticket of the first waiter that this hold would delay: a writer, or a smaller permit
     is_refused boolean;
     is_free boolean := false;
     has_group boolean := false;
@@ -19,9 +19,13 @@ BEGIN
 
     -- These refusals lock nothing. A writer skips a locked row, so claims that keep asking would starve it.
     SELECT coalesce(own.ticket, nullif(known_ticket, 0), (extract(epoch FROM clock_timestamp()) * 1000000)::bigint),
-        (SELECT min(ticket) FROM hasp_waiter WHERE name = key AND claim < '~' AND until > clock_timestamp())
-    INTO place, writer FROM (SELECT) AS always LEFT JOIN hasp_waiter own ON own.name = key AND own.claim = entry;
-    is_refused := coalesce(writer <= place, false);
+        least(
+            (SELECT min(ticket) FROM hasp_waiter WHERE name = key AND claim < '~' AND until > clock_timestamp()),
+            (SELECT min(ticket) FROM hasp_waiter WHERE name = key AND claim >= '~1' AND until > clock_timestamp()
+                AND (size = 0 OR substring(claim FROM '^~([0-9]{1,4})[.]')::int < size))
+        )
+    INTO place, stricter FROM (SELECT) AS always LEFT JOIN hasp_waiter own ON own.name = key AND own.claim = entry;
+    is_refused := coalesce(stricter <= place, false);
     IF size > 0 AND NOT waits AND NOT is_refused THEN
         SELECT count(*) >= size INTO is_refused FROM hasp_lease
         WHERE name > key || chr(1) AND name < key || chr(2) AND expires_at > clock_timestamp()
@@ -114,8 +118,8 @@ BEGIN
         -- There is room, so a waiter before this claim may have missed its message, or may have stopped.
         PERFORM hasp_share_wake(key);
         ends := least(ends, clock_timestamp() + interval '1 second');
-    ELSIF writer <= place THEN
-        -- A writer that gives up wakes nobody.
+    ELSIF stricter <= place THEN
+        -- A writer that gives up wakes nobody, and neither does a waiter that dies.
         ends := least(ends, clock_timestamp() + interval '1 second');
     END IF;
     remaining := extract(epoch FROM ends - clock_timestamp()) * 1000000;

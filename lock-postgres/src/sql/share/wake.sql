@@ -21,14 +21,16 @@ BEGIN
         SELECT claim, ticket, until, CASE
             WHEN claim < '~' THEN holder IS NULL AND row_number() OVER so_far = 1
             WHEN bool_or(claim < '~') OVER so_far THEN false
-            WHEN claim LIKE '~0.%' THEN true
-            ELSE substring(claim FROM '^~([0-9]{1,4})[.]')::int >= row_number() OVER so_far + (
+            WHEN claim LIKE '~0.%' THEN min(size) OVER so_far IS NULL
+            ELSE size = min(size) OVER so_far AND size >= row_number() OVER so_far + (
                 SELECT count(*) FROM hasp_lease
                 WHERE holder IS NOT NULL AND name > key || chr(1) AND name < key || chr(2)
                     AND expires_at > clock_timestamp()
             )
         END AS fits
-        FROM hasp_waiter WHERE name = key AND until > clock_timestamp()
+        -- Only a permit has a size here.
+        FROM hasp_waiter, LATERAL (SELECT substring(claim FROM '^~([1-9][0-9]{0,3})[.]')::int AS size) AS permit
+        WHERE name = key AND until > clock_timestamp()
         WINDOW so_far AS (ORDER BY ticket, claim)
     )
     -- A writer gets each message, because its attempt does not wait for the row, and may have missed this release.

@@ -116,7 +116,9 @@ async fn no_claim_overtakes_a_waiter_that_was_just_woken() {
     let cases = [
         (deletes, "writer", 0),
         (deletes, "~1.permit", 1),
-        (("coalesce(writer <= place, false)", "false"), "writer", 0),
+        (("coalesce(stricter <= place, false)", "false"), "writer", 0),
+        (("size = 0 OR substring", "substring"), "~1.permit", 0),
+        (("::int < size", "::int < 0"), "~1.permit", 2),
         (("holds + count(*) >= size", "holds + 0 * count(*) >= size"), "~1.permit", 1),
     ];
     for ((part, flaw), waiter, size) in cases {

@@ -37,13 +37,14 @@ async fn a_release_wakes_those_that_fit_and_names_the_next() {
     let lease = fixture.lease().await;
     let mut listener = PgListener::connect(&fixture.server.url()).await.unwrap();
     listener.listen("hasp_waiter").await.unwrap();
-    let cases: [(usize, &str, &[&str]); 6] = [
+    let cases: [(usize, &str, &[&str]); 7] = [
         (0, "w ~0.r", &["w,~0.r a"]),
         (1, "w ~2.p", &[]),
         (0, "~0.r ~0.s w ~0.t", &["~0.r,w a", "~0.s,w a"]),
         (0, "~2.p ~2.q ~2.r", &["~2.p,~2.r a", "~2.q,~2.r a"]),
         (1, "~2.p ~2.q", &["~2.p,~2.q a"]),
-        (2, "~2.p ~4.q ~4.r", &["~4.q,~2.p a"]),
+        (2, "~2.p ~4.q ~0.r", &[]),
+        (1, "~4.p ~3.q ~10.r", &["~4.p,~10.r a", "~3.q,~10.r a"]),
     ];
     for (staying, entries, expected) in cases {
         fixture.server.query("DELETE FROM hasp_waiter; DELETE FROM hasp_lease").unwrap();
