@@ -43,11 +43,7 @@ pub(crate) fn name(found: &Inspection) -> String {
 
 /// Returns the label of the holder, or the size of a group.
 pub(crate) fn label_of(found: &Inspection) -> Option<String> {
-    match found.holders {
-        Some(1) => Some("1 holder that shares it".to_owned()),
-        Some(holders) => Some(format!("{holders} holders that share it")),
-        None => found.label.as_deref().map(printable),
-    }
+    found.holders.map(|holders| format!("a group of {holders}")).or_else(|| found.label.as_deref().map(printable))
 }
 
 /// Replaces control characters. Any client can write them into the store, and a terminal would obey them.

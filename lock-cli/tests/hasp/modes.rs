@@ -15,7 +15,7 @@ fn readers_hold_together_and_a_writer_follows_the_last() {
         assert_eq!(run(&store, "run -n -s config -- echo read").output, "read\n", "{store}");
         assert_eq!(status(&store, "config")["holders"], 2, "{store}");
         let refused = run(&store, "run -n config -- true");
-        assert!(refused.code == 75 && refused.messages.contains("held by 2 holders"), "{store}: {refused:?}");
+        assert!(refused.code == 75 && refused.messages.contains("held by a group of 2"), "{store}: {refused:?}");
 
         let mut writer = Running::start(&mut hasp(&store, "run config -- echo wrote"));
         block_until("the writer waits", || status(&store, "config")["waiters"] == 1);
@@ -39,7 +39,7 @@ fn permits_limit_the_commands_and_unlock_ends_them_all() {
         let [first, second] = [(); 2].map(|()| Running::hold(store, "--permits 2 --ttl 6s mail"));
         assert_eq!(run(store, "run -n --permits 2 mail -- true").code, 75, "{store}");
         assert_eq!(run(store, "run -n --permits 3 mail -- true").code, 0, "{store}");
-        assert!(run(store, "status --all").output.contains("2 holders"), "{store}");
+        assert!(run(store, "status --all").output.contains("a group of 2"), "{store}");
         let mut third = Running::start(hasp(store, "run --permits 2 --ttl 6s mail -c").arg("echo in; sleep 60"));
         drop(first);
         assert_eq!(third.line(), "in", "{store}");
