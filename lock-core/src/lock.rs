@@ -139,7 +139,7 @@ impl Lock {
     /// Acquires the lock, and waits until it is free.
     ///
     /// Tasks of this process that want the same key wait in a local queue, first come, first served. Only the first of
-    /// them contends at the store.
+    /// them contends at the store, but up to 100 [readers](Lock::shared) wait there together.
     ///
     /// # Errors
     ///

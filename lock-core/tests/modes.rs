@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use futures_util::{FutureExt, poll};
 use lock_core::{ErrorKind, Lease, Locks, LossReason, Mode};
 use lock_memory::Memory;
+use tokio::task::JoinSet;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -27,6 +28,49 @@ async fn a_thousand_readers_of_one_process_follow_a_writer_and_precede_the_next(
     assert!(tokio::time::timeout(SECOND * 100, &mut next).await.is_err());
     drop(readers);
     next.await.unwrap().release().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hundred_readers_of_one_process_wait_at_the_store_but_only_one_permit() {
+    for (mode, together) in [(Mode::Shared, 100), (Mode::permit(1_000).unwrap(), 1)] {
+        let store = Memory::new();
+        let first = Locks::new(store.clone()).lock("k").unwrap().acquire().await.unwrap();
+        let (write, locks) = (Locks::new(store.clone()).lock("k").unwrap(), Locks::new(store));
+        let mut waiting = JoinSet::new();
+        for _ in 0..150 {
+            let lock = locks.lock("k").unwrap().with_mode(mode);
+            waiting.spawn(async move { lock.acquire().await.unwrap() });
+        }
+        tokio::time::sleep(SECOND).await;
+        let mut next = write.acquire().boxed();
+        assert!(tokio::time::timeout(SECOND, &mut next).await.is_err());
+        drop(first);
+        tokio::time::sleep(SECOND).await;
+        let before_next: Vec<_> = std::iter::from_fn(|| waiting.try_join_next()).collect();
+        assert_eq!(before_next.len(), together, "{mode}");
+        drop(before_next);
+        drop(next.await.unwrap());
+        assert_eq!(waiting.join_all().await.len(), 150 - together, "{mode}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_that_give_up_leave_the_order_of_the_others() {
+    let store = Memory::new();
+    let first = Locks::new(store.clone()).lock("k").unwrap().acquire().await.unwrap();
+    let write = Locks::new(store).lock("k").unwrap();
+    let read = write.clone().shared();
+    let (mut writer, mut reader) = (write.acquire().boxed(), read.acquire().boxed());
+    let (impatient, ..) = tokio::join!(
+        biased;
+        join_all((0..150).map(|_| read.acquire_within(SECOND))),
+        tokio::time::timeout(SECOND * 2, &mut writer),
+        tokio::time::timeout(SECOND * 2, &mut reader),
+    );
+    assert!(impatient.into_iter().all(|answer| answer.unwrap_err().kind() == ErrorKind::TimedOut));
+    drop(first);
+    drop(tokio::time::timeout(SECOND, writer).await.unwrap().unwrap());
+    tokio::time::timeout(SECOND, reader).await.unwrap().unwrap().release().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

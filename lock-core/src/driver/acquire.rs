@@ -195,7 +195,8 @@ impl<'a> Acquisition<'a> {
                 event = Event::next(driver, &self.stop, waiting, limits, outage.as_ref()) => match event {
                     Event::Waiting => {
                         driver.report.waiting(&self.claim.key, "another client");
-                        self.entry().note_waiting(&self.stop);
+                        let entry = self.entry.as_mut().expect("the entry is kept until the lease takes it");
+                        entry.note_waiting(&self.stop, self.claim.mode);
                     }
                     Event::Closing => return Err(driver.closed_error("acquire")),
                     Event::LimitReached => {

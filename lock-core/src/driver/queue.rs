@@ -1,6 +1,6 @@
 //! The local queue: tasks of one `Locks` that want the same key wait in memory, first come, first served, and only the
-//! first contends at the store. A writer keeps this turn until it has released the lock. A reader or a permit passes it
-//! on at its grant.
+//! first contends at the store. A writer keeps this turn until it has released the lock, and a permit until its grant. A
+//! reader passes it on as soon as it has a place in the store's queue, so that one release admits many readers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,6 +11,9 @@ use tokio::sync::Notify;
 use super::HeldLease;
 use crate::backend::Stop;
 use crate::{Error, LockKey, Mode, Moment};
+
+/// How many readers of one key wait at the store together. Each costs the store an entry, and requests to keep it.
+const READERS_AT_STORE: usize = 100;
 
 /// One queue per key that a task of this process wants or holds. Other keys use no memory.
 #[derive(Debug, Default)]
@@ -162,6 +165,12 @@ impl Slot {
     fn holders(&self) -> impl Iterator<Item = &Weak<HeldLease>> {
         let further = self.crowd.iter().flat_map(|crowd| crowd.holders.values());
         self.holder.iter().chain(further)
+    }
+
+    /// The number of entries that hold nothing yet.
+    fn contenders(&self) -> usize {
+        let further = self.crowd.as_ref().map_or(0, |crowd| crowd.holders.len());
+        self.entries as usize - usize::from(self.holder.is_some()) - further
     }
 
     fn add_holder(&mut self, held: &Arc<HeldLease>) {
@@ -369,12 +378,18 @@ impl QueueEntry {
         }
     }
 
-    /// Records that the store has answered, and that the call with these signals waits for its turn there.
-    pub(super) fn note_waiting(&self, stop: &Stop) {
-        if let Some(slot) = self.queue.slots().get_mut(&self.key) {
-            slot.crowd().contender = Some(stop.clone());
-        }
+    /// Records that the store has answered, and that the call with these signals waits for its turn there. A reader
+    /// lets the next task follow it.
+    pub(super) fn note_waiting(&mut self, stop: &Stop, mode: Mode) {
         self.note_answer();
+        let mut slots = self.queue.slots();
+        let Some(slot) = slots.get_mut(&self.key) else { return };
+        slot.crowd().contender = Some(stop.clone());
+        if self.has_turn && mode == Mode::Shared && slot.contenders() < READERS_AT_STORE {
+            self.has_turn = false;
+            slot.pass_turn();
+            slot.wake_first();
+        }
     }
 
     /// Whether the store has answered other tasks since this one arrived. If so, a wait without an answer means

@@ -48,7 +48,7 @@ enum Test {
 pub(crate) fn trials() -> Vec<Trial> {
     use Test::{Alone, Beside};
 
-    let tests: [(&str, &[Stage], Test); 12] = [
+    let tests: [(&str, &[Stage], Test); 13] = [
         ("a_killed_waiting_writer_does_not_block_readers_for_ever", WITH_READERS, Beside(crashes::waiting_writer)),
         ("a_writer_waits_for_a_live_reader_but_not_for_a_killed_one", ALL, Beside(crashes::reader)),
         ("a_killed_holders_permit_is_free_after_its_ttl_and_not_before", ALL, Beside(crashes::permit_holder)),
@@ -59,6 +59,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         ("the_wall_clocks_of_clients_have_no_effect", ALL, Beside(upsets::client_clocks)),
         ("six_readers_in_a_loop_do_not_starve_a_writer", WITH_READERS, Beside(crowds::busy_readers)),
         ("four_writers_in_a_loop_do_not_starve_a_reader", WITH_READERS, Beside(crowds::busy_writers)),
+        ("readers_of_one_process_precede_a_later_writer", WITH_READERS, Beside(crowds::readers_of_one_process)),
         ("each_permit_applies_its_own_size", ALL, Beside(crowds::sizes)),
         ("a_writer_follows_a_thousand_readers", ALL, Beside(crowds::thousand)),
     ];

@@ -209,7 +209,7 @@ impl Texts {
                          turns. There is no floor: the ratios are to the exclusive pair of the same strategy, and on \
                          Redis to that of redis-fair. Then 100 readers wait for a writer, and later 1,000. Measured \
                          from the start of its release until all hold the lock. The readers are tasks of 10 clients, \
-                         and the tasks of a client contend at the store one at a time.",
+                         and all wait at the store.",
                 parameter: None,
                 figures: &[
                     ("permit_ratio", "the median pair of a permit of 8, divided by the exclusive one", ""),

@@ -27,7 +27,7 @@ const PERMITS: usize = 8;
 const FEW: u32 = 100;
 pub(super) const MANY: u32 = 1_000;
 
-/// The readers are tasks of this many clients. One task of each client waits at the store.
+/// The readers are tasks of this many clients. That is enough for all of them to wait at the store.
 const CLIENTS: usize = 10;
 
 /// The longest time for the readers to queue, enter and leave.
@@ -114,7 +114,7 @@ async fn queue_readers(writer: &Locks, clients: &[Locks], key: &LockKey, count: 
     while !all_wait {
         let waiters = writer.backend().inspect(key).await?.waiters;
         all_wait = started.load(Ordering::Relaxed) == readers.len()
-            && waiters.is_none_or(|waiters| waiters >= clients.len() as u64);
+            && waiters.is_none_or(|waiters| waiters >= u64::from(count));
         // Also after the last look, because a waiter that has its entry may not yet listen for the release.
         handover::pause().await;
         if let Some(ended) = readers.try_join_next() {
@@ -135,7 +135,7 @@ mod tests {
         let [writer, clients @ ..] = [(); 4].map(|()| Locks::new(memory.clone()));
         let held = writer.lock(&key).unwrap().acquire().await.unwrap();
         let readers = queue_readers(&writer, &clients, &key, 20).await.unwrap();
-        assert_eq!(writer.backend().inspect(&key).await.unwrap().waiters, Some(3));
+        assert_eq!(writer.backend().inspect(&key).await.unwrap().waiters, Some(20));
         drop(held);
         let _grants = readers.join_all().await;
         assert_eq!(writer.backend().inspect(&key).await.unwrap().holders, Some(20));

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::{try_join, try_join_all};
+use futures_util::future::{try_join, try_join_all, try_join3};
 use lock_core::backend::{Inspection, Predecessors};
 use lock_core::{LockGuard, LockKey, Locks, Mode, Moment, Release, Result};
 use lock_stores::Failure;
@@ -37,6 +37,29 @@ pub(super) fn busy_readers(stage: Stage, servers: &Servers) -> Result<(), Failur
 
 pub(super) fn busy_writers(stage: Stage, servers: &Servers) -> Result<(), Failure> {
     compete(stage, servers, 4, Mode::Exclusive, Mode::Shared)
+}
+
+pub(super) fn readers_of_one_process(_: Stage, servers: &Servers) -> Result<(), Failure> {
+    const READERS: u64 = 40;
+
+    Crowd::play(servers, 3, async |crowd| {
+        let first = crowd.acquire(0, Mode::Exclusive).await?;
+        let read = async {
+            let all = try_join_all((0..READERS).map(|_| crowd.acquire(1, Mode::Shared))).await?;
+            try_join_all(all.into_iter().map(Held::release)).await
+        };
+        let write = async {
+            crowd.until_waiters(READERS).await;
+            let next = crowd.acquire(2, Mode::Exclusive).await?;
+            next.release().await
+        };
+        let open = async {
+            crowd.until_waiters(READERS + 1).await;
+            first.release().await
+        };
+        // No reader releases before all have entered, so they would stall if the writer came between them.
+        try_join3(read, write, open).await.map(drop)
+    })
 }
 
 pub(super) fn sizes(_: Stage, servers: &Servers) -> Result<(), Failure> {
