@@ -15,6 +15,7 @@ mod liveness;
 mod options;
 mod script;
 mod set_if_absent;
+mod sharding;
 pub(crate) mod subscriber;
 mod subscriptions;
 pub(crate) mod transport;
@@ -35,6 +36,7 @@ use self::client::{client_of, clients_of, with_settings};
 pub use self::identity::Identity;
 pub use self::listener::Listener;
 pub use self::options::ConnectionOptions;
+pub(crate) use self::script::Calls;
 pub use self::script::{Call, Script};
 pub use self::set_if_absent::SetIfAbsent;
 use self::subscriber::Subscriber;
@@ -506,6 +508,32 @@ impl Connection {
         T: FromRedisValue + Send,
     {
         script.run(self, call).await.map_err(|failure| explain(&failure, "redis", operation))
+    }
+
+    /// Lets the calls of each script share requests over this connection, if a test shows that one server has all keys
+    /// that begin with `prefix`. Returns whether they do; see [`batches`](field@ConnectionOptions::batches).
+    ///
+    /// Each script then also runs as the body of a Lua function, once for each call of a batch. It must not change
+    /// `KEYS` or `ARGV`. A call that fails there, or returns nil, is repeated alone, so that must be safe. If a script
+    /// has the line `-- For each lock:`, the text before it runs once for the batch, without keys or arguments.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: the scripts stay as they are, and the keys of the test expire.
+    pub async fn enable_batches(&self, prefix: &str, scripts: &mut [&mut Script]) -> bool {
+        if !self.options.batches || self.options.quick_start || self.cluster().is_some() {
+            return false;
+        }
+        let reason = match Box::pin(sharding::is_one_server(self, prefix)).await {
+            Ok(true) => {
+                scripts.iter_mut().for_each(|script| script.batch_on(self));
+                return true;
+            }
+            Ok(false) => "the keys are spread over several servers".to_owned(),
+            Err(failure) => failure.problem(),
+        };
+        tracing::info!(server = &*self.server(), reason, "there are no batches; each lock has its own request");
+        false
     }
 
     /// Runs a script once for each call, in few round trips. The results are in the order of the calls.

@@ -160,6 +160,10 @@ impl Failure {
         }
     }
 
+    pub(crate) fn kind(&self) -> ErrorKind {
+        self.diagnose().kind
+    }
+
     /// What went wrong and where, without the advice.
     pub(crate) fn problem(&self) -> String {
         self.diagnose().problem

@@ -5,9 +5,9 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Moment, Release, Result};
-use lock_redis::{Call, Channel, Connection, ConnectionOptions, Identity, Listener, SetIfAbsent, Ttl};
+use lock_redis::{Call, Channel, Connection, ConnectionOptions, Identity, Listener, Script, SetIfAbsent, Ttl};
 use tokio::time::timeout;
 
 use crate::entry::{Entry, Names, channel_of};
@@ -23,11 +23,20 @@ pub(crate) struct Node {
     opened: OnceLock<Connection>,
     /// Held by the task that opens the connection.
     opening: tokio::sync::Mutex<()>,
-    /// The user's rights on the channels. Set when all rights have been checked.
-    channel: OnceLock<Channel>,
+    /// Set when all rights have been checked.
+    checked: OnceLock<Checked>,
     group: Arc<Group>,
     /// The node's index in the list of nodes.
     number: usize,
+}
+
+/// What depends on the server and the user of a node.
+struct Checked {
+    /// The user's rights on the channels.
+    channel: Channel,
+    /// The scripts that run in batches. A vote does not, because its release could overtake it.
+    renew: Script,
+    release: Script,
 }
 
 /// What the nodes of one Redlock share.
@@ -94,8 +103,8 @@ impl Node {
     }
 
     fn new(name: Arc<str>, source: Source) -> Self {
-        let (opened, opening, channel) = (OnceLock::new(), tokio::sync::Mutex::default(), OnceLock::new());
-        Self { name, source, opened, opening, channel, group: Arc::default(), number: 0 }
+        let (opened, opening, checked) = (OnceLock::new(), tokio::sync::Mutex::default(), OnceLock::new());
+        Self { name, source, opened, opening, checked, group: Arc::default(), number: 0 }
     }
 
     /// This node as part of a group.
@@ -120,9 +129,9 @@ impl Node {
                 None => Box::pin(self.open_for_request(url, options)).await?,
             },
         };
-        if self.channel.get().is_none() {
-            let channel = Box::pin(check_rights(connection, &self.group.prefix)).await?;
-            self.channel.get_or_init(|| channel);
+        if self.checked.get().is_none() {
+            let checked = Box::pin(check_rights(connection, &self.group.prefix)).await?;
+            self.checked.get_or_init(|| checked);
         }
         let identity = connection.identity().await?;
         let Some(other) = self.group.assign(self, &identity) else { return Ok((connection, identity)) };
@@ -200,7 +209,7 @@ impl Node {
     async fn vote_by_script(&self, connection: &Connection, ballot: &Ballot) -> Result<Vote> {
         let Ballot { entry, round, ttl, .. } = ballot;
         let (keys, waiting) = (entry.names.all(), entry.names.channel());
-        let count = self.channel.get().map_or("NUMSUB", Channel::count);
+        let count = self.checked().channel.count();
         let args = [&*entry.claim, round, &ttl.millis, &entry.label, waiting, count];
         let call = Call { keys: &keys, args: &args };
         let answer: (Vec<u64>, Option<Vec<u8>>) = connection.run_script("acquire", &scripts::ACQUIRE, &call).await?;
@@ -234,7 +243,7 @@ impl Node {
         });
         let args: Vec<_> = args.collect();
         let calls: Vec<_> = keys.iter().zip(&args).map(|(keys, args)| Call { keys, args }).collect();
-        let answers = connection.run_script_for_each("renew", &scripts::RENEW, &calls).await;
+        let answers = connection.run_script_for_each("renew", &self.checked().renew, &calls).await;
         if let Err(error) = self.check_same(connection, &asked).await {
             return vec![Err(error); batch.len()];
         }
@@ -290,7 +299,7 @@ impl Node {
         let args = [&*entry.claim, round, channel.to_publish(entry.names.channel()), channel.publish()];
         let args = if publishes { &args[..] } else { &args[..2] };
         let call = Call { keys: &[&entry.names.lock], args };
-        let answer = connection.run_script(operation, &scripts::RELEASE, &call).await?;
+        let answer = connection.run_script(operation, &self.checked().release, &call).await?;
         Ok((channel.released(answer) == Release::Released).then_some(()))
     }
 
@@ -306,12 +315,16 @@ impl Node {
     /// The connection, and the rights to publish over it.
     async fn publishing(&self) -> Result<(&Connection, &Channel)> {
         let connection = self.connection().await?;
-        Ok((connection, self.channel.get().expect("it is set before the first request")))
+        Ok((connection, &self.checked().channel))
+    }
+
+    fn checked(&self) -> &Checked {
+        self.checked.get().expect("it is set before the first request")
     }
 
     /// Whether this node wakes its waiters, as far as is known.
     pub(crate) fn pushes(&self) -> bool {
-        self.channel.get().is_some_and(Channel::pushes)
+        self.checked.get().is_some_and(|checked| checked.channel.pushes())
     }
 
     /// Subscribes a waiter to the releases on this node. Returns `None` if the node has not been reached yet, or does
@@ -377,9 +390,9 @@ impl Group {
     }
 }
 
-/// Acquires, renews and releases a test key, so that a missing right is reported before there is a real lock. Returns
-/// the rights on the channels, which may be missing.
-async fn check_rights(connection: &Connection, prefix: &str) -> Result<Channel> {
+/// Acquires, renews and releases a test key, so that a missing right is reported before there is a real lock. The
+/// rights on the channels may be missing.
+async fn check_rights(connection: &Connection, prefix: &str) -> Result<Checked> {
     let claim = format!("{:032x}", fastrand::u128(..));
     let key = format!("{prefix}hasp-probe-{claim}");
     let ttl = Ttl::new(Ttl::MIN, "redlock", "connect")?.millis;
@@ -390,7 +403,12 @@ async fn check_rights(connection: &Connection, prefix: &str) -> Result<Channel> 
         (&*scripts::RELEASE, Call { keys, args: &[&claim, ""] }),
     ];
     let channel = channel_of(&format!("{prefix}probe"));
-    let (checked, channel) =
-        join(connection.rehearse(&runs, !prefix.is_empty()), connection.test_channel(&channel)).await;
-    checked.and(channel)
+    let [mut renew, mut release] = [scripts::RENEW_TEXT, scripts::RELEASE_TEXT].map(Script::new);
+    let (rehearsed, channel, _has_batches) = join3(
+        connection.rehearse(&runs, !prefix.is_empty()),
+        connection.test_channel(&channel),
+        connection.enable_batches(prefix, &mut [&mut renew, &mut release]),
+    )
+    .await;
+    Ok(Checked { channel: rehearsed.and(channel)?, renew, release })
 }

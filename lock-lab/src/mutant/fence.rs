@@ -17,7 +17,7 @@ const INCR: Mutant = Mutant {
     summary: "like redis-token, but each fencing token is the last one plus one",
     kind: Kind::Token,
     connect: |endpoint| {
-        let line = "math.max(token + 1, time[1] * 1000000 + time[2])";
+        let line = "math.max(token + 1, now)";
         TOKEN.with_acquire(line, "token + 1").backend(endpoint).boxed()
     },
     flaw: "a server that has lost its counter starts again at one",

@@ -29,13 +29,19 @@ pub struct ConnectionOptions {
     /// same time; 32 unless set. Each uses a dedicated connection. Renewals may use a quarter as many in addition.
     pub pinned_connections: usize,
     /// Whether the constructors leave out their test lock; no unless set. For a program that takes one lock and ends: it
-    /// has the lock after three round trips instead of nine or more.
+    /// has the lock after three round trips instead of twelve or more.
     ///
     /// A right that the user lacks is then reported by the first request that needs it, which may be a renewal or the
     /// release. The constructor of the strategy checks the server's version, its eviction policy and the rights on the
     /// channels, and that of the [`Connection`](crate::Connection) only connects. Scripts are sent as text. A cluster
     /// connection makes all its checks at once and needs more round trips.
     pub quick_start: bool,
+    /// Whether up to 64 locks that are ready at the same moment may share one call of a script; yes unless set.
+    ///
+    /// The constructor of a strategy first tests that one server has all keys. There are no batches if that test fails,
+    /// in a cluster, or after a quick start. Turn them off if the address may later lead to a proxy that spreads the
+    /// keys over several servers.
+    pub batches: bool,
     pub(crate) credentials: Option<Arc<Source>>,
     address_map: Option<AddressMap>,
     #[cfg(feature = "tls")]
@@ -55,6 +61,7 @@ impl ConnectionOptions {
             client_name: "hasp".to_owned(),
             pinned_connections: 32,
             quick_start: false,
+            batches: true,
             credentials: None,
             address_map: None,
             #[cfg(feature = "tls")]
@@ -101,6 +108,13 @@ impl ConnectionOptions {
     #[must_use]
     pub const fn with_quick_start(mut self, quick_start: bool) -> Self {
         self.quick_start = quick_start;
+        self
+    }
+
+    /// Sets [`batches`](field@Self::batches).
+    #[must_use]
+    pub const fn with_batches(mut self, batches: bool) -> Self {
+        self.batches = batches;
         self
     }
 

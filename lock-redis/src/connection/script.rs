@@ -1,8 +1,17 @@
 //! Runs scripts over a [`Connection`]: one at a time, or many in few round trips.
 
+mod batch;
+mod calls;
+
+use std::borrow::Cow;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use redis::{Cmd, FromRedisValue, Pipeline, RedisResult, Value};
 
+use self::batch::Batches;
+pub(crate) use self::calls::Calls;
 use crate::connection::Connection;
 use crate::connection::transport::pinned::Pinned;
 use crate::error::{Failure, is_about_key, is_in_script};
@@ -18,15 +27,30 @@ const PIPELINE_BYTES: usize = 64 * 1024;
 /// A Lua script and its digest.
 #[derive(Debug)]
 pub struct Script {
-    source: &'static str,
+    source: Cow<'static, str>,
     digest: String,
+    /// A panic ends only the batch in which it happens.
+    batches: Option<AssertUnwindSafe<Arc<Batches>>>,
 }
 
 impl Script {
     /// Makes a script from its text.
     #[must_use]
     pub fn new(source: &'static str) -> Self {
-        Self { source, digest: redis::Script::new(source).get_hash().to_owned() }
+        Self::of_text(source.into())
+    }
+
+    fn of_text(source: Cow<'static, str>) -> Self {
+        Self { digest: redis::Script::new(&source).get_hash().to_owned(), source, batches: None }
+    }
+
+    /// Lets its calls over `connection` share requests. One server must have all their keys.
+    pub(crate) fn batch_on(&mut self, connection: &Connection) {
+        self.batches = Some(AssertUnwindSafe(Arc::new(Batches::new(connection.clone(), &self.source))));
+    }
+
+    fn batches(&self, connection: &Connection) -> Option<&Arc<Batches>> {
+        self.batches.as_deref().filter(|batches| batches.work_on(connection))
     }
 
     /// Runs the script by its digest. If the server does not have the script, it has not run, and is sent again as
@@ -55,6 +79,12 @@ impl Script {
 
     /// The reply to the script. This is separate from its conversion, so that it is compiled only once.
     async fn reply(&self, connection: &Connection, call: &Call<'_>) -> Result<Value, Failure> {
+        let running = self.batches(connection).map(Batches::enter);
+        if let Some(running) = &running
+            && let Some(answer) = running.with_others(call).await
+        {
+            return answer;
+        }
         // Not a `match`: there the first command would stay in memory beside the second, and enlarge the future of
         // every request.
         let first = if connection.options().quick_start { self.eval(call) } else { self.evalsha(call) };
@@ -99,7 +129,7 @@ impl Script {
         connection: &'a Connection,
         calls: &'a [Call<'a>],
     ) -> BoxFuture<'a, Vec<Result<i64, Failure>>> {
-        Box::pin(async move { self.run_batch(connection, &mut Target::Any, calls).await })
+        Box::pin(async move { self.run_each(connection, &mut Target::Any, calls).await })
     }
 
     /// Does the same on one dedicated connection.
@@ -109,20 +139,37 @@ impl Script {
         pinned: &mut Pinned,
         calls: &[Call<'_>],
     ) -> Vec<Result<i64, Failure>> {
-        self.run_batch(connection, &mut Target::Pinned(pinned), calls).await
+        self.run_each(connection, &mut Target::Pinned(pinned), calls).await
     }
 
-    async fn run_batch(
+    async fn run_each(
         &self,
         connection: &Connection,
         target: &mut Target<'_>,
         calls: &[Call<'_>],
     ) -> Vec<Result<i64, Failure>> {
+        let batched = match self.batches(connection).filter(|_| calls.len() > 1) {
+            Some(batches) => batches.run(target, calls).await,
+            None => vec![None; calls.len()],
+        };
+        let left = calls.iter().zip(&batched).filter(|(_, answer)| answer.is_none()).map(|(call, _)| *call);
+        let mut alone = self.run_pipelined(connection, target, &Vec::from_iter(left)).await.into_iter();
+        let answers = batched.into_iter().map(|answer| answer.or_else(|| alone.next()));
+        answers.map(|answer| typed(answer.expect("each call has a result"))).collect()
+    }
+
+    /// Sends a request for each call.
+    async fn run_pipelined(
+        &self,
+        connection: &Connection,
+        target: &mut Target<'_>,
+        calls: &[Call<'_>],
+    ) -> Vec<Result<Value, Failure>> {
         let mut answers = Vec::with_capacity(calls.len());
         let mut rest = calls;
         while !rest.is_empty() {
             let calls;
-            (calls, rest) = rest.split_at(pipeline_len(rest));
+            (calls, rest) = rest.split_at(fitting(rest, PIPELINE));
             let mut chunk = target.run(connection, calls.iter().map(|call| self.evalsha(call))).await;
             let forgotten: Vec<_> = (0..calls.len())
                 .filter(|&at| matches!(&chunk[at], Err(failure) if failure.is_server_code("NOSCRIPT")))
@@ -154,7 +201,7 @@ impl Script {
     /// The command that runs the script by its text, for a server that does not have it. The server keeps it
     /// afterwards.
     fn eval(&self, call: &Call<'_>) -> Cmd {
-        call.command("EVAL", self.source)
+        call.command("EVAL", &self.source)
     }
 
     /// The commands that were refused inside the script, and their key. Servers before 7.2 report only the line number.
@@ -194,6 +241,11 @@ impl Call<'_> {
         self.keys.iter().chain(self.args).map(|arg| arg.len()).sum()
     }
 
+    /// The numbers of its keys and arguments.
+    const fn shape(&self) -> (usize, usize) {
+        (self.keys.len(), self.args.len())
+    }
+
     fn command(&self, name: &str, script: &str) -> Cmd {
         let mut command = Cmd::with_capacity(3 + self.keys.len() + self.args.len(), self.len() + script.len() + 16);
         command.arg(name).arg(script).arg(self.keys.len()).arg(self.keys).arg(self.args);
@@ -201,16 +253,16 @@ impl Call<'_> {
     }
 }
 
-/// How many of these calls fit into one pipeline; at least one.
-fn pipeline_len(calls: &[Call<'_>]) -> usize {
+/// How many of these calls fit into one pipeline or batch: from one to `most`.
+fn fitting(calls: &[Call<'_>], most: usize) -> usize {
     let bytes = calls.iter().scan(0, |bytes, call| {
         *bytes += call.len();
         Some(*bytes)
     });
-    bytes.take(PIPELINE).take_while(|&bytes| bytes <= PIPELINE_BYTES).count().max(1)
+    bytes.take(most).take_while(|&bytes| bytes <= PIPELINE_BYTES).count().max(1)
 }
 
-/// The connection that a batch is sent on.
+/// The connection that a pipeline is sent on.
 enum Target<'a> {
     Any,
     Pinned(&'a mut Pinned),
@@ -222,7 +274,7 @@ impl Target<'_> {
         &mut self,
         connection: &Connection,
         commands: impl ExactSizeIterator<Item = Cmd> + Send,
-    ) -> Vec<Result<i64, Failure>> {
+    ) -> Vec<Result<Value, Failure>> {
         if let (Self::Any, Some(cluster)) = (&self, connection.cluster()) {
             return cluster.send_each(&commands.collect::<Vec<_>>()).await;
         }
@@ -233,7 +285,7 @@ impl Target<'_> {
         }
         let pipeline: &Pipeline = pipeline.ignore_errors();
         let answers = match self {
-            Self::Any => connection.transport().pipeline::<Vec<RedisResult<i64>>>(pipeline).await,
+            Self::Any => connection.transport().pipeline::<Vec<RedisResult<Value>>>(pipeline).await,
             Self::Pinned(pinned) => pinned.send(Request::Many(pipeline), connection.options().request_limit).await,
         };
         match answers {
@@ -257,7 +309,7 @@ mod tests {
         let too_long = "a".repeat(PIPELINE_BYTES + 1);
         for (key, expected) in [("a", PIPELINE), (&*long, 10), (&*too_long, 1)] {
             let keys = [key];
-            assert_eq!(pipeline_len(&vec![Call { keys: &keys, args: &[] }; 1_000]), expected);
+            assert_eq!(fitting(&vec![Call { keys: &keys, args: &[] }; 1_000], PIPELINE), expected);
         }
     }
 }

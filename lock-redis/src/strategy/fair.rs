@@ -152,13 +152,14 @@ impl Fair {
     ///
     /// Cancel safe: nothing is kept.
     pub async fn from_connection(connection: Connection, options: FairOptions) -> Result<Self> {
-        let mut fair = Self::untested(connection, options, NAME).await?;
+        let mut fair = Self::untested(connection.clone(), options, NAME).await?;
         if !fair.queue.connection.options().quick_start {
             let entries = fair.queue.entries.clone();
             let is_prefixed = !entries.prefix.is_empty();
             fair.queue.entries = entries.of_test_lock();
             probe::rehearse(&fair, is_prefixed).await?;
             fair.rehearse_waiting().await.or_else(|error| probe::passed(error, is_prefixed))?;
+            connection.enable_batches(&entries.prefix, &mut fair.queue.batched_scripts()).await;
             fair.queue.entries = entries;
         }
         Ok(fair)

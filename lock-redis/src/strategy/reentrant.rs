@@ -21,7 +21,7 @@ use lock_core::{Error, FencingToken, LockKey, Moment, Release, Result};
 
 use self::layout::{Names, id, label, owner};
 use self::options::ReentrantOptions;
-use crate::connection::{Call, Channel, Connection, Script, Ttl, guarantees};
+use crate::connection::{Call, Calls, Channel, Connection, Script, Ttl, guarantees};
 use crate::error::{Failure, explain};
 use crate::strategy::{Scripts, answer, renewal};
 
@@ -61,19 +61,18 @@ impl Reentrant {
         })
     }
 
-    /// Step 2, for all leases that are due. Their scripts share a round trip.
+    /// Step 2, for all leases that are due. They are sent in batches.
     async fn prolong(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let requests = batch.iter().map(|renew| {
+        let add = |renew: &Renew<'_>, calls: &mut Calls| {
             let claim = &renew.grant.claim;
             let ttl = self.ttl(renew.ttl, "renew", &claim.key)?;
             let names = Names::new(&claim.key, "renew")?;
-            let keys = [claim.key.as_str().into(), names.fence.into()];
-            let [millis, fence_millis, last] = renewal::arguments(&ttl, renew);
-            let args = [owner(claim), id(claim), millis, fence_millis, last];
-            Ok(renewal::Request { claim, ttl: ttl.given, keys, args })
-        });
+            let args = &[&*owner(claim), &id(claim), &ttl.millis, &ttl.fence_millis, renewal::is_last(renew)];
+            calls.push(&Call { keys: &[claim.key.as_str(), &names.fence], args });
+            Ok(ttl.given)
+        };
         let min_replicas = self.options.min_replicas.as_ref();
-        renewal::run(&self.connection, min_replicas, &self.scripts.renew, NAME, requests.collect()).await
+        renewal::run(&self.connection, min_replicas, &self.scripts.renew, NAME, batch, &add).await
     }
 
     /// Step 3: ends the hold of `claim`, if it has one.

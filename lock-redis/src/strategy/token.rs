@@ -11,6 +11,8 @@
 //! the grant. That script accepts a key that already has the claim's value, so a request may be repeated after a lost
 //! reply. And step 3 publishes a message, so waiters need not poll.
 //!
+//! Each script is written for one lock. `connection/script/batch.rs` runs it for many in one request.
+//!
 //! A lease counts from `sent_at`, which is taken before the request, so it ends before the server expires the key.
 
 pub(crate) mod options;
@@ -94,11 +96,11 @@ impl Token {
         })
     }
 
-    /// Step 2, for all leases that are due. Their scripts share a round trip.
+    /// Step 2, for all leases that are due. They are sent in batches.
     async fn prolong(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let requests = batch.iter().map(|renew| renewal::Request::of_entry(&self.entries, renew)).collect();
+        let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
         let min_replicas = self.options.min_replicas.as_ref();
-        renewal::run(&self.connection, min_replicas, &self.scripts.renew, self.name(), requests).await
+        renewal::run(&self.connection, min_replicas, &self.scripts.renew, self.name(), batch, &add).await
     }
 
     /// Step 3.

@@ -4,6 +4,7 @@
 
 mod access;
 mod address_map;
+mod batches;
 mod bounds;
 mod cluster;
 mod credentials;
@@ -34,6 +35,7 @@ mod scale;
 mod secured;
 mod sentinel;
 mod server;
+mod shards;
 mod start;
 mod waiting;
 mod wire;

@@ -9,9 +9,10 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use lock_core::backend::{Backend, Renew};
 use lock_redis::{Token, TokenOptions};
+use lock_testkit::fault::Request;
 use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim};
 
-use crate::fixture::{Fixture, fixed, open, requests};
+use crate::fixture::{Fixture, fixed, open};
 
 const TTL: Duration = Duration::from_secs(60);
 
@@ -40,10 +41,10 @@ async fn acquiring_releasing_and_renewing_a_batch_take_one_round_trip_each() {
         let grants = join_all(claims.map(async |claim| backend.try_acquire(&claim).await.unwrap().unwrap())).await;
         let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, TTL)).collect();
         // All requests arrive although the client has no reply yet.
-        let first_reply = fixture.proxy.when(requests(&**backend).renew).hold_reply();
+        let first_reply = fixture.proxy.when(Request::command("EVALSHA")).hold_reply();
         let before = sent();
         let all_sent = async {
-            eventually("all renewals are sent", async || sent() - before == BATCH).await;
+            eventually("all renewals are sent", async || sent() - before == BATCH.div_ceil(64)).await;
             first_reply.release();
         };
         let (renewed, ()) = join(backend.renew(&batch), all_sent).await;

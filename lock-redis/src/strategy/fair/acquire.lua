@@ -13,6 +13,7 @@ local function take(time)
   return {token}
 end
 
+-- For each lock:
 local held = redis.call('GET', KEYS[1])
 if held == ARGV[1] then
   -- The lock was handed over to this claim, or the reply to its last request was lost.

@@ -49,16 +49,10 @@ pub(crate) const SCRIPTS: HoldScripts<&str> = HoldScripts {
 };
 
 impl Queue {
-    /// Step 3. The scripts share a round trip.
+    /// Step 3, in batches.
     async fn renew_holds(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let requests = batch.iter().map(|renew| {
-            let renewal::Request { claim, ttl, keys: [lock, fence], args: [_, millis, fence_millis, last] } =
-                renewal::Request::of_entry(&self.entries, renew)?;
-            let holds = keys::sibling(keys::HOLDS, &lock).into();
-            let args = [keys::of_hold(claim), millis, fence_millis, last];
-            Ok(renewal::Request { claim, ttl, keys: [lock, fence, holds], args })
-        });
-        renewal::run(&self.connection, None, &self.holds.renew, self.entries.strategy, requests.collect()).await
+        let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
+        renewal::run(&self.connection, None, &self.holds.renew, self.entries.strategy, batch, &add).await
     }
 
     /// Renews a batch that contains holds.

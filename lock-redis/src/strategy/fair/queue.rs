@@ -65,6 +65,11 @@ pub(super) const REFUSED: i64 = 2;
 const ADMIT: i64 = 3;
 
 impl Queue {
+    /// The scripts that may run in batches. Holds are acquired and released alone, because each may admit many waiters.
+    pub(crate) fn batched_scripts(&mut self) -> [&mut Script; 4] {
+        [&mut self.scripts.acquire, &mut self.scripts.renew, &mut self.scripts.release, &mut self.holds.renew]
+    }
+
     /// Asks for the lock without waiting.
     pub(super) async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let texts = Texts::new(self, claim, "acquire")?;
@@ -220,10 +225,10 @@ impl Queue {
         }
     }
 
-    /// Renews exclusive locks. Their scripts share a round trip.
+    /// Renews exclusive locks in batches.
     pub(super) async fn renew_locks(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let requests = batch.iter().map(|renew| renewal::Request::of_entry(&self.entries, renew)).collect();
-        renewal::run(&self.connection, None, &self.scripts.renew, self.entries.strategy, requests).await
+        let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
+        renewal::run(&self.connection, None, &self.scripts.renew, self.entries.strategy, batch, &add).await
     }
 
     /// Releases the lock if the claim holds it, and removes the claim from the queue. Hands the lock over if it is free

@@ -4,11 +4,13 @@
 -- Returns two numbers: 1 if the lock was released, else 0; and what is left to do, as `hand_over`, or 3 if the claim
 -- has waited for a group, which may now admit the waiters behind it.
 
+-- For each lock:
 local held = redis.pcall('GET', KEYS[1])
 local released = held == ARGV[1] and 1 or 0
 if released == 1 then
+  -- Nothing fails after this, because a repetition could not tell that the lock was released.
   redis.call('DEL', KEYS[1])
-  if redis.call('EXISTS', KEYS[3]) == 0 then return {1, 0} end
+  if redis.pcall('EXISTS', KEYS[3]) == 0 then return {1, 0} end
 elseif type(held) == 'table' and not string.find(held.err, 'WRONGTYPE') then
   return held
 end
@@ -19,5 +21,5 @@ if type(removed) == 'table' and string.find(removed.err, 'READONLY') then return
 redis.pcall('ZREM', KEYS[4], ARGV[2])
 if released == 0 and held then return {0, held == '~shared' and removed == 1 and 3 or 0} end
 -- The lock stays released if the queue or the fence is not what it should be.
-local done, _, left = pcall(hand_over, nil, clock())
+local done, _, left = pcall(function() return hand_over(nil, clock()) end)
 return {released, done and left or 0}

@@ -4,14 +4,20 @@
 -- Returns the fencing token. If another owner holds the lock, returns minus its remaining ms (0: it has no ttl).
 
 -- As in the script of `Token`.
+local now, now_text
 local function mint()
   local last = tonumber(redis.call('GET', KEYS[2]) or 0) or 0
-  local time = redis.call('TIME')
-  local token = math.max(last + 1, time[1] * 1000000 + time[2])
-  redis.call('SET', KEYS[2], token, 'PX', ARGV[5])
+  if not now then
+    local time = redis.call('TIME')
+    now_text = time[1] .. string.sub('00000' .. time[2], -6)
+    now = tonumber(now_text)
+  end
+  local token = math.max(last + 1, now)
+  redis.call('SET', KEYS[2], token == now and now_text or token, 'PX', ARGV[5])
   return token
 end
 
+-- For each lock:
 local remaining = redis.call('PTTL', KEYS[1])
 if remaining == -2 then
   -- The lock is free.

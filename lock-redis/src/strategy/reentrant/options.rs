@@ -9,7 +9,7 @@ use super::{NAME, Reentrant};
 use crate::connection::{Channel, Connection, Script, Ttl};
 use crate::error::CONNECT;
 use crate::strategy::replication::MinReplicas;
-use crate::strategy::{keys, probe};
+use crate::strategy::{Scripts, keys, probe};
 
 /// Options of [`Reentrant`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,8 +63,10 @@ impl ReentrantOptions {
         }
         // The fence of the test lock expires at once, and the test lock does not wait for replicas.
         let options = Self { min_replicas: None, fence_outlives: Duration::ZERO };
-        let reentrant = Reentrant { connection, options, channel, scripts };
+        let mut reentrant = Reentrant { connection, options, channel, scripts };
         probe::rehearse(&reentrant, false).await?;
+        let Scripts { acquire, renew, release, .. } = &mut reentrant.scripts;
+        reentrant.connection.enable_batches("", &mut [acquire, renew, release]).await;
         Ok(Reentrant { options: self, ..reentrant })
     }
 }

@@ -2,6 +2,10 @@
 -- KEYS: lock, fence. ARGV: value of the claim, ttl in ms, ttl of the fence in ms.
 -- Returns the fencing token. If another claim holds the lock, returns minus its remaining ms (0: it has no ttl).
 
+-- The server's clock in microseconds, as a number and as text. A batch needs each only once.
+local now, now_text
+
+-- For each lock:
 local held = redis.call('GET', KEYS[1])
 local remaining = held and redis.call('PTTL', KEYS[1])
 if held and held ~= ARGV[1] then
@@ -16,9 +20,13 @@ if held and token > 0 then
 else
   -- The token is the greater of the server's clock and the last token plus one. It is written once, so an error never
   -- leaves a lower one. `redis.call` writes whole numbers with all their digits.
-  local time = redis.call('TIME')
-  token = math.max(token + 1, time[1] * 1000000 + time[2])
-  redis.call('SET', KEYS[2], token, 'PX', ARGV[3])
+  if not now then
+    local time = redis.call('TIME')
+    now_text = time[1] .. string.sub('00000' .. time[2], -6)
+    now = tonumber(now_text)
+  end
+  token = math.max(token + 1, now)
+  redis.call('SET', KEYS[2], token == now and now_text or token, 'PX', ARGV[3])
 end
 
 if not held then

@@ -8,7 +8,7 @@ use super::{Token, permits};
 use crate::connection::{Channel, Connection, Script, Ttl};
 use crate::strategy::entry::Entries;
 use crate::strategy::replication::MinReplicas;
-use crate::strategy::{keys, probe};
+use crate::strategy::{Scripts, keys, probe};
 
 /// Options of [`Token`].
 ///
@@ -130,7 +130,7 @@ impl TokenOptions {
         let sample = keys::channel_of(&format!("{}probe", self.prefix));
         let channel = Channel::probe(&connection, &sample, name).await?;
         let scripts = if self.fencing { Token::SCRIPTS } else { Token::UNFENCED_SCRIPTS }.map(Script::new);
-        let permits = permits::backend(&connection, &self, &channel);
+        let permits = permits::backend(&connection, &self, &channel, false);
         if connection.options().quick_start {
             return Ok(Token { connection, options: self, entries, channel, scripts, permits });
         }
@@ -139,7 +139,10 @@ impl TokenOptions {
         let mut token = Token { connection, options: self, entries: entries.of_test_lock(), channel, scripts, permits };
         probe::rehearse(&token, !entries.prefix.is_empty()).await?;
         token.options.min_replicas = min_replicas;
-        Ok(Token { entries, ..token })
+        let Scripts { acquire, renew, release, .. } = &mut token.scripts;
+        let has_batches = token.connection.enable_batches(&entries.prefix, &mut [acquire, renew, release]).await;
+        let permits = permits::backend(&token.connection, &token.options, &token.channel, has_batches);
+        Ok(Token { entries, permits, ..token })
     }
 }
 

@@ -12,15 +12,18 @@ use crate::connection::{Channel, Connection};
 use crate::strategy::fair::{Fair, holds, options::FairOptions};
 
 /// The backend for the permits. It is made on first use, because only their users have the rights that it needs.
-pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: &Channel) -> Lazy {
+pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: &Channel, has_batches: bool) -> Lazy {
     let fence_outlives = if options.fencing { options.fence_outlives } else { Duration::ZERO };
     let of_fair = FairOptions::new().with_prefix(&options.prefix).with_fence_outlives(fence_outlives);
     let (connection, name, pushes) = (connection.clone(), options.unlock.strategy(), channel.pushes());
     Lazy::new(move || {
         let (connection, options) = (connection.clone(), of_fair.clone());
         async move {
-            let mut fair = Fair::untested(connection, options, name).await?;
+            let mut fair = Fair::untested(connection.clone(), options, name).await?;
             fair.queue.hears_token = pushes;
+            if has_batches {
+                fair.queue.batched_scripts().into_iter().for_each(|script| script.batch_on(&connection));
+            }
             Ok(fair)
         }
     })

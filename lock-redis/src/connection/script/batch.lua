@@ -1,0 +1,36 @@
+-- Runs a script for each lock of a batch. The client inserts the two parts of that script at the marks below.
+-- KEYS: those of each lock in turn. ARGV: number of locks; a sign for each argument of the script (`=` if it is the
+-- same for all locks, else `+`); the common arguments; the others of each lock in turn.
+-- Returns the answer for each lock, or nil in place of an error.
+
+local all_keys, all_args = KEYS, ARGV
+local KEYS, ARGV = {}, {}
+-- Local names are faster.
+local redis, math, pcall, tonumber, type = redis, math, pcall, tonumber, type
+
+--[[once]]
+
+local function for_one_lock()
+--[[each]]
+end
+
+local locks, signs = tonumber(all_args[1]), all_args[2]
+local differing, read = {}, 2
+for at = 1, #signs do
+  if string.sub(signs, at, at) == '=' then
+    read = read + 1
+    ARGV[at] = all_args[read]
+  else
+    differing[#differing + 1] = at
+  end
+end
+
+local answers, keys, args = {}, #all_keys / locks, #differing
+for before = 0, locks - 1 do
+  for at = 1, keys do KEYS[at] = all_keys[before * keys + at] end
+  for at = 1, args do ARGV[differing[at]] = all_args[read + before * args + at] end
+  local has_ended, answer = pcall(for_one_lock)
+  -- A nil would end the list, and false becomes nil in the reply.
+  answers[before + 1] = has_ended and not (type(answer) == 'table' and answer.err) and answer or false
+end
+return answers

@@ -1,0 +1,52 @@
+use super::Call;
+
+/// Copies of calls, in one text. An allocation for each word would be half of the client's work for a renewal.
+pub(crate) struct Calls {
+    text: String,
+    /// That of each key and argument.
+    lengths: Vec<usize>,
+    shapes: Vec<(usize, usize)>,
+}
+
+impl Calls {
+    /// With room for `count` calls of the usual size.
+    pub(crate) fn with_capacity(count: usize) -> Self {
+        const BYTES: usize = 192;
+        const WORDS: usize = 7;
+
+        Self {
+            text: String::with_capacity(count * BYTES),
+            lengths: Vec::with_capacity(count * WORDS),
+            shapes: Vec::with_capacity(count),
+        }
+    }
+
+    pub(crate) fn push(&mut self, call: &Call<'_>) {
+        for word in call.keys.iter().chain(call.args) {
+            self.text.push_str(word);
+            self.lengths.push(word.len());
+        }
+        self.shapes.push(call.shape());
+    }
+
+    pub(super) const fn len(&self) -> usize {
+        self.shapes.len()
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.text.len()
+    }
+
+    /// The calls in their order. They borrow their lists of keys and arguments from `words`, which this overwrites.
+    pub(crate) fn list<'a: 'w, 'w>(&'a self, words: &'w mut Vec<&'a str>) -> Vec<Call<'w>> {
+        let mut end = 0;
+        let word = |length| {
+            end += length;
+            &self.text[end - length..end]
+        };
+        *words = self.lengths.iter().copied().map(word).collect();
+        let mut rest = &words[..];
+        let mut next = |count| rest.split_off(..count).expect("each word has been pushed");
+        self.shapes.iter().map(|&(keys, args)| Call { keys: next(keys), args: next(args) }).collect()
+    }
+}
