@@ -85,6 +85,20 @@ async fn sets_in_opposite_orders_do_not_deadlock() {
     passes("redis-token", "direct", &["all,a/EVALSHA/2/late:2"]).await;
 }
 
+/// The first request of `a` goes alone. Its second acquires the other locks, and its third renews them.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_may_be_lost_late_or_partly_refused() {
+    let cases = [
+        "batch,a/EVALSHA/2/reply-lost",
+        "batch,a/EVALSHA/2/late:5",
+        "batch,a/EVALSHA/2/cancel",
+        "batch,a/EVALSHA/3/lost",
+        "batch,b/EVALSHA/2/refused:SET",
+        "batch,b/EVALSHA/2/refused:PTTL",
+    ];
+    passes("redis-token", "direct", &cases).await;
+}
+
 /// The write of the record has an unknown effect, or arrives after another one. Or the record cannot be read.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_request_for_a_record_neither_repeats_nor_skips_a_job_wrongly() {

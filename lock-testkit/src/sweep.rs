@@ -15,6 +15,7 @@
 //! | `missing-vote` | a minority of the servers refuses the acquisition, and the holder restores those votes |
 //! | `fence`, `late-fence` | a transaction fenced before the deadline, or after the next grant, tries to commit |
 //! | `all` | two clients take turns with a set of two keys, which they name in opposite orders |
+//! | `batch` | a client takes, renews and drops four locks at once; another one tries them while one is held |
 //! | `at-most-once` | two clients and the rival call it with one id; the rival goes on until the lease is long over |
 //! | `at-least-once` | a job fails, a waiter takes over and succeeds, and the first client waits to try again |
 //! | `shared` | two readers release out of order, before a waiting writer and a reader behind it |

@@ -3,8 +3,9 @@ use std::num::NonZeroU16;
 use lock_core::Mode::{self, Exclusive, Shared};
 
 use self::Step::{
-    Acquire, AcquireFixed, AtLeastOnce, AtMostOnce, Expire, Extend, Fail, Finish, GiveUp, Occupy, Outlast, Release,
-    ReleaseAfter, ReleaseAll, ReleaseNewest, ReleaseNewestAfter, Serve, ServeAll, Try, Vacate, Wait, WaitForAll, Write,
+    Acquire, AcquireFixed, AtLeastOnce, AtMostOnce, DropEach, Expire, Extend, Fail, Finish, GiveUp, Occupy, Outlast,
+    Release, ReleaseAfter, ReleaseAll, ReleaseEach, ReleaseNewest, ReleaseNewestAfter, Serve, ServeAll, Try, TryEach,
+    Vacate, Wait, WaitForAll, Write,
 };
 
 /// What a few clients do with one lock, one set of locks or one job.
@@ -35,6 +36,7 @@ impl Plot {
     pub(super) const fn topic(&self) -> Topic {
         match self.steps[0] {
             WaitForAll(..) => Topic::Set,
+            TryEach(_) => Topic::Batch,
             AtMostOnce(_) => Topic::AtMostOnce,
             AtLeastOnce(..) => Topic::AtLeastOnce,
             _ if self.mode.is_exclusive() => Topic::Lock,
@@ -55,6 +57,8 @@ pub(super) enum Topic {
     /// One lock, with readers or permits.
     Group,
     Set,
+    /// Four independent locks.
+    Batch,
     AtMostOnce,
     AtLeastOnce,
 }
@@ -80,6 +84,7 @@ pub(super) const PLOTS: &[Plot] = &[
         Exclusive,
         &[WaitForAll("a", [0, 1]), WaitForAll("b", [1, 0]), Serve, ReleaseAll, Serve, ReleaseAll],
     ),
+    Plot::new("batch", Exclusive, &[TryEach("a"), Outlast, DropEach, Acquire("a"), TryEach("b"), Release, ReleaseEach]),
     Plot::new("at-most-once", Exclusive, &[AtMostOnce("a"), AtMostOnce("b"), Finish, Outlast, Outlast]),
     Plot::new(
         "at-least-once",
@@ -140,6 +145,12 @@ pub(super) enum Step {
     WaitForAll(&'static str, [usize; 2]),
     /// Releases the oldest set.
     ReleaseAll,
+    /// Tries all keys at the same moment.
+    TryEach(&'static str),
+    /// Releases the locks of `TryEach` at the same moment.
+    ReleaseEach,
+    /// Drops their guards, so that the keeper releases them.
+    DropEach,
     /// Starts the call, and goes on in the background. The job ends at once.
     AtMostOnce(&'static str),
     /// Starts the call, and goes on in the background. The job lasts until `Fail` or `Finish`, and has this result.
@@ -156,7 +167,7 @@ impl Step {
     /// The client that starts to acquire in this step.
     pub(super) const fn client(self) -> Option<&'static str> {
         match self {
-            Acquire(client) | AcquireFixed(client) | Try(client) | Wait(client) => Some(client),
+            Acquire(client) | AcquireFixed(client) | Try(client) | TryEach(client) | Wait(client) => Some(client),
             WaitForAll(client, _) | AtMostOnce(client) | AtLeastOnce(client, _) => Some(client),
             _ => None,
         }
@@ -164,6 +175,6 @@ impl Step {
 
     /// Whether the requests that it causes are still to come when it returns.
     pub(super) const fn is_in_background(self) -> bool {
-        matches!(self, Wait(_) | WaitForAll(..) | AtMostOnce(_) | AtLeastOnce(..) | Fail)
+        matches!(self, Wait(_) | WaitForAll(..) | AtMostOnce(_) | AtLeastOnce(..) | Fail | DropEach)
     }
 }

@@ -1,5 +1,6 @@
 //! One run of a case: its clients, its rival, and the checks of its end.
 
+mod batch;
 mod once;
 mod set;
 mod steps;
@@ -16,6 +17,7 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
+use self::batch::HeldOfBatch;
 use self::once::Jobs;
 use self::set::HeldSet;
 use self::steps::Held;
@@ -65,10 +67,11 @@ pub(super) struct Run {
     pub(super) network: Network,
     pub(super) timeline: Timeline,
     checks: Checks,
-    /// Those of the set's second key, or of the job's record.
-    second: Option<Checks>,
+    /// Those of the set's second key, of the job's record, or of the other keys of a batch.
+    others: Vec<Checks>,
     guards: Mutex<VecDeque<Held>>,
     sets: Mutex<VecDeque<HeldSet>>,
+    batch: Mutex<Vec<HeldOfBatch>>,
     jobs: Jobs,
     errors: Mutex<usize>,
     /// Whether a later writer had been granted the lock when the fenced transaction began to commit.
@@ -107,16 +110,21 @@ impl Run {
         let name = format!("{{sweep}}{:016x}", fastrand::u64(..));
         let key_of = |end: &str| LockKey::new(format!("{name}{end}")).map_err(io::Error::other);
         let (key, jobs) = (key_of("")?, Jobs::new(ttl));
-        let second = match case.plot.topic() {
-            Topic::Lock | Topic::Group => None,
-            Topic::Set => Some((key_of("-2")?, "the second lock")),
+        let others = match case.plot.topic() {
+            Topic::Lock | Topic::Group => Vec::new(),
+            Topic::Set => vec![(key_of("-2")?, "the second lock")],
+            Topic::Batch => vec![
+                (key_of("-2")?, "the second lock"),
+                (key_of("-3")?, "the third lock"),
+                (key_of("-4")?, "the fourth lock"),
+            ],
             Topic::AtMostOnce | Topic::AtLeastOnce => {
-                Some((jobs.once(&rival, &key).record_key().clone(), "the record"))
+                vec![(jobs.once(&rival, &key).record_key().clone(), "the record")]
             }
         };
         Ok(Self {
             checks: Checks::new(key, "the lock", timeline.clone()),
-            second: second.map(|(key, name)| Checks::new(key, name, timeline.clone())),
+            others: others.into_iter().map(|(key, name)| Checks::new(key, name, timeline.clone())).collect(),
             case,
             target,
             ttl,
@@ -127,6 +135,7 @@ impl Run {
             jobs,
             guards: Mutex::default(),
             sets: Mutex::default(),
+            batch: Mutex::default(),
             errors: Mutex::default(),
             is_write_stale: OnceLock::new(),
         })
@@ -233,7 +242,9 @@ impl Run {
                 // The store shows only the latest end in a group. An earlier hold that ends too soon lowers the count.
                 self.checks.entry(&**self.rival.backend()).await;
             }
-            Topic::Set => drop(join_all(self.keys().map(|checks| self.rival_tries(checks, Mode::Exclusive))).await),
+            Topic::Set | Topic::Batch => {
+                drop(join_all(self.keys().map(|checks| self.rival_tries(checks, Mode::Exclusive))).await);
+            }
             Topic::AtMostOnce => self.rival_calls_at_most_once().await,
         }
     }
@@ -277,11 +288,11 @@ impl Run {
 
     /// The checks of each key.
     fn keys(&self) -> impl Iterator<Item = &Checks> {
-        [Some(&self.checks), self.second.as_ref()].into_iter().flatten()
+        std::iter::once(&self.checks).chain(&self.others)
     }
 
     fn second(&self) -> &Checks {
-        self.second.as_ref().expect("a plot with a set or a job has a second key")
+        self.others.first().expect("a plot with a set or a job has a second key")
     }
 }
 

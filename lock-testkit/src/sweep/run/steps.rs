@@ -38,6 +38,7 @@ impl Run {
             self.release(held).await;
         }
         while self.release_all().await.is_some() {}
+        self.release_each().await;
     }
 
     async fn check_entries(&self) {
@@ -93,6 +94,9 @@ impl Run {
             Step::ReleaseNewestAfter => self.release_after(self.newest()?).await,
             Step::WaitForAll(client, order) => drop(waiters.spawn(Arc::clone(self).acquire_all(client, order))),
             Step::ReleaseAll => self.release_all().await?,
+            Step::TryEach(client) => self.try_each(client).await,
+            Step::ReleaseEach => self.release_each().await,
+            Step::DropEach => drop(self.end_each()),
             Step::AtMostOnce(client) => drop(waiters.spawn(Arc::clone(self).call_at_most_once(client))),
             Step::AtLeastOnce(client, result) => {
                 waiters.spawn(Arc::clone(self).call_at_least_once(client, result));
