@@ -39,8 +39,8 @@ pub struct ConnectionOptions {
     /// Whether up to 64 locks that are ready at the same moment may share one call of a script; yes unless set.
     ///
     /// The constructor of a strategy first tests that one server has all keys. There are no batches if that test fails,
-    /// in a cluster, or after a quick start. Turn them off if the address may later lead to a proxy that spreads the
-    /// keys over several servers.
+    /// in a cluster, or after a quick start. Turn them off behind a proxy that routes by the names of the locks, or if
+    /// the address may lead to several shards later. The test misses both, and a lock could have two holders.
     pub batches: bool,
     pub(crate) credentials: Option<Arc<Source>>,
     address_map: Option<AddressMap>,

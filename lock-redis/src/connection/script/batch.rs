@@ -3,8 +3,8 @@
 //! 1. **Collect.** Renewals come as a list. Other calls meet in a [`Batch`]: if another call of the script is running,
 //!    a call joins the open batch and yields once. The first member that runs again sends it.
 //! 2. **Run.** `batch.lua` is a loop around the script for one lock. It catches the error of each lock.
-//! 3. **Repeat alone** each call that has failed in the loop, and all if the server refuses one of the keys. So each
-//!    lock gets the error that it would get without a batch. An outage fails all calls, and repeats none.
+//! 3. **Repeat alone** each call that has failed in the loop, and all if the server refuses one of the keys. So an
+//!    error has the same words as without a batch. An outage fails all calls, and repeats none.
 //!
 //! No task owns a batch. Whichever member is polled drives the request, so none depends on another one's caller.
 
@@ -215,7 +215,7 @@ struct Member {
     at: usize,
 }
 
-/// A call that is dropped must not be sent later by another one: it would then arrive after its undo.
+/// An open batch does not send a call that has been dropped. Once it is closed, the call is on its way like any request.
 impl Drop for Member {
     fn drop(&mut self) {
         self.batch.dissolve();
