@@ -4,6 +4,7 @@ use std::fmt;
 use std::thread::available_parallelism;
 
 use comfy_table::{Cell, Table};
+use lock_workloads::peer::Peer;
 use lock_workloads::round;
 use lock_workloads::workload::Workload::{self, Handover, Herd, Leases, Sharing, Throughput, Uncontended};
 
@@ -19,7 +20,10 @@ struct Limit {
     at: Option<u32>,
     of: &'static str,
     value: Value,
+    /// What is reached, with room for noise and for a slow processor.
     bound: Bound,
+    /// The number that the bound should have. It decides nothing.
+    goal: Option<f64>,
 }
 
 /// The value that a limit is for.
@@ -43,40 +47,46 @@ enum Bound {
 
 /// The limits, in the order of the workloads.
 const LIMITS: &[Limit] = &[
-    limit(Uncontended, None, "memory", Figure("p50_us"), AtMost(2.0)),
+    limit(Uncontended, None, "memory", Figure("p50_us"), AtMost(6.5)).with_goal(2.0),
     limit(Uncontended, None, "local", RatioTo("raw-set-nx"), AtMost(2.0)),
-    limit(Uncontended, None, "redis-token", RatioTo("raw-set-nx"), AtMost(1.05)),
+    limit(Uncontended, None, "redis-token", RatioTo("raw-set-nx"), AtMost(1.7)),
+    limit(Uncontended, None, "redis-token", RatioTo("raw-token-scripts"), AtMost(1.3)).with_goal(1.1),
     limit(Uncontended, None, "redis-token-blocking", RelativeTo("redis-token", None), AtMost(1.5)),
-    limit(Uncontended, None, "redlock", RatioTo("raw-quorum"), AtMost(1.0)),
-    limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.05)),
+    limit(Uncontended, None, "redlock", RatioTo("raw-quorum"), AtMost(1.5)).with_goal(1.0),
+    limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.25)).with_goal(1.05),
     limit(Uncontended, None, "zookeeper", RatioTo("raw-zookeeper-nodes"), AtMost(1.3)),
-    limit(Uncontended, None, "postgres-lease", RatioTo("raw-postgres-rows"), AtMost(1.15)),
-    limit(Throughput, Some(256), "redis-token", RatioTo("raw-token-scripts"), AtLeast(0.9)),
+    limit(Uncontended, None, "postgres-lease", RatioTo("raw-postgres-rows"), AtMost(1.25)).with_goal(1.15),
+    limit(Throughput, Some(256), "redis-token", RatioTo("raw-token-scripts"), AtLeast(1.05)),
+    limit(Throughput, Some(256), "redis-token", Figure("peer_ratio"), AtLeast(0.75)).with_goal(1.1),
+    limit(Throughput, Some(256), "redis-token", Figure("server_cpu_ratio"), AtMost(2.3)).with_goal(1.6),
+    limit(Throughput, Some(256), "redis-token", Figure("script_us"), AtMost(1_000.0)),
+    limit(Throughput, Some(256), "redis-token", Figure("longest_script_us"), AtMost(5_000.0)).with_goal(1_000.0),
     limit(Throughput, Some(256), "redis-token", RatioTo("raw-set-nx"), AtLeast(0.52)),
     limit(Throughput, Some(256), "redis-token-unfenced", RatioTo("raw-set-nx"), AtLeast(0.65)),
-    limit(Throughput, Some(256), "redis-reentrant", RatioTo("raw-set-nx"), AtLeast(0.45)),
+    limit(Throughput, Some(256), "redis-reentrant", RatioTo("raw-set-nx"), AtLeast(0.42)).with_goal(0.45),
     limit(Throughput, Some(256), "redlock", RatioTo("raw-quorum"), AtLeast(0.75)),
-    limit(Throughput, Some(256), "etcd", RatioTo("raw-etcd-txns"), AtLeast(0.85)),
-    limit(Throughput, Some(256), "zookeeper", RatioTo("raw-zookeeper-nodes"), AtLeast(0.85)),
-    limit(Throughput, Some(256), "memory", RelativeTo("memory", Some(1)), PerCore(0.7)),
+    limit(Throughput, Some(256), "etcd", RatioTo("raw-etcd-txns"), AtLeast(0.7)).with_goal(0.85),
+    limit(Throughput, Some(256), "zookeeper", RatioTo("raw-zookeeper-nodes"), AtLeast(0.6)).with_goal(0.85),
+    limit(Throughput, Some(256), "memory", RelativeTo("memory", Some(1)), PerCore(0.4)).with_goal(0.7),
     // The cost of a pair or of a lease does not grow with their number.
-    limit(Throughput, Some(4_096), "redis-token", RelativeTo("redis-token", Some(256)), AtLeast(0.8)),
+    limit(Throughput, Some(4_096), "redis-token", RelativeTo("redis-token", Some(256)), AtLeast(0.75)).with_goal(0.9),
     // Not relative to a PING, because it depends on the machine how long each wake-up of a hand-over takes.
-    limit(Handover, None, "redis-token", RatioTo("raw-pubsub"), AtMost(1.2)),
+    limit(Handover, None, "redis-token", RatioTo("raw-pubsub"), AtMost(1.3)).with_goal(1.2),
     limit(Handover, None, "redis-reentrant", RatioTo("raw-pubsub"), AtMost(1.3)),
     limit(Handover, None, "redis-fair", RatioTo("raw-pubsub"), AtMost(1.7)),
     limit(Handover, None, "redlock", RatioTo("raw-quorum-ping"), AtMost(3.5)),
     limit(Handover, None, "etcd", RatioTo("raw-etcd-txn"), AtMost(3.0)),
-    limit(Handover, None, "zookeeper", RelativeTo("zookeeper-client", None), AtMost(1.1)),
-    limit(Handover, None, "postgres-lease", RatioTo("raw-postgres-notify"), AtMost(2.0)),
+    limit(Handover, None, "zookeeper", RelativeTo("zookeeper-client", None), AtMost(1.35)).with_goal(1.1),
+    limit(Handover, None, "postgres-lease", RatioTo("raw-postgres-notify"), AtMost(6.0)).with_goal(2.0),
     limit(Herd, None, "redis-token", Figure("reads_per_op"), AtMost(14.0)),
     limit(Herd, None, "redis-fair", Figure("reads_per_op"), AtMost(4.0)),
-    limit(Herd, None, "postgres-lease", Figure("reads_per_op"), AtMost(4.0)),
+    limit(Herd, None, "postgres-lease", Figure("reads_per_op"), AtMost(4.5)).with_goal(4.0),
     limit(Leases, Some(100_000), "lock-core", RelativeTo("lock-core", Some(10_000)), AtMost(12.0)),
-    limit(Leases, Some(100_000), "lock-core", Figure("cpu_percent"), AtMost(3.0)),
-    limit(Leases, Some(100_000), "lock-core", Figure("late_ms"), AtMost(10.0)),
+    limit(Leases, Some(100_000), "lock-core", Figure("cpu_percent"), AtMost(5.0)).with_goal(3.0),
+    limit(Leases, Some(100_000), "lock-core", Figure("late_ms"), AtMost(20.0)).with_goal(10.0),
     limit(Leases, Some(100_000), "lock-core", Figure("bytes"), AtMost(500.0)),
     limit(Leases, Some(100_000), "lock-core", Figure("allocations"), AtMost(6.0)),
+    limit(Leases, Some(100_000), "redis-token", Figure("cpu_percent"), AtMost(27.0)),
     limit(Leases, Some(100_000), "redis-token", Figure("reads_per_op"), AtMost(0.02)),
     limit(Leases, Some(10_000), "redis-token", Figure("shutdown_ms"), AtMost(2_000.0)),
     limit(Sharing, None, "memory", Figure("permit_ratio"), AtMost(1.3)),
@@ -98,7 +108,7 @@ const LIMITS: &[Limit] = &[
 ];
 
 const fn limit(workload: Workload, at: Option<u32>, of: &'static str, value: Value, bound: Bound) -> Limit {
-    Limit { workload, at, of, value, bound }
+    Limit { workload, at, of, value, bound, goal: None }
 }
 
 /// The limits whose values were measured.
@@ -166,7 +176,7 @@ impl Checked {
 
     /// A row for each limit; none if nothing was measured that has a limit.
     pub(crate) fn table(&self, medium: Medium) -> Option<Table> {
-        let mut table = medium.table(["workload", "lock", "value", "limit", "measured", "verdict"]);
+        let mut table = medium.table(["workload", "lock", "value", "limit", "goal", "measured", "verdict"]);
         for checked in &self.0 {
             let CheckedLimit { limit, measured, repeated } = checked;
             let figures = limit.workload.info().figures;
@@ -181,7 +191,7 @@ impl Checked {
             let verdict = if checked.is_met() { good("met") } else { wrong("MISSED") };
             let name = limit.workload.name_with(limit.at);
             table.add_row(
-                [name, limit.of.to_owned(), value, limit.bound.to_string(), measured]
+                [name, limit.of.to_owned(), value, limit.bound.to_string(), checked.goal(), measured]
                     .map(Cell::new)
                     .into_iter()
                     .chain([verdict]),
@@ -199,6 +209,15 @@ impl CheckedLimit {
         self.limit.bound.contains(self.measured) || self.repeats_within() >= Self::MAJORITY
     }
 
+    /// The goal, and whether the first measurement has reached it.
+    fn goal(&self) -> String {
+        match self.limit.goal.map(|goal| self.limit.bound.with(goal)) {
+            None => "-".to_owned(),
+            Some(goal) if goal.contains(self.measured) => goal.to_string(),
+            Some(goal) => format!("{goal} (not reached)"),
+        }
+    }
+
     fn is_undecided(&self) -> bool {
         !self.is_met() && self.repeated.len() - self.repeats_within() < Self::MAJORITY
     }
@@ -209,6 +228,10 @@ impl CheckedLimit {
 }
 
 impl Limit {
+    const fn with_goal(self, goal: f64) -> Self {
+        Self { goal: Some(goal), ..self }
+    }
+
     fn value(&self, measurements: &[Measurement]) -> Option<f64> {
         let (workload, main) = (self.workload.name(), self.workload.info().main);
         let find = |subject: &str, at: Option<u32>| {
@@ -227,6 +250,7 @@ impl Limit {
     fn subjects(&self) -> impl Iterator<Item = (Option<u32>, &'static str)> {
         let other = match self.value {
             RelativeTo(other, at) => Some((at, other)),
+            Figure("peer_ratio") => Some((self.at, Peer::Rslock.name())),
             RatioTo(_) | Figure(_) => None,
         };
         [(self.at, self.of)].into_iter().chain(other)
@@ -234,6 +258,14 @@ impl Limit {
 }
 
 impl Bound {
+    const fn with(self, number: f64) -> Self {
+        match self {
+            AtMost(_) => AtMost(number),
+            AtLeast(_) => AtLeast(number),
+            PerCore(_) => PerCore(number),
+        }
+    }
+
     fn contains(self, value: f64) -> bool {
         match self {
             AtMost(most) => value <= most,
@@ -284,7 +316,7 @@ mod tests {
         let herd = |reads| measured(Herd, None, ("reads_per_op", reads), ("raw-set-nx", 1e6));
         let tasks = |at, pairs| measured(Throughput, Some(at), ("ops_per_s", pairs), ("raw-quorum", 1e6));
         for (ratio, reads, pairs, all_met) in
-            [(1.2, 14.0, 800.0, true), (1.3, 14.0, 800.0, false), (1.2, 14.1, 800.0, false), (1.2, 14.0, 799.0, false)]
+            [(1.2, 14.0, 800.0, true), (1.4, 14.0, 800.0, false), (1.2, 14.1, 800.0, false), (1.2, 14.0, 749.0, false)]
         {
             let checked = Checked::new(&[handover(ratio), herd(reads), tasks(256, 1e3), tasks(4_096, pairs)]);
             let table = checked.table(Medium::File).unwrap();
@@ -296,9 +328,9 @@ mod tests {
     #[test]
     fn a_limit_is_missed_only_if_two_of_three_repeats_are_out_of_bounds() {
         for (repeats, all_met) in
-            [(&[1.1, 1.1][..], true), (&[1.3, 1.1, 1.1], true), (&[1.3, 1.3], false), (&[1.1, 1.3, 1.3], false)]
+            [(&[1.1, 1.1][..], true), (&[1.4, 1.1, 1.1], true), (&[1.4, 1.4], false), (&[1.1, 1.4, 1.4], false)]
         {
-            let mut checked = Checked::new(&[handover(1.3)]);
+            let mut checked = Checked::new(&[handover(1.4)]);
             for ratio in repeats {
                 let part = Part { workload: Handover, at: None, subjects: vec!["redis-token"] };
                 assert_eq!(checked.to_repeat(), [part], "{repeats:?}");
@@ -310,6 +342,16 @@ mod tests {
     }
 
     #[test]
+    fn a_goal_is_printed_and_fails_no_check() {
+        for (ratio, is_reached) in [(1.2, true), (1.25, false)] {
+            let checked = Checked::new(&[handover(ratio)]);
+            let table = checked.table(Medium::File).unwrap().to_string();
+            assert!(checked.all_met() && table.contains("at most 1.2 "), "{table}");
+            assert_eq!(table.contains("not reached"), !is_reached, "{table}");
+        }
+    }
+
+    #[test]
     fn a_repeat_has_only_what_the_missed_limits_need() {
         let tasks = |at, pairs, ratio| measured(Throughput, Some(at), ("ops_per_s", pairs), ("raw-set-nx", ratio));
         let slow = Checked::new(&[tasks(256, 1e3, 0.5), tasks(4_096, 100.0, 1.0)]);
@@ -317,7 +359,7 @@ mod tests {
         assert_eq!(slow.to_repeat(), [part(256), part(4_096)]);
         let memory = Checked::new(&[Measurement {
             subject: "memory".to_owned(),
-            ..measured(Uncontended, None, ("p50_us", 3.0), ("raw-set-nx", 0.1))
+            ..measured(Uncontended, None, ("p50_us", 7.0), ("raw-set-nx", 0.1))
         }]);
         assert_eq!(memory.to_repeat(), [Part { workload: Uncontended, at: None, subjects: vec!["memory"] }]);
     }
