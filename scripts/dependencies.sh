@@ -20,6 +20,7 @@ lock-lab       lock-core lock-memory lock-redis lock-redlock lock-stores lock-te
 lock-workloads lock-core lock-memory lock-stores lock-testkit lock-lab
 lock-cli       lock-core lock-local lock-redis lock-redlock lock-etcd lock-postgres lock-zookeeper
 lock-bench     *
+lock-criterion *
 lock-examples  *
 lock-compat    *
 lock-interop   *
@@ -72,8 +73,8 @@ crates_of_users() {
 unused_dependencies() {
     local dependencies folder name code unused=0
     # A crate depends on itself to enable its features in its tests.
-    dependencies=$(cargo metadata --no-deps --format-version 1 | jq --raw-output '.packages[]
-        | .name as $crate | (.manifest_path | split("/")[-2]) as $folder
+    dependencies=$(cargo metadata --no-deps --format-version 1 | jq --raw-output '.workspace_root as $root
+        | .packages[] | .name as $crate | (.manifest_path | ltrimstr($root + "/") | rtrimstr("/Cargo.toml")) as $folder
         | .dependencies[] | select(.name != $crate) | "\($folder) \(.rename // .name)"') || return 1
     while read -r folder name; do
         # The code of the guide is in its pages.

@@ -118,7 +118,7 @@ fn a_benchmark_prints_either_tables_or_json() {
     let (code, stdout, stderr) = bench(&["--strategy", "redis-token,redlock"]);
     assert_eq!(code, 0, "{stderr}");
     assert!(!stdout.contains('{'), "{stdout}");
-    for limit in ["at most 1.05", "at most 1.5 ", "at least 0.9 ", "at least 0.52", "at least 0.75"] {
+    for limit in ["at most 1.1 ", "at most 1.5 ", "at least 1.05", "at least 0.52", "at least 0.75"] {
         assert!(stdout.contains(limit), "{stdout}");
     }
     let lines = fs::read_to_string(folder.path().join("bench-1.jsonl")).unwrap();
@@ -148,6 +148,8 @@ fn a_benchmark_prints_either_tables_or_json() {
     for (peer, workload, figure) in [
         ("hasp-Token-pool", "throughput", "ops_per_s"),
         ("hasp-Token-blocking", "uncontended", "p50_us"),
+        ("hasp-Token", "throughput", "peer_ratio"),
+        ("hasp-Token", "throughput", "server_cpu_ratio"),
         ("hasp-Token", "leases", "cpu_percent"),
     ] {
         let of_it = |line: &&Value| line["workload"] == workload && line["peer"] == peer;

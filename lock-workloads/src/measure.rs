@@ -44,6 +44,23 @@ pub(crate) fn processor_time() -> Result<Duration, Failure> {
 /// The figures of one subject in one round, by name.
 pub(crate) type Figures = BTreeMap<&'static str, f64>;
 
+/// How much of an operation is measured.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Amount {
+    /// As many as begin in this time, and at least one.
+    Time(Duration),
+    Count(u64),
+}
+
+impl Amount {
+    pub(crate) fn is_reached(self, samples: &Samples, elapsed: Duration) -> bool {
+        match self {
+            Self::Time(time) => samples.len() > 0 && elapsed >= time,
+            Self::Count(count) => samples.len() as u64 >= count,
+        }
+    }
+}
+
 /// The durations of many operations.
 ///
 /// A plain list, because recording must cost as little as possible.
@@ -61,6 +78,10 @@ impl Samples {
 
     pub(crate) fn len(&self) -> usize {
         self.0.len()
+    }
+
+    pub(crate) fn sum(&self) -> Duration {
+        self.0.iter().sum()
     }
 
     /// The shortest one, or zero.

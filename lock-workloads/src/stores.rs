@@ -65,6 +65,11 @@ impl Stores {
         started(&self.0.redis, RedisServer::start)
     }
 
+    /// The server of this store, if that is one private Redis.
+    pub(crate) fn private_redis(&self, store: Store) -> Option<&RedisServer> {
+        self.0.redis.get().filter(|_| store == Store::Redis)
+    }
+
     /// Five independent private Redis servers.
     fn nodes(&self) -> io::Result<&RedisNodes> {
         started(&self.0.nodes, || RedisNodes::start(NODES))

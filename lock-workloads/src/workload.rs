@@ -2,6 +2,7 @@
 //! one value for each figure. Only ratios between the subjects of one round are comparable, because other load of the
 //! machine slows all of them.
 
+pub mod counted;
 mod crowd;
 mod entry;
 mod handover;
@@ -13,6 +14,7 @@ mod renewal;
 mod results;
 mod run;
 pub mod series;
+mod server;
 mod sharing;
 pub mod size;
 mod subject;

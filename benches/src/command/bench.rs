@@ -53,6 +53,9 @@ pub(crate) struct Bench {
     /// 0.15 with --quick].
     #[arg(long, value_name = "SECONDS")]
     seconds: Option<u32>,
+    /// Let the workload `leases` hold 100,000 and a million leases, with a ttl of 90 s instead of 9 s.
+    #[arg(long, conflicts_with_all = ["quick", "check", "docs"])]
+    million: bool,
     /// Measure much less, only to see that the benchmark works. The figures then mean little.
     #[arg(long)]
     quick: bool,
@@ -162,6 +165,9 @@ impl Bench {
         let mut size = Size::of(workload, if self.quick { Profile::Quick } else { Profile::Full });
         if let (Workload::Throughput, Some(seconds)) = (workload, self.seconds) {
             size.work = seconds * 1_000 / size.rounds as u32;
+        }
+        if workload == Workload::Leases && self.million {
+            size = Size { at: &[100_000, 1_000_000], work: 30_000, ..size };
         }
         size
     }

@@ -121,7 +121,9 @@ fn check(line: &str) -> Result<(), String> {
     let words: Vec<_> = words(line).collect();
     match *words {
         ["./x", "test", "--stores", _] => check_x("test", &words[2..]),
-        ["./x", "test", ref arguments @ ..] | ["cargo", "test" | "run", ref arguments @ ..] => check_cargo(arguments),
+        ["./x", "test", ref arguments @ ..] | ["cargo", "test" | "run" | "bench", ref arguments @ ..] => {
+            check_cargo(arguments)
+        }
         ["./x", command, ref arguments @ ..] => check_x(command, arguments),
         ["cargo", "install", "--path", folder] if Path::new(ROOT).join(folder).join("Cargo.toml").exists() => Ok(()),
         ["cargo", "install", "--path", folder, "--no-default-features", "--features", features] => {
@@ -156,7 +158,7 @@ fn check_x(command: &str, arguments: &[&str]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the arguments of `cargo test` and `cargo run`: the crate, and the file or the tests that they select.
+/// Checks the arguments of `cargo test`, `run` and `bench`: the crate, and the file or the tests that they select.
 fn check_cargo(arguments: &[&str]) -> Result<(), String> {
     let mut arguments = arguments.iter().take_while(|argument| **argument != "--");
     let mut folder = PathBuf::from(ROOT);

@@ -10,28 +10,31 @@ use lock_memory::Memory;
 use super::run::{Round, Run};
 use super::subject::{AnyGuard, Subject, on_a_worker};
 use crate::floor::FloorKind;
-use crate::measure::{Samples, Stopwatch};
+use crate::measure::{Amount, Samples, Stopwatch};
+use crate::stores::Stores;
 
 /// One round. All subjects run at the same time, because each is idle for most of it. The first sample of each is not
 /// counted.
 pub(super) async fn round(run: &Run<'_>) -> Result<Round, Failure> {
-    try_join_all(run.subjects.iter().map(|subject| async move {
-        Ok(match subject {
-            Subject::Strategy(_) | Subject::Peer(_) | Subject::Floor(FloorKind::TokenScripts) => {
-                subject.run(hand_over(run, subject)).await?
-            }
-            Subject::Floor(kind) => request(run, *kind, &subject.key(run.stores, "request")).await?,
-        }
-        .figures())
-    }))
-    .await
+    let all = run.subjects.iter().map(|subject| samples(run.stores, subject, Amount::Time(run.time())));
+    Ok(try_join_all(all).await?.into_iter().map(Samples::figures).collect())
 }
 
-async fn hand_over(run: &Run<'_>, subject: &Subject) -> Result<Samples, Failure> {
-    let (key, endpoint) = (subject.key(run.stores, "handover"), run.stores.endpoint(subject.store(), &Memory::new())?);
+/// The hand-overs of one subject, or the requests of a floor.
+pub(super) async fn samples(stores: &Stores, subject: &Subject, amount: Amount) -> Result<Samples, Failure> {
+    match subject {
+        Subject::Strategy(_) | Subject::Peer(_) | Subject::Floor(FloorKind::TokenScripts) => {
+            subject.run(hand_over(stores, subject, amount)).await
+        }
+        Subject::Floor(kind) => request(stores, *kind, &subject.key(stores, "request"), amount).await,
+    }
+}
+
+async fn hand_over(stores: &Stores, subject: &Subject, amount: Amount) -> Result<Samples, Failure> {
+    let (key, endpoint) = (subject.key(stores, "handover"), stores.endpoint(subject.store(), &Memory::new())?);
     let (a, b) = (subject.lock(&endpoint, &key).await?, subject.lock(&endpoint, &key).await?);
     let (mut samples, mut is_first, start) = (Samples::default(), true, Stopwatch::start());
-    while is_first || samples.len() == 0 || start.elapsed() < run.time() {
+    while !amount.is_reached(&samples, start.elapsed()) {
         let held = a.acquire().await?;
         let waiter = b.clone();
         let waiting = tokio::spawn(async move {
@@ -60,10 +63,10 @@ pub(super) async fn release(held: AnyGuard) -> Result<Stopwatch, Failure> {
 }
 
 /// Measures a single request after the same pause, because idle processes and connections take time to wake up.
-async fn request(run: &Run<'_>, kind: FloorKind, key: &str) -> Result<Samples, Failure> {
-    let floor = kind.connect(&run.stores.endpoint(kind.store(), &Memory::new())?).await?;
+async fn request(stores: &Stores, kind: FloorKind, key: &str, amount: Amount) -> Result<Samples, Failure> {
+    let floor = kind.connect(&stores.endpoint(kind.store(), &Memory::new())?).await?;
     let (mut samples, mut is_first, start) = (Samples::default(), true, Stopwatch::start());
-    while is_first || samples.len() == 0 || start.elapsed() < run.time() {
+    while !amount.is_reached(&samples, start.elapsed()) {
         pause().await;
         let (floor, key) = (Arc::clone(&floor), key.to_owned());
         let request = async move {

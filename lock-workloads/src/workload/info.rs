@@ -67,7 +67,19 @@ impl Texts {
                 method: "The tasks of one client acquire and release in a loop, each with its own lock. The floor is \
                          the same number of tasks with raw commands on one connection.",
                 parameter: Some("tasks"),
-                figures: &[OPS_PER_S, P50, P95, P99, READS, OPS],
+                figures: &[
+                    OPS_PER_S,
+                    P50,
+                    P95,
+                    P99,
+                    READS,
+                    OPS,
+                    ("peer_ratio", "the pairs per second, divided by those of the other library on this store", ""),
+                    ("server_cpu_us", "the processor time of a private Redis for each pair", "us"),
+                    ("server_cpu_ratio", "that time, divided by the one for the raw commands", ""),
+                    ("script_us", "the median time of a script in that Redis", "us"),
+                    ("longest_script_us", "the longest script, with the time that Redis waited for a core", "us"),
+                ],
             },
             Workload::Contended => Self {
                 title: "Many clients, one lock",
@@ -152,6 +164,7 @@ impl Texts {
                     ("allocations", "how many allocations it took to acquire each lease", ""),
                     READS,
                     ("shutdown_ms", "the time in which a shutdown released all locks", "ms"),
+                    ("acquire_ms", "the time in which 100 callers acquired all locks", "ms"),
                     ("lost", "how many leases were lost, because the machine was too slow to renew all in time", ""),
                 ],
             },

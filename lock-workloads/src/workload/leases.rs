@@ -46,9 +46,12 @@ impl Holding {
         let endpoint = self.stores.endpoint(self.strategy.kind().store(), &Memory::new())?;
         let locks = runtime.block_on(self.strategy.connect(&endpoint))?;
         let mut guards = Ok(Vec::new());
+        let watch = Stopwatch::start();
         let allocated = allocation_counter::measure(|| guards = runtime.block_on(self.acquire(&locks)));
+        let acquiring = watch.elapsed();
         let mut figures = runtime.block_on(self.hold(&locks, &guards?))?;
         let leases = self.names.len() as f64;
+        figures.insert("acquire_ms", acquiring.as_secs_f64() * 1e3);
         figures.insert("bytes", allocated.bytes_current as f64 / leases);
         figures.insert("allocations", allocated.count_total as f64 / leases);
         Ok(figures)

@@ -8,8 +8,11 @@ use lock_lab::failure::Failure;
 use lock_memory::Memory;
 
 use super::run::{Effort, Round, Run, shuffled};
-use super::subject::Connected;
-use crate::measure::Samples;
+use super::server::ServerCost;
+use super::subject::{Connected, Subject};
+use crate::floor::FloorKind;
+use crate::measure::Amount::Time;
+use crate::measure::{Samples, ratio};
 use crate::stores::Proxied;
 
 /// The parts of a round. The subjects take turns after each part, so that other load of the machine slows all of them.
@@ -32,7 +35,23 @@ pub(super) async fn round(run: &Run<'_>, tasks: u32) -> Result<Round, Failure> {
         let endpoint = run.stores.endpoint(subject.store(), &Memory::new())?;
         clients.push(Arc::new(subject.run(subject.connect(&endpoint)).await?));
     }
-    take_turns(run, &clients, tasks).await
+    let mut round = take_turns(run, &clients, tasks).await?;
+    add_ratios(run.subjects, &mut round);
+    Ok(round)
+}
+
+/// Compares each subject with the peer on its store, and its cost for Redis with that of the raw commands.
+fn add_ratios(subjects: &[Subject], round: &mut Round) {
+    let raw = subjects.iter().position(|other| matches!(other, Subject::Floor(FloorKind::SetNx)));
+    for (at, subject) in subjects.iter().enumerate() {
+        let peer =
+            subjects.iter().position(|other| matches!(other, Subject::Peer(peer) if peer.store() == subject.store()));
+        for (name, figure, other) in [("peer_ratio", "ops_per_s", peer), ("server_cpu_ratio", "server_cpu_us", raw)] {
+            if let Some((&own, &other)) = round[at].get(figure).zip(other.and_then(|other| round[other].get(figure))) {
+                round[at].insert(name, ratio(own, other));
+            }
+        }
+    }
 }
 
 /// One round of one task. The messages to the first `count` of five servers take 50 ms longer.
@@ -51,7 +70,7 @@ pub(super) async fn round_with_far_nodes(run: &Run<'_>, count: u32) -> Result<Ro
 
 /// One round of these clients, one for each subject.
 pub(super) async fn take_turns(run: &Run<'_>, clients: &[Arc<Connected>], tasks: u32) -> Result<Round, Failure> {
-    let mut work = vec![(Samples::default(), Effort::default()); clients.len()];
+    let mut work = vec![(Samples::default(), Effort::default(), ServerCost::default()); clients.len()];
     let slices = (run.time().div_duration_f64(FOR_EACH_TASK * tasks) as u32).clamp(1, SLICES);
     let slice = run.time() / slices;
     let keys: Vec<Vec<_>> = run
@@ -61,20 +80,22 @@ pub(super) async fn take_turns(run: &Run<'_>, clients: &[Arc<Connected>], tasks:
         .collect();
     for at in shuffled(clients.len()) {
         let warm_up = &keys[at][..keys[at].len().min(WARM_UP)];
-        run.subjects[at].run(clients[at].pairs(warm_up, slice / 2)).await?;
+        run.subjects[at].run(clients[at].pairs(warm_up, Time(slice / 2))).await?;
     }
     for _ in 0..slices {
         for at in shuffled(clients.len()) {
             let subject = run.subjects[at];
-            let pairs = subject.run(clients[at].pairs(&keys[at], slice));
-            let (samples, effort) = Effort::of(run.stores, subject.store(), pairs).await?;
+            let pairs = subject.run(clients[at].pairs(&keys[at], Time(slice)));
+            let pairs = Effort::of(run.stores, subject.store(), pairs);
+            let (samples, effort) = work[at].2.add(run.stores.private_redis(subject.store()), pairs).await?;
             work[at].0.append(samples);
             work[at].1.add(effort);
         }
     }
-    let figures = work.into_iter().map(|(samples, effort)| {
+    let figures = work.into_iter().map(|(samples, effort, server)| {
         let mut figures = samples.figures();
         effort.write(&mut figures);
+        server.write(&mut figures);
         figures
     });
     Ok(figures.collect())
@@ -92,12 +113,12 @@ pub(super) async fn round_on_a_slow_network(run: &Run<'_>, ms: u32) -> Result<Ro
         let through = run.stores.proxied(subject.store(), &Memory::new())?;
         let client = Arc::new(subject.connect(&through.endpoint).await?);
         let key = [subject.key(run.stores, "slow")];
-        let mut fast = client.pairs(&key, run.time() / 4).await?;
+        let mut fast = client.pairs(&key, Time(run.time() / 4)).await?;
         while fast.len() < FAST_PAIRS {
-            fast.append(client.pairs(&key, Duration::ZERO).await?);
+            fast.append(client.pairs(&key, Time(Duration::ZERO)).await?);
         }
         through.delay(Proxied::ALL, added);
-        let slow = client.pairs(&key, run.time()).await?;
+        let slow = client.pairs(&key, Time(run.time())).await?;
         let trips = slow.shortest().saturating_sub(fast.shortest()).div_duration_f64(added);
         let mut figures = slow.figures();
         // Delays are up to a millisecond too long, so a short one does not show the number of round trips.

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use lock_core::{Lock, LockGuard, Locks, Mode, Release, blocking};
@@ -15,7 +14,7 @@ use lock_stores::yardstick::{self, Floor, PeerRelease};
 use tokio::task::spawn_blocking;
 
 use crate::floor::{FloorKey, FloorKind};
-use crate::measure::{Samples, Stopwatch};
+use crate::measure::{Amount, Samples, Stopwatch};
 use crate::peer::Peer;
 use crate::stores::Stores;
 use crate::variant::BLOCKING;
@@ -130,15 +129,15 @@ pub(super) enum AnyGuard {
 }
 
 impl Connected {
-    /// Runs a task for each key, which acquires and releases for `duration`, and at least once.
-    pub(super) async fn pairs(self: &Arc<Self>, keys: &[String], duration: Duration) -> Result<Samples, Failure> {
+    /// Runs a task for each key, which acquires and releases until it has reached `amount`.
+    pub(super) async fn pairs(self: &Arc<Self>, keys: &[String], amount: Amount) -> Result<Samples, Failure> {
         let watch = Stopwatch::start();
         let task = |name: &String| {
             let (client, name) = (Arc::clone(self), name.clone());
             on_a_worker(async move {
                 if let Self::Blocking(locks) = &*client {
                     let lock = locks.lock(&name)?;
-                    return spawn_blocking(move || blocking_pairs(&lock, watch, duration)).await?;
+                    return spawn_blocking(move || blocking_pairs(&lock, watch, amount)).await?;
                 }
                 let key = client.key(&name)?;
                 let mut samples = Samples::default();
@@ -147,7 +146,7 @@ impl Connected {
                     key.pair().await?;
                     let ended = watch.elapsed();
                     samples.record(ended.saturating_sub(started));
-                    if ended >= duration {
+                    if amount.is_reached(&samples, ended) {
                         return Ok(samples);
                     }
                     started = ended;
@@ -224,14 +223,14 @@ pub(super) async fn on_a_worker<T: Send + 'static>(
 }
 
 /// What a task of [`Connected::pairs`] does, on a thread that runs no tasks.
-fn blocking_pairs(lock: &blocking::Lock, watch: Stopwatch, duration: Duration) -> Result<Samples, Failure> {
+fn blocking_pairs(lock: &blocking::Lock, watch: Stopwatch, amount: Amount) -> Result<Samples, Failure> {
     let mut samples = Samples::default();
     let mut started = watch.elapsed();
     loop {
         released(lock.acquire()?.release()?)?;
         let ended = watch.elapsed();
         samples.record(ended.saturating_sub(started));
-        if ended >= duration {
+        if amount.is_reached(&samples, ended) {
             return Ok(samples);
         }
         started = ended;
