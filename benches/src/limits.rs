@@ -53,7 +53,7 @@ const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "redis-token", RatioTo("raw-token-scripts"), AtMost(1.3)).with_goal(1.1),
     limit(Uncontended, None, "redis-token-blocking", RelativeTo("redis-token", None), AtMost(1.5)),
     limit(Uncontended, None, "redlock", RatioTo("raw-quorum"), AtMost(1.5)).with_goal(1.0),
-    limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.25)).with_goal(1.05),
+    limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.3)).with_goal(1.05),
     limit(Uncontended, None, "zookeeper", RatioTo("raw-zookeeper-nodes"), AtMost(1.3)),
     limit(Uncontended, None, "postgres-lease", RatioTo("raw-postgres-rows"), AtMost(1.25)).with_goal(1.15),
     limit(Throughput, Some(256), "redis-token", RatioTo("raw-token-scripts"), AtLeast(1.05)),

@@ -1,8 +1,10 @@
+use std::collections::VecDeque;
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
+use std::sync::{Mutex, PoisonError};
 
 /// A reserved port of 127.0.0.1. No other user of this crate gets it while this value lives, in any process, so a
 /// server finds it free again after a restart. A program that does not use this crate may still take the port.
@@ -30,6 +32,9 @@ impl Port {
             .unwrap_or(32_768);
         for _ in 0..1_000 {
             let number = fastrand::u16(FIRST..outgoing);
+            if !note_if_new(number, usize::from(outgoing - FIRST) / 4) {
+                continue;
+            }
             let port = Self::reserve(number).and_then(|port| {
                 TcpListener::bind((Ipv4Addr::LOCALHOST, number))?;
                 Ok(port)
@@ -53,9 +58,29 @@ impl Port {
     }
 }
 
+/// Returns false if `number` is among the `last` ones that this process has tried. A client may still reconnect to a
+/// server that has ended, and must not reach another one there.
+fn note_if_new(number: u16, last: usize) -> bool {
+    static TRIED: Mutex<VecDeque<u16>> = Mutex::new(VecDeque::new());
+
+    let mut tried = TRIED.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_new = !tried.contains(&number);
+    if is_new {
+        tried.push_front(number);
+        tried.truncate(last);
+    }
+    is_new
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_port_is_not_used_again_soon() {
+        let numbers = Vec::from_iter((0..2_000).map(|_| Port::free().unwrap().number()));
+        assert!(numbers.windows(200).all(|recent| !recent[1..].contains(&recent[0])));
+    }
 
     #[test]
     fn a_port_is_reserved_while_its_owner_lives_even_without_a_listener() {

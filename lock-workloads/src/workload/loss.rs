@@ -31,8 +31,8 @@ async fn lose(run: &Run<'_>, ends: &EntryEnds, strategy: &Strategy, round: usize
     (through.endpoint.session, direct.session) = (Some(ttl), Some(ttl));
     let observer = strategy.backend(&direct).await?;
     let key = run.stores.key(&format!("loss-{round}-{}", strategy.name()));
-    let guard =
-        strategy.connect(&through.endpoint).await?.lock(&key)?.with_lease(Lease::renewed(ttl)).acquire().await?;
+    let locks = strategy.connect(&through.endpoint).await?;
+    let guard = locks.lock(&key)?.with_lease(Lease::renewed(ttl)).acquire().await?;
     // After the first renewal, and at any moment between two.
     tokio::time::sleep(ttl.mul_f64(0.4 + fastrand::f64() / 3.0)).await;
     through.proxies.iter().for_each(lock_testkit::fault::Proxy::black_hole);
@@ -42,6 +42,8 @@ async fn lose(run: &Run<'_>, ends: &EntryEnds, strategy: &Strategy, round: usize
         Ok(Stopwatch::start())
     };
     let (end, lost) = tokio::try_join!(ends.clone().of(store, &observer, &key), lost)?;
+    // A client with a session would repeat its release for the rest of the run.
+    let _store_is_silent = locks.shutdown_within(ttl / 10).await;
     // Without an entry, the lease had been lost before, because this machine is too slow.
     Ok(end.map_or_else(Figures::new, |end| {
         Figures::from([("lost_ms", lost.ms_since(silent)), ("margin_ms", end.ms_since(lost))])
