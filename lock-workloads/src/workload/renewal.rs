@@ -60,6 +60,7 @@ impl Holding {
     async fn measure(self) -> Result<Vec<Figures>, Failure> {
         /// How many leases are acquired at the same time.
         const PARALLEL: usize = 10;
+        const STUCK_AFTER: Duration = Duration::from_secs(60);
 
         let through = self.stores.proxied(self.subject.store(), &Memory::new())?;
         let names: Vec<_> =
@@ -71,7 +72,9 @@ impl Holding {
             Subject::Strategy(strategy) => {
                 let counted = with_flaw(strategy.backend(&through.endpoint).await?, renewals.clone());
                 let locks = Locks::with_options(counted, Options::new());
-                let acquire = async |name| locks.lock(name)?.with_lease(Lease::renewed(ttl)).acquire().await;
+                // With a limit, because one late reply leaves a key of `SetnxExpire` that never expires.
+                let acquire =
+                    async |name| locks.lock(name)?.with_lease(Lease::renewed(ttl)).acquire_within(STUCK_AFTER).await;
                 let guards: Vec<_> = stream::iter(&names).map(acquire).buffer_unordered(PARALLEL).try_collect().await?;
                 let lost = || guards.iter().filter(|guard| !guard.is_held()).count();
                 let figures = self.count(&through, &renewals, async || Ok(()), lost).await?;
