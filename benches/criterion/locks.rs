@@ -23,6 +23,8 @@ fn main() -> Result<(), Failure> {
         .measurement_time(Duration::from_secs(3))
         .configure_from_args();
     let runtime = Runtime::new()?;
+    // The client of PostgreSQL needs a runtime when it is dropped.
+    let _context = runtime.enter();
     workloads(&mut criterion, &runtime)?;
     driver(&mut criterion, &runtime)?;
     criterion.final_summary();
