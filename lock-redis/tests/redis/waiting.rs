@@ -93,12 +93,12 @@ async fn one_subscription_serves_all_waiters_of_a_key_and_ends_with_the_last() {
     let fixture = Fixture::new();
     let backend = fixture.token(TEST_LIMIT).await;
     acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
-    let waiters: Vec<_> = (0..3)
-        .map(|_| {
-            let backend = Arc::clone(&backend);
-            tokio::spawn(async move { backend.acquire(&fixed_claim("a", millis(500)), &Stop::new()).await.map(|_| ()) })
-        })
-        .collect();
+    let stops = [Stop::new(), Stop::new(), Stop::new()];
+    let waiters = stops.clone().map(|stop| {
+        let backend = Arc::clone(&backend);
+        tokio::spawn(async move { backend.acquire(&fixed_claim("a", millis(500)), &stop).await.map(|_| ()) })
+    });
+    eventually("all have found the lock busy", async || stops.iter().all(Stop::is_waiting)).await;
     eventually("the waiters are subscribed", async || subscribers(&fixture, "a") == 1).await;
     let mut left = waiters.len();
     for waiter in waiters {
