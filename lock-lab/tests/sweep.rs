@@ -15,7 +15,7 @@ use lock_stores::endpoint::Endpoint;
 use lock_stores::flawed::{Flaw, SharedBackend, with_flaw};
 use lock_testkit::RedisServer;
 use lock_testkit::history::Anomaly;
-use lock_testkit::sweep::{Protocol, Sweep, on_servers};
+use lock_testkit::sweep::{Protocol, Sweep, Target, on_servers};
 use tokio::sync::Mutex;
 
 /// Each sweep uses all cores.
@@ -63,6 +63,27 @@ async fn a_backend_that_bypasses_the_proxies_is_an_error() {
     assert!(error.contains("sends no request"), "{error}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_without_a_script_is_not_reached() {
+    let server = RedisServer::start().unwrap();
+    let target = on_servers(Protocol::Redis, vec![server.addr()], async |at: Vec<_>, limit| {
+        BlindDelete::connect_with(&format!("redis://{}", at[0]), NaiveOptions::new().with_request_limit(limit)).await
+    });
+    for (case, is_reached) in [("free,a/SET/1/cut", true), ("free,a/SET/1/refused:SET", false)] {
+        let outcome = Sweep::repeat(Arc::clone(&target), case.parse().unwrap()).await.unwrap();
+        assert_eq!(outcome.is_reached, is_reached, "{outcome}");
+    }
+}
+
+/// The clients of the second sweep send only the digest.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_is_refused_in_a_script_that_an_earlier_sweep_has_loaded() {
+    let target = start("redis-token", "direct").await.1;
+    Sweep::repeat(Arc::clone(&target), "free".parse().unwrap()).await.unwrap();
+    let outcome = Sweep::repeat(target, "free,a/EVALSHA/1/refused:SET".parse().unwrap()).await.unwrap();
+    assert!(outcome.is_reached, "{outcome}");
+}
+
 /// The request arrives while another client holds the lock, or when the lock is free again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_acquire_replaces_no_holder_and_leaves_nothing() {
@@ -93,12 +114,10 @@ async fn a_batch_may_be_lost_late_or_partly_refused() {
         "batch,a/EVALSHA/2/late:5",
         "batch,a/EVALSHA/2/cancel",
         "batch,a/EVALSHA/3/lost",
+        "batch,b/EVALSHA/2/refused:SET",
+        "batch,b/EVALSHA/2/refused:PTTL",
     ];
-    // A refusal needs its own server, because the proxy must see the text of the script.
-    tokio::join!(
-        passes("redis-token", "direct", &cases),
-        passes("redis-token", "direct", &["batch,b/EVALSHA/2/refused:SET"]),
-    );
+    passes("redis-token", "direct", &cases).await;
 }
 
 /// The write of the record has an unknown effect, or arrives after another one. Or the record cannot be read.
@@ -190,11 +209,16 @@ async fn detects(flaw: GroupFlaw, case: &str, text: &str) {
     }
 }
 
-/// Plays cases that the fixed part need not select.
-async fn passes(strategy: &str, way: &str, cases: &[&str]) {
+async fn start(strategy: &str, way: &str) -> (Subject, Arc<dyn Target>) {
     let ways = Subject::of(named::one(strategy).expect("the strategy exists"));
     let subject = ways.into_iter().find(|subject| subject.way() == way).expect("the way exists");
     let target = subject.start().await.expect("the servers start");
+    (subject, target)
+}
+
+/// Plays cases that the fixed part need not select.
+async fn passes(strategy: &str, way: &str, cases: &[&str]) {
+    let (subject, target) = start(strategy, way).await;
     join_all(cases.iter().map(async |case| {
         // On a busy machine, a run may take a course that lacks the message.
         for _ in 0..5 {

@@ -40,6 +40,8 @@
 //! | `cancel` | the caller drops its future while the message travels |
 //! | `event:NAME` | a planned event that loses no data, such as a failover, happens while the message travels |
 //!
+//! A refusal needs the text of the script. So use a new Redis, or one whose scripts only sweeps of this process loaded.
+//!
 //! A backend needs only its addresses and its constructor. If the proxy does not know its protocol, it gets all
 //! disturbances of requests and replies except the errors.
 //!

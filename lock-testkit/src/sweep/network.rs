@@ -45,7 +45,10 @@ impl Network {
                 let current = Arc::new(Mutex::new(None));
                 for (position, disturbance) in case.faults.iter().filter(|(at, _)| at.client == client).cloned() {
                     let (current, is_push) = (Arc::clone(&current), position.command == Position::PUSH);
-                    let message = Request::matching(move |_| lock(&current).as_ref() == Some(&position));
+                    let (needs_script, known) = (matches!(disturbance, Disturbance::Refused(_)), scripts.clone());
+                    let message = Request::matching(move |words| {
+                        lock(&current).as_ref() == Some(&position) && (!needs_script || known.text(words).is_some())
+                    });
                     let armed = arm(&proxy, message, is_push, &disturbance, kind, scripts)?;
                     network.faults.push(Fault { client, server, disturbance, armed });
                 }

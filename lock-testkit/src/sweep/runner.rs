@@ -1,4 +1,4 @@
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use std::{fs, io, thread};
 
@@ -16,6 +16,9 @@ use super::run::{Outcome, Run};
 use super::target::Target;
 use crate::fault::{Proxy, Scripts};
 
+/// Shared by all sweeps, because a client sends only the digest of a script that an earlier sweep has loaded.
+static SCRIPTS: LazyLock<Scripts> = LazyLock::new(Scripts::default);
+
 /// Plays cases on one target. They share its servers, and the rival's connections.
 pub(super) struct Runner {
     pub(super) target: Arc<dyn Target>,
@@ -31,7 +34,7 @@ impl Runner {
         // The proxies need more files than the usual limit of 1,024 allows.
         let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
         setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-        let (scripts, mut proxies) = (Scripts::default(), Vec::new());
+        let (scripts, mut proxies) = (SCRIPTS.clone(), Vec::new());
         for server in target.servers() {
             let (proxy, scripts) = (Proxy::start_with(server, target.protocol().kind())?, scripts.clone());
             proxy.on_message(move |message| scripts.learn(message));

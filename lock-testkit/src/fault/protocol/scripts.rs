@@ -18,7 +18,7 @@ impl Scripts {
     }
 
     /// The text of the script that a request runs.
-    pub(super) fn text(&self, request: &[Bytes]) -> Option<Arc<str>> {
+    pub(crate) fn text(&self, request: &[Bytes]) -> Option<Arc<str>> {
         match (&*request.first()?.to_ascii_uppercase(), request) {
             (b"EVALSHA", [_, digest, ..]) => self.known().get(digest).cloned(),
             (b"EVAL", [_, text, ..]) => Some(self.remember(text)),
