@@ -9,7 +9,7 @@ use lock_core::backend::{Backend, Renew, Stop};
 use lock_core::{Error, ErrorKind, Moment, Release};
 use lock_testkit::ZooKeeperEnsemble;
 use lock_testkit::fault::Proxy;
-use lock_testkit::support::{TEST_LIMIT, acquire, eventually};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually};
 use lock_zookeeper::{ZooKeeper, ZooKeeperOptions};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -34,7 +34,8 @@ async fn a_server_can_restart_after_the_end_of_a_client_with_many_locks() {
     // The server reads twice this size. That is more than half a megabyte, and less than the paths of these locks.
     let ensemble = ZooKeeperEnsemble::builder(1).property("jute.maxbuffer", "300000").start().unwrap();
     let ours = open(&ensemble.hosts(), slow_machine_options()).await;
-    join_all((0..450).map(async |at| acquire(&ours, &claim(&long(at))).await)).await;
+    // These locks need new sessions, which a busy machine may not open in time.
+    join_all((0..450).map(async |at| acquire_with_retries(&ours, &claim(&long(at))).await)).await;
     drop(ours);
     eventually("its sessions end", async || metric(&ensemble, "zk_ephemerals_count") == 0).await;
     ensemble.restart(0).unwrap();
