@@ -56,7 +56,7 @@ const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.3)).with_goal(1.05),
     limit(Uncontended, None, "zookeeper", RatioTo("raw-zookeeper-nodes"), AtMost(1.3)),
     limit(Uncontended, None, "postgres-lease", RatioTo("raw-postgres-rows"), AtMost(1.25)).with_goal(1.15),
-    limit(Throughput, Some(256), "redis-token", RatioTo("raw-token-scripts"), AtLeast(1.0)),
+    limit(Throughput, Some(256), "redis-token", RatioTo("raw-token-scripts"), AtLeast(1.05)),
     limit(Throughput, Some(256), "redis-token", Figure("peer_ratio"), AtLeast(0.75)).with_goal(1.1),
     limit(Throughput, Some(256), "redis-token", Figure("server_cpu_ratio"), AtMost(2.3)).with_goal(1.6),
     limit(Throughput, Some(256), "redis-token", Figure("script_us"), AtMost(1_000.0)),

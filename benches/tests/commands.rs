@@ -118,7 +118,7 @@ fn a_benchmark_prints_either_tables_or_json() {
     let (code, stdout, stderr) = bench(&["--strategy", "redis-token,redlock"]);
     assert_eq!(code, 0, "{stderr}");
     assert!(!stdout.contains('{'), "{stdout}");
-    for limit in ["at most 1.1 ", "at most 1.5 ", "at least 1 ", "at least 0.52", "at least 0.75"] {
+    for limit in ["at most 1.1 ", "at most 1.5 ", "at least 1.05", "at least 0.52", "at least 0.75"] {
         assert!(stdout.contains(limit), "{stdout}");
     }
     let lines = fs::read_to_string(folder.path().join("bench-1.jsonl")).unwrap();
