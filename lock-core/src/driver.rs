@@ -318,6 +318,12 @@ impl Driver {
             && self.queue.is_empty()
     }
 
+    /// Whether a release waits for the keeper to take it.
+    #[cfg(test)]
+    pub(crate) fn has_queued_releases(&self) -> bool {
+        self.state().pending_releases.next_due().is_some()
+    }
+
     #[cfg(test)]
     pub(crate) fn keepers_started(&self) -> u64 {
         self.state().keeper.started

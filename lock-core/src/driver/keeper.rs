@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::lease_state::RenewalId;
 use super::pending::{OrphanFuture, PendingRelease, ReleaseAttempt};
@@ -43,7 +43,8 @@ pub(super) struct KeeperTask {
 #[derive(Default)]
 struct Work {
     leases: Vec<Arc<HeldLease>>,
-    pending_releases: Vec<(u64, PendingRelease)>,
+    /// Each has its permit already, because the keeper may take more work before it first polls a call.
+    pending_releases: Vec<(u64, PendingRelease, OwnedSemaphorePermit)>,
     orphaned_calls: Vec<(u64, OrphanFuture)>,
     listen: Vec<Arc<HeldLease>>,
     close: Option<CloseCall>,
@@ -128,9 +129,9 @@ impl KeeperTask {
         let orphaned = &mut state.pending_releases.orphaned_calls;
         work.orphaned_calls.extend(orphaned.drain(..orphaned.len().min(BATCH)));
         work.listen = state.unwatched_signals.split_off(state.unwatched_signals.len().saturating_sub(BATCH));
-        for _ in 0..self.releases.available_permits() {
-            let Some(pending) = state.pending_releases.take_due(now) else { break };
-            work.pending_releases.push(pending);
+        while let Ok(permit) = Arc::clone(&self.releases).try_acquire_owned() {
+            let Some((id, pending)) = state.pending_releases.take_due(now) else { break };
+            work.pending_releases.push((id, pending, permit));
         }
         if let Some(first) = state.schedule.due(now).next() {
             // Each lease decides by its own ttl whether it is due soon.
@@ -158,10 +159,10 @@ impl KeeperTask {
         if !due.is_empty() {
             calls.push(Box::pin(RenewalBatch { driver: Arc::clone(driver), leases: due }.renew()));
         }
-        for (id, pending) in work.pending_releases {
-            let (attempt, driver, releases) = (self.attempt(id), Arc::clone(driver), Arc::clone(&self.releases));
+        for (id, pending, permit) in work.pending_releases {
+            let (attempt, driver) = (self.attempt(id), Arc::clone(driver));
             calls.push(Box::pin(async move {
-                let _one_of_them = releases.acquire().await;
+                let _one_of_them = permit;
                 attempt.end(pending.send(&driver).await);
             }));
         }

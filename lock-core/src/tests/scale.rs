@@ -117,6 +117,21 @@ async fn the_keeper_lets_other_tasks_run_while_it_releases_many_locks() {
     assert!(turns >= 20, "another task had only {turns} turns while 10,000 locks were released");
 }
 
+/// A backend that collects calls for a batch wakes each of them at once. The keeper then polls only a few in a turn.
+#[tokio::test(start_paused = true)]
+async fn the_keeper_takes_no_more_releases_than_it_may_send() {
+    let store = Store::new();
+    let locks = locks(&store);
+    let guards = hold(&locks, 300).await;
+    store.always("release", Step::Batched(ms(400)));
+    drop(guards);
+    pass(ms(200)).await;
+    assert_eq!(store.calls("release").len(), 256);
+    assert!(locks.handle.driver.has_queued_releases(), "the keeper has made a call for each release");
+    pass(ms(800)).await;
+    assert!(store.is_empty(), "{store:?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn concurrent_releases_are_limited_and_do_not_delay_renewals() {
     let store = Store::new();

@@ -1,5 +1,6 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -55,6 +56,8 @@ pub(super) enum Step {
     Answer,
     /// Applied after the first pause, answered after the second.
     Slow(Duration, Duration),
+    /// Wakes itself, as a call that waits for others to share a request. Answered after the pause.
+    Batched(Duration),
     /// Never sent, so it has no effect.
     Refused,
     /// Applied, but the reply is lost. The caller notices after a pause.
@@ -243,6 +246,15 @@ impl Store {
         let (before, after) = match step {
             Step::Answer | Step::AnswerWithTtl(_) => (Duration::ZERO, Duration::ZERO),
             Step::Slow(before, after) => (before, after),
+            Step::Batched(after) => {
+                let mut next = Poll::Pending;
+                let wake = |context: &mut Context<'_>| {
+                    context.waker().wake_by_ref();
+                    std::mem::replace(&mut next, Poll::Ready(()))
+                };
+                std::future::poll_fn(wake).await;
+                (Duration::ZERO, after)
+            }
             Step::Refused => return failed(ErrorKind::Unavailable, Effect::None),
             Step::ReplyLost(after) => (Duration::ZERO, after),
             Step::RequestLost(pause) => {
