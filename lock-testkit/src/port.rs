@@ -2,6 +2,7 @@ use std::collections::VecDeque;
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener};
+use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::sync::{Mutex, PoisonError};
@@ -25,16 +26,15 @@ impl Port {
     /// itself.
     pub(crate) fn free() -> io::Result<Self> {
         const FIRST: u16 = 10_000;
+        static BLOCKS: Mutex<Blocks> = Mutex::new(Blocks::new());
+
         let outgoing = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range")
             .ok()
             .and_then(|range| range.split_ascii_whitespace().next()?.parse::<u16>().ok())
             .filter(|first| *first > FIRST + 1_000)
             .unwrap_or(32_768);
         for _ in 0..1_000 {
-            let number = fastrand::u16(FIRST..outgoing);
-            if !note_if_new(number, usize::from(outgoing - FIRST) / 4) {
-                continue;
-            }
+            let number = BLOCKS.lock().unwrap_or_else(PoisonError::into_inner).next(FIRST..outgoing);
             let port = Self::reserve(number).and_then(|port| {
                 TcpListener::bind((Ipv4Addr::LOCALHOST, number))?;
                 Ok(port)
@@ -53,23 +53,44 @@ impl Port {
     }
 
     fn reserve(number: u16) -> io::Result<Self> {
-        let name = SocketAddr::from_abstract_name(format!("hasp-testkit-port-{number}"))?;
-        Ok(Self { number, _reserved: UnixListener::bind_addr(&name)? })
+        Ok(Self { number, _reserved: reserve("port", number)? })
     }
 }
 
-/// Returns false if `number` is among the `last` ones that this process has tried. A client may still reconnect to a
-/// server that has ended, and must not reach another one there.
-fn note_if_new(number: u16, last: usize) -> bool {
-    static TRIED: Mutex<VecDeque<u16>> = Mutex::new(VecDeque::new());
+/// Chooses the ports that a process tries. A client may still reconnect to a server that has ended, and must not reach
+/// another one there, not even one of another process. So a process reserves whole blocks of ports, tries each port
+/// once, and keeps its latest blocks.
+struct Blocks {
+    untried: Range<u16>,
+    reserved: VecDeque<UnixListener>,
+}
 
-    let mut tried = TRIED.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_new = !tried.contains(&number);
-    if is_new {
-        tried.push_front(number);
-        tried.truncate(last);
+impl Blocks {
+    const SIZE: u16 = 64;
+    const KEPT: usize = 32;
+
+    const fn new() -> Self {
+        Self { untried: 0..0, reserved: VecDeque::new() }
     }
-    is_new
+
+    /// The next port of `all`. If no block is free, this is any port.
+    fn next(&mut self, all: Range<u16>) -> u16 {
+        if self.untried.is_empty() {
+            let mut starts: Vec<_> = all.clone().step_by(Self::SIZE.into()).collect();
+            fastrand::shuffle(&mut starts);
+            let free = starts.into_iter().find_map(|start| Some((start, reserve("block", start).ok()?)));
+            if let Some((start, reserved)) = free {
+                self.untried = start..all.end.min(start.saturating_add(Self::SIZE));
+                self.reserved.push_front(reserved);
+                self.reserved.truncate(Self::KEPT);
+            }
+        }
+        self.untried.next().unwrap_or_else(|| fastrand::u16(all))
+    }
+}
+
+fn reserve(what: &str, number: u16) -> io::Result<UnixListener> {
+    UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("hasp-testkit-{what}-{number}"))?)
 }
 
 #[cfg(test)]
@@ -80,6 +101,18 @@ mod tests {
     fn a_port_is_not_used_again_soon() {
         let numbers = Vec::from_iter((0..2_000).map(|_| Port::free().unwrap().number()));
         assert!(numbers.windows(200).all(|recent| !recent[1..].contains(&recent[0])));
+    }
+
+    #[test]
+    fn processes_share_no_port_until_all_blocks_are_taken() {
+        // No server gets a port of this range.
+        let start = fastrand::u16(..9_000);
+        let all = start..start + 4 * Blocks::SIZE;
+        let mut processes = [Blocks::new(), Blocks::new()];
+        let mut numbers = Vec::from_iter((0..all.len()).map(|turn| processes[turn % 2].next(all.clone())));
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(all.clone()));
+        assert!(all.contains(&Blocks::new().next(all.clone())));
     }
 
     #[test]
