@@ -3,18 +3,17 @@
 
 use std::io::Write;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use fastrand::Rng;
 use futures_util::future::try_join_all;
 use lock_core::Lease;
 use lock_testkit::history::History;
-use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::expectation::NotSoakable;
 use crate::contender::Contender;
+use crate::contender::handles::RemoteHold;
 use crate::contender::prove;
 use crate::contender::resource::Resource;
 use crate::contender::setup::Setup;
@@ -37,16 +36,18 @@ pub struct PausesOptions {
 }
 
 const CONTENDERS: u32 = 6;
+
+/// The lease of a holder that is paused.
 const TTL: Duration = Duration::from_millis(150);
+
+/// The lease of a holder that is not paused.
+const LONG_TTL: Duration = Duration::from_secs(10);
 
 /// How long a session may be idle. A session lock ends then.
 const SESSION: Duration = Duration::from_millis(200);
 
 /// How long a contender is paused.
 const PAUSE: Duration = Duration::from_millis(300);
-
-/// The longest time between a grant and a pause, in milliseconds. The holder needs about as long for its writes.
-const HOLDING: u64 = 100;
 
 /// Runs the soak, and writes its report to `out`. Returns whether no update was lost in fenced transactions.
 ///
@@ -87,34 +88,42 @@ pub async fn soak(program: &Path, options: &PausesOptions, out: &mut (dyn Write 
     Ok(is_sound)
 }
 
-/// Acquires the lock and adds one to a row, again and again, and is paused this often.
+/// Adds one to a row twice for each pause. The first write is not disturbed, so that there are updates to lose however
+/// slow the machine is. The pause begins at a random point of the second.
 async fn compete(contender: &Contender, rows: &[Resource], pauses: u32, mut rng: Rng) -> Result<(), Failure> {
-    let mut choices = rng.fork();
-    let (granted, is_over) = (Notify::new(), AtomicBool::new(false));
-    let pausing = async {
-        for _ in 0..pauses {
-            granted.notified().await;
-            sleep(Duration::from_millis(rng.u64(..HOLDING))).await;
+    for _ in 0..pauses {
+        let held = acquire(contender, LONG_TTL).await?;
+        let started = Instant::now();
+        write(contender, &rows[rng.usize(..rows.len())], held).await?;
+        let point = started.elapsed().min(TTL).mul_f64(rng.f64());
+
+        let held = acquire(contender, TTL).await?;
+        let pausing = async {
+            sleep(point).await;
             contender.stop()?;
             sleep(PAUSE).await;
             contender.cont()?;
-        }
-        is_over.store(true, Ordering::Relaxed);
-        Ok::<_, Failure>(())
-    };
-    let working = async {
-        while !is_over.load(Ordering::Relaxed) {
-            let Ok(held) = contender.acquiring(Lease::fixed(TTL), PAUSE * 10)?.outcome().await? else { continue };
-            granted.notify_waiters();
-            let row = &rows[choices.usize(..rows.len())];
-            // The server may have closed the connection. The row itself has the truth.
-            drop(contender.increment(row, &held).await);
-            held.release().await?;
-        }
-        Ok(())
-    };
-    tokio::try_join!(pausing, working)?;
+            Ok(())
+        };
+        tokio::try_join!(pausing, write(contender, &rows[rng.usize(..rows.len())], held))?;
+    }
     Ok(())
+}
+
+/// Tries again after an error, because the server may have ended the session during a pause.
+async fn acquire(contender: &Contender, ttl: Duration) -> Result<RemoteHold, Failure> {
+    loop {
+        if let Ok(held) = contender.acquiring(Lease::fixed(ttl), PAUSE * 10)?.outcome().await? {
+            return Ok(held);
+        }
+    }
+}
+
+/// Adds one to the row, and releases the lock.
+async fn write(contender: &Contender, row: &Resource, held: RemoteHold) -> Result<(), Failure> {
+    // The server may have closed the connection. The row itself has the truth.
+    drop(contender.increment(row, &held).await);
+    held.release().await.map(drop)
 }
 
 /// How many writes were committed, and how many of them replaced the update of another one.
