@@ -5,9 +5,11 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use etcd_client::{GetOptions, PutOptions};
+use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::block_until;
 use lock_testkit::{EtcdCluster, RedisServer, ZooKeeperEnsemble};
 use nix::sys::signal::{Signal, kill};
@@ -244,6 +246,30 @@ fn a_run_that_may_not_fit_into_a_redis_is_refused_before_it_writes() {
     redis.command::<u64>(&["SETRANGE", "of-an-application", "20000000", "x"]).unwrap();
     assert_refused(&["faults", "C1"]);
     assert_refused(&["compare", "--quick"]);
+}
+
+#[test]
+fn a_workload_that_waits_is_played_again_twice_at_most() {
+    for (is_lasting, expected) in [(false, (0, 1..=2)), (true, (69, 2..=2))] {
+        let (redis, folder) = (RedisServer::start().unwrap(), tempfile::tempdir().unwrap());
+        let proxy = Proxy::start(redis.addr()).unwrap();
+        let (client, is_first) = (redis::Client::open(redis.url()).unwrap(), AtomicBool::new(true));
+        // A list under the key of a lock makes its script fail. The request waits for that, and is not cut.
+        let spoil = Request::matching(move |words| {
+            let key = words.get(3).filter(|key| String::from_utf8_lossy(key).contains("/loss-"));
+            if let Some(key) = key.filter(|_| is_first.swap(false, Ordering::Relaxed) || is_lasting) {
+                cmd("RPUSH").arg(&key[..]).arg("a").exec(&mut client.get_connection().unwrap()).unwrap();
+            }
+            false
+        });
+        let _armed = proxy.when(spoil).cut();
+        let mut run = lock_bench(&["bench", "--quick", "--json", "--workload", "loss", "--strategy", "redis-token"]);
+        run.args(["--servers", &format!("redis=redis://{}", proxy.addr()), "--out"]).arg(folder.path());
+        let (code, stdout, stderr) = finish(&mut run);
+        let warnings = stderr.matches("warning: workload loss is played again: ").count();
+        assert!(code == expected.0 && expected.1.contains(&warnings), "{code}: {stderr}");
+        assert_eq!(stdout.contains("hasp-Token"), !is_lasting, "{stdout}");
+    }
 }
 
 /// Answers as an old Redis does: with the text for the command, or with `+OK`.

@@ -36,6 +36,11 @@ impl Progress {
     pub fn print(&self, result: impl Display) {
         self.0.suspend(|| println!("{result}"));
     }
+
+    /// Prints a warning on standard error.
+    pub fn warn(&self, warning: impl Display) {
+        self.0.suspend(|| eprintln!("warning: {warning}"));
+    }
 }
 
 /// Nothing can be said before a step has ended, nor during the last one.

@@ -152,6 +152,12 @@ impl Workload {
         }
     }
 
+    /// How often it may fail and be played again. A workload that uses all stores at once can overload a small machine,
+    /// so that a store misses a request limit. None of these checks that a lock excludes.
+    const fn retries(self) -> usize {
+        if matches!(self, Self::Renewal | Self::Loss | Self::Takeover) { 2 } else { 0 }
+    }
+
     /// The strategies to which the workload applies with this parameter, the peers that take part, and their floors.
     fn subjects(self, at: Option<u32>, strategies: &[Strategy], peers: &[Peer]) -> Vec<Subject> {
         let applies = |strategy: &&Strategy| match self {

@@ -16,21 +16,20 @@ pub(super) async fn rounds(run: &Run<'_>) -> Result<Vec<Round>, Failure> {
     let stores: Vec<_> = run.subjects.iter().map(Subject::store).collect();
     let ends = EntryEnds::observe(run.stores, &stores).await?;
     let ends = &ends;
-    try_join_all((0..run.size.rounds).map(|round| {
-        try_join_all(
-            run.subjects.iter().filter_map(Subject::strategy).map(move |strategy| lose(run, ends, strategy, round)),
-        )
+    try_join_all((0..run.size.rounds).map(|_| {
+        try_join_all(run.subjects.iter().filter_map(Subject::strategy).map(move |strategy| lose(run, ends, strategy)))
     }))
     .await
 }
 
-async fn lose(run: &Run<'_>, ends: &EntryEnds, strategy: &Strategy, round: usize) -> Result<Figures, Failure> {
+async fn lose(run: &Run<'_>, ends: &EntryEnds, strategy: &Strategy) -> Result<Figures, Failure> {
     let (ttl, store) = (run.time(), strategy.kind().store());
     let mut through = run.stores.proxied(store, &Memory::new())?;
-    let mut direct = run.stores.endpoint(store, &Memory::new())?;
-    (through.endpoint.session, direct.session) = (Some(ttl), Some(ttl));
+    let direct = run.stores.endpoint(store, &Memory::new())?;
+    through.endpoint.session = Some(ttl);
     let observer = strategy.backend(&direct).await?;
-    let key = run.stores.key(&format!("loss-{round}-{}", strategy.name()));
+    // A round that has failed may have left its lock held.
+    let key = run.stores.key(&format!("loss-{:x}-{}", fastrand::u64(..), strategy.name()));
     let locks = strategy.connect(&through.endpoint).await?;
     let guard = locks.lock(&key)?.with_lease(Lease::renewed(ttl)).acquire().await?;
     // After the first renewal, and at any moment between two.

@@ -70,7 +70,7 @@ async fn play_in_turns(
                 continue;
             }
             progress.step(series[at].step());
-            if let Err(failure) = series[at].play(stores).await {
+            if let Err(failure) = series[at].play(stores, progress).await {
                 measured.failures.push(failure);
             }
             measured.measurements = series.iter().flat_map(Series::measurements).collect();
@@ -109,9 +109,17 @@ impl Series {
         self.workload.name_with(self.at) + &round
     }
 
-    async fn play(&mut self, stores: &Stores) -> Result<(), String> {
+    async fn play(&mut self, stores: &Stores, progress: &Progress) -> Result<(), String> {
         let run = Run { stores, subjects: &self.subjects, size: self.size };
-        let played = self.workload.play(&run, self.at.unwrap_or(1)).await;
+        let mut retries = 0..self.workload.retries();
+        let played = loop {
+            match self.workload.play(&run, self.at.unwrap_or(1)).await {
+                Err(error) if retries.next().is_some() => {
+                    progress.warn(format_args!("workload {} is played again: {error}", self.workload.name()));
+                }
+                played => break played,
+            }
+        };
         self.has_failed = played.is_err();
         self.rounds.extend(played.map_err(|error| format!("workload {}: {error}", self.workload.name()))?);
         Ok(())

@@ -54,8 +54,10 @@ impl Plays<'_> {
         const POINTS: [f64; 3] = [0.1, 0.5, 0.9];
 
         let ttl = self.run.time();
+        // A round that has failed may have left its locks held.
+        let id = fastrand::u64(..);
         let key = |waiter: &Waiter<'_>| {
-            Subject::Strategy(*waiter.strategy).key(self.run.stores, format_args!("takeover-{round}"))
+            Subject::Strategy(*waiter.strategy).key(self.run.stores, format_args!("takeover-{id:x}"))
         };
         let process = {
             let _turn = self.starting.lock().await;
