@@ -5,7 +5,6 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::{Command, Output, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use etcd_client::{GetOptions, PutOptions};
@@ -249,27 +248,28 @@ fn a_run_that_may_not_fit_into_a_redis_is_refused_before_it_writes() {
 }
 
 #[test]
-fn a_workload_that_waits_is_played_again_twice_at_most() {
-    for (is_lasting, expected) in [(false, (0, 1..=2)), (true, (69, 2..=2))] {
-        let (redis, folder) = (RedisServer::start().unwrap(), tempfile::tempdir().unwrap());
-        let proxy = Proxy::start(redis.addr()).unwrap();
-        let (client, is_first) = (redis::Client::open(redis.url()).unwrap(), AtomicBool::new(true));
-        // A list under the key of a lock makes its script fail. The request waits for that, and is not cut.
-        let spoil = Request::matching(move |words| {
-            let key = words.get(3).filter(|key| String::from_utf8_lossy(key).contains("/loss-"));
-            if let Some(key) = key.filter(|_| is_first.swap(false, Ordering::Relaxed) || is_lasting) {
-                cmd("RPUSH").arg(&key[..]).arg("a").exec(&mut client.get_connection().unwrap()).unwrap();
-            }
-            false
-        });
-        let _armed = proxy.when(spoil).cut();
-        let mut run = lock_bench(&["bench", "--quick", "--json", "--workload", "loss", "--strategy", "redis-token"]);
+fn a_workload_that_waits_is_played_again_only_after_an_outage_and_twice_at_most() {
+    let (redis, folder) = (RedisServer::start().unwrap(), tempfile::tempdir().unwrap());
+    let proxy = Proxy::start(redis.addr()).unwrap();
+    let assert_ends = |expected: i32, retries: &[usize], message: &str| {
+        let mut run = lock_bench(&["bench", "--quick", "--workload", "loss", "--strategy", "naive-blind-delete"]);
         run.args(["--servers", &format!("redis=redis://{}", proxy.addr()), "--out"]).arg(folder.path());
         let (code, stdout, stderr) = finish(&mut run);
         let warnings = stderr.matches("warning: workload loss is played again: ").count();
-        assert!(code == expected.0 && expected.1.contains(&warnings), "{code}: {stderr}");
-        assert_eq!(stdout.contains("hasp-Token"), !is_lasting, "{stdout}");
-    }
+        assert!(code == expected && retries.contains(&warnings) && stderr.contains(message), "{code}: {stderr}");
+        assert_eq!(stdout.contains("naive-blind-delete"), code == 0, "{stdout}");
+    };
+    // Only the client that observes the lock sends this.
+    let inspection = || proxy.when(Request::command("PTTL").with_part("/loss-"));
+    let _once = inspection().hold_reply();
+    assert_ends(0, &[1, 2], "inspect");
+
+    let always = inspection().every_time().hold_reply();
+    assert_ends(69, &[2], "error: workload loss");
+    always.release();
+
+    redis.command::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~*probe*", "~*connect*", "~*-check*"]).unwrap();
+    assert_ends(69, &[0, 1], "error: workload loss");
 }
 
 /// Answers as an old Redis does: with the text for the command, or with `+OK`.

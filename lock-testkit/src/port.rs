@@ -107,7 +107,7 @@ mod tests {
     fn processes_share_no_port_until_all_blocks_are_taken() {
         // No server gets a port of this range.
         let start = fastrand::u16(..9_000);
-        let all = start..start + 4 * Blocks::SIZE;
+        let all = start..start + 14 * Blocks::SIZE;
         let mut processes = [Blocks::new(), Blocks::new()];
         let mut numbers = Vec::from_iter((0..all.len()).map(|turn| processes[turn % 2].next(all.clone())));
         numbers.sort_unstable();

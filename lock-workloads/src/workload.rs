@@ -152,8 +152,8 @@ impl Workload {
         }
     }
 
-    /// How often it may fail and be played again. A workload that uses all stores at once can overload a small machine,
-    /// so that a store misses a request limit. None of these checks that a lock excludes.
+    /// How often it is played again after an outage. A workload that uses all stores at once can overload a small
+    /// machine, so that a store misses a request limit. None of these checks that a lock excludes.
     const fn retries(self) -> usize {
         if matches!(self, Self::Renewal | Self::Loss | Self::Takeover) { 2 } else { 0 }
     }

@@ -2,6 +2,8 @@
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use lock_core::{Error, ErrorKind};
+use lock_lab::failure::Failure;
 use lock_lab::progress::Progress;
 use lock_lab::strategy::Strategy;
 
@@ -114,7 +116,7 @@ impl Series {
         let mut retries = 0..self.workload.retries();
         let played = loop {
             match self.workload.play(&run, self.at.unwrap_or(1)).await {
-                Err(error) if retries.next().is_some() => {
+                Err(error) if is_outage(&error) && retries.next().is_some() => {
                     progress.warn(format_args!("workload {} is played again: {error}", self.workload.name()));
                 }
                 played => break played,
@@ -131,6 +133,11 @@ impl Series {
         }
         results::measurements(self.workload, self.at, &self.subjects, &self.rounds)
     }
+}
+
+/// Whether a store did not answer. A refusal, a wrong answer or a panic is no outage.
+fn is_outage(failure: &Failure) -> bool {
+    failure.downcast_ref::<Error>().is_some_and(|error| error.kind() == ErrorKind::Unavailable)
 }
 
 #[cfg(test)]
