@@ -93,6 +93,8 @@ pub mod simulation;
 pub mod suite;
 pub mod support;
 pub mod sweep;
+#[doc(hidden)]
+pub mod tier;
 
 #[doc(hidden)]
 pub use self::immediate::Immediate;
