@@ -87,13 +87,20 @@ pub use run::Run;
 #[derive(Clone, Copy, Debug)]
 pub struct Simulation<F> {
     world: fn(seed: u64, flaw: Option<F>, traced: bool) -> Report,
+    seeds: u64,
 }
 
 impl<F: Copy + Debug + Send + Sync> Simulation<F> {
     /// A simulation of `world`. The function gets a seed, an optional flaw, and whether to record a
     /// [trace](Report::trace). All its random values must depend only on the seed, on any thread.
     pub const fn new(world: fn(seed: u64, flaw: Option<F>, traced: bool) -> Report) -> Self {
-        Self { world }
+        Self { world, seeds: 10_000 }
+    }
+
+    /// Sets the number of seeds for [`assert_sound`](Self::assert_sound); 10,000 unless set.
+    #[must_use]
+    pub const fn with_seeds(self, seeds: u64) -> Self {
+        Self { seeds, ..self }
     }
 
     /// Runs one seed. A panic is reported as a fault, without a trace.
@@ -103,8 +110,8 @@ impl<F: Copy + Debug + Send + Sync> Simulation<F> {
             .unwrap_or_else(|_printed| Report { faults: vec!["something panicked".to_owned()], ..Report::default() })
     }
 
-    /// Runs the world without a flaw over many seeds, on all processors. The number of seeds is 10,000, or the value of
-    /// the environment variable `HASP_SEEDS`.
+    /// Runs the world without a flaw over many seeds, on all processors. The environment variable `HASP_SEEDS`
+    /// replaces [their number](Self::with_seeds).
     ///
     /// If the variable `HASP_SEED` is set to a seed, this only prints the trace of that seed.
     ///
@@ -116,7 +123,7 @@ impl<F: Copy + Debug + Send + Sync> Simulation<F> {
     pub fn assert_sound(&self) {
         match number("HASP_SEED") {
             Some(seed) => println!("{}", self.describe(seed)),
-            None => self.assert_sound_over(number("HASP_SEEDS").unwrap_or(10_000)),
+            None => self.assert_sound_over(number("HASP_SEEDS").unwrap_or(self.seeds)),
         }
     }
 

@@ -71,17 +71,16 @@ impl<F: Future> Future for Timeout<F> {
 
 #[cfg(test)]
 mod tests {
-    use std::thread;
-
     use tokio::sync::oneshot;
     use tokio::task::yield_now;
+    use tokio::time::advance;
 
     use super::*;
 
     const LIMIT: Duration = Duration::from_millis(50);
 
     /// The reply arrives in time. But another task must read it, and that task needs two turns after the busy time.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_reply_that_arrived_while_the_process_was_busy_counts() {
         let (read, reply) = oneshot::channel();
         tokio::spawn(async move {
@@ -91,7 +90,7 @@ mod tests {
         });
         let busy = async {
             yield_now().await;
-            thread::sleep(LIMIT * 2);
+            advance(LIMIT * 2).await;
         };
         let (reply, ()) = tokio::join!(timeout(LIMIT, reply), busy);
         assert_eq!(reply.unwrap().unwrap(), 7);
@@ -104,12 +103,12 @@ mod tests {
         assert!(start.elapsed() <= LIMIT + Duration::from_millis(2), "{:?}", start.elapsed());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_busy_process_waits_at_most_twice_the_limit_after_it() {
-        let busy = async { thread::sleep(LIMIT * 10) };
+        let busy = advance(LIMIT * 10);
         let start = Instant::now();
         let (silent, ()) = tokio::join!(timeout(LIMIT, std::future::pending::<()>()), busy);
         assert!(silent.is_err());
-        assert!(start.elapsed() >= LIMIT * 11, "{:?}", start.elapsed());
+        assert!((LIMIT * 11..LIMIT * 12).contains(&start.elapsed()), "{:?}", start.elapsed());
     }
 }

@@ -222,7 +222,7 @@ async fn invalid_options_are_refused_before_any_request() {
 }
 
 /// An attempt on a lock that this process holds needs no I/O. Unless it yields, the holder never runs.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_loop_of_attempts_lets_the_holder_run() {
     let store = Store::new();
     let lock = locks(&store).lock("k").unwrap();

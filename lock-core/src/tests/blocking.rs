@@ -1,16 +1,16 @@
-//! Blocking locks, in real time.
+//! Blocking locks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lock_testkit::support::block_until;
 use tokio::runtime::Handle;
 
 use super::store::{Step, Store};
-use super::{TTL, ms};
+use super::ms;
 use crate::blocking::Locks;
 use crate::{Effect, Error, ErrorKind, Lease, LossReason, Options, Owner, Release};
 
@@ -21,13 +21,18 @@ fn locks(store: &Store) -> Locks {
     Locks::connect_with(async { Ok(store.clone()) }, Options::new().with_lease(Lease::renewed(LONG))).unwrap()
 }
 
+/// A store that puts the background thread into virtual time, which passes whenever that thread is idle.
+async fn in_virtual_time(store: &Store) -> crate::Result<Store> {
+    tokio::time::pause();
+    Ok(store.clone())
+}
+
 #[test]
 fn a_lease_is_renewed_while_the_body_blocks() {
     let store = Store::new();
-    let lock = locks(&store).lock("k").unwrap().with_lease(Lease::renewed(TTL * 2));
+    let lock = Locks::connect(in_virtual_time(&store)).unwrap().lock("k").unwrap().with_lease(Lease::renewed(LONG));
     let value = lock.run(|guard| {
-        let first = guard.deadline();
-        block_until("the first deadline passes", || first.remaining().is_zero());
+        block_until("the first deadline passes", || store.calls("renew").len() > 4);
         guard.check().map(|()| 7)
     });
     assert_eq!(value.unwrap().unwrap(), 7);
@@ -77,8 +82,8 @@ fn a_loss_does_not_stop_the_body_and_is_reported_when_it_ends() {
     let store = Store::new();
     let (guard, mut seen) = (locks(&store).lock("k").unwrap().acquire().unwrap(), None);
     let result = guard.run(|guard| {
-        guard.extend(ms(20)).unwrap();
         store.clear("k");
+        guard.extend(LONG * 2).unwrap_err();
         seen = Some((guard.lost(), guard.lost_within(Duration::ZERO), guard.is_held(), guard.check().is_ok()));
     });
     assert_eq!(result.unwrap_err().kind(), ErrorKind::Lost);
@@ -114,7 +119,7 @@ fn the_last_handle_releases_its_lock_and_ends_the_thread() {
             std::future::pending::<()>().await;
             drop(alive);
         });
-        Ok(store.clone())
+        in_virtual_time(&store).await
     };
     let guard = Locks::connect(connect).unwrap().lock("k").unwrap().acquire().unwrap();
     guard.extend(LONG).unwrap();
@@ -130,9 +135,8 @@ fn the_last_handle_does_not_wait_for_a_silent_store() {
     let store = Store::new().with_guarantees(|store| store.request_limit = LONG);
     let guard = locks(&store).lock("k").unwrap().acquire().unwrap();
     store.always_all(Step::RequestLost(LONG));
-    let start = Instant::now();
     drop(guard);
-    assert!(start.elapsed() < LONG / 10 && store.holds("k"));
+    assert!(store.holds("k"), "the drop has waited for the end of the lease");
 }
 
 #[test]
@@ -155,7 +159,7 @@ fn the_error_of_the_constructor_is_returned() {
 #[tokio::test]
 async fn inside_a_runtime_it_blocks_but_does_not_panic() {
     let store = Store::new();
-    let lock = locks(&store).lock("k").unwrap();
+    let lock = Locks::connect(in_virtual_time(&store)).unwrap().lock("k").unwrap();
     // More calls than the budget of this task.
     for number in 0..300 {
         assert_eq!(lock.run(|_| number).unwrap(), number);

@@ -1,5 +1,7 @@
+use lock_testkit::support::block_until;
+
 use super::store::{Step, Store};
-use super::{TTL, locks, locks_with, ms, pass, settle};
+use super::{TTL, continuing, first_runtime, locks, locks_with, ms, pass, paused, settle};
 use crate::{Lease, LossReason, Options, Release};
 
 #[tokio::test(start_paused = true)]
@@ -85,11 +87,11 @@ async fn a_backend_whose_guarantees_panic_loses_no_lock() {
 fn locks_need_no_runtime_and_outlive_one() {
     let store = Store::new();
     let locks = locks(&store);
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    let first = runtime();
+    let first = first_runtime();
     let guard = first.block_on(async { locks.lock("k").unwrap().acquire().await.unwrap() });
+    let second = continuing(&first);
     drop(first);
-    runtime().block_on(async {
+    second.block_on(async {
         // The lease has no keeper now. The next use starts one.
         assert!(guard.is_held());
         let other = locks.lock("other").unwrap().acquire().await.unwrap();
@@ -97,7 +99,9 @@ fn locks_need_no_runtime_and_outlive_one() {
         assert!(guard.is_held() && other.is_held());
     });
     // Without a keeper the guard still reports the loss on time, because it checks the clock.
-    runtime().block_on(async {
+    let third = continuing(&second);
+    drop(second);
+    third.block_on(async {
         pass(TTL * 6).await;
         assert!(!guard.is_held());
     });
@@ -107,11 +111,11 @@ fn locks_need_no_runtime_and_outlive_one() {
 fn waiting_for_the_loss_starts_a_keeper_too() {
     let store = Store::new();
     let locks = locks(&store);
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    let first = runtime();
+    let first = first_runtime();
     let guard = first.block_on(async { locks.lock("k").unwrap().acquire().await.unwrap() });
+    let second = continuing(&first);
     drop(first);
-    runtime().block_on(async {
+    second.block_on(async {
         assert!(tokio::time::timeout(TTL * 3, guard.lost()).await.is_err());
         assert!(guard.is_held());
     });
@@ -135,35 +139,32 @@ fn a_waiting_call_is_dropped_when_its_runtime_and_locks_have_ended() {
         if tasks_first {
             // The keeper cannot run the call, because its only worker is busy until the keeper ends.
             let (busy, is_busy) = std::sync::mpsc::channel();
+            let (ended, resume) = std::sync::mpsc::channel();
             keepers.spawn(async move {
                 busy.send(()).unwrap();
-                std::thread::sleep(ms(50));
+                resume.recv().unwrap();
             });
             is_busy.recv().unwrap();
             drop(runtime);
             keepers.shutdown_background();
+            ended.send(()).unwrap();
         } else {
             drop(keepers);
             drop(runtime);
         }
-        let limit = std::time::Instant::now() + TTL * 20;
-        while store.waiting() > 0 {
-            assert!(std::time::Instant::now() < limit, "the waiting call is still there");
-            std::thread::sleep(ms(5));
-        }
+        block_until("the waiting call is dropped", || store.waiting() == 0);
     }
 }
 
 #[test]
 fn a_keeper_on_its_own_runtime_renews_while_user_code_blocks() {
-    let store = Store::new();
-    let keepers = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build().unwrap();
-    let options = Options::new().with_keeper_on(keepers.handle().clone());
-    let locks = locks_with(&store, options);
-    let users = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    users.block_on(async {
-        let guard = locks.lock("k").unwrap().with_lease(Lease::renewed(ms(300))).acquire().await.unwrap();
-        std::thread::sleep(ms(900));
+    let (store, keepers) = (Store::new(), first_runtime());
+    let locks = locks_with(&store, Options::new().with_keeper_on(keepers.handle().clone()));
+    let users = continuing(&keepers);
+    let guard = users.block_on(async { locks.lock("k").unwrap().acquire().await.unwrap() });
+    // Nothing drives the user's runtime now.
+    keepers.block_on(async {
+        pass(TTL * 3).await;
         assert!(guard.is_held());
         assert!(store.calls("renew").len() >= 3);
     });
@@ -172,10 +173,10 @@ fn a_keeper_on_its_own_runtime_renews_while_user_code_blocks() {
 #[test]
 fn a_blocked_runtime_loses_the_lock_and_reports_it() {
     let store = Store::new();
-    let users = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-    users.block_on(async {
+    paused().block_on(async {
         let guard = locks(&store).lock("k").unwrap().with_lease(Lease::renewed(ms(100))).acquire().await.unwrap();
-        std::thread::sleep(ms(200));
+        // Unlike a sleep, this gives the keeper no turn before the deadline.
+        tokio::time::advance(ms(200)).await;
         assert!(!guard.is_held());
         assert_eq!(guard.lost().await, LossReason::Expired);
     });

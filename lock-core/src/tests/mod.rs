@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use proptest::test_runner::{Config as ProptestConfig, RngSeed};
 use store::Store;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::{Lease, Locks, Moment, Options};
 
@@ -61,6 +62,29 @@ async fn settle() {
     for _ in 0..50 {
         tokio::task::yield_now().await;
     }
+}
+
+/// A runtime in virtual time.
+fn paused() -> Runtime {
+    Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
+}
+
+/// A runtime in virtual time, so far ahead of real time that [`continuing`] never has to go back.
+fn first_runtime() -> Runtime {
+    let runtime = paused();
+    runtime.block_on(pass(TTL * 86_400));
+    runtime
+}
+
+/// Another runtime in virtual time, whose clock starts where that of `earlier` stands.
+fn continuing(earlier: &Runtime) -> Runtime {
+    let now = {
+        let _clock = earlier.enter();
+        tokio::time::Instant::now()
+    };
+    let runtime = paused();
+    runtime.block_on(async { tokio::time::sleep_until(now).await });
+    runtime
 }
 
 fn seeded() -> ProptestConfig {

@@ -1,5 +1,5 @@
 use super::store::{Step, Store};
-use super::{TTL, locks, locks_with, ms, pass, settle, since};
+use super::{TTL, continuing, first_runtime, locks, locks_with, ms, pass, settle, since};
 use crate::{Effect, ErrorKind, Lease, LossReason, Moment, Options, Release};
 
 #[tokio::test(start_paused = true)]
@@ -138,14 +138,14 @@ async fn the_release_of_a_dropped_guard_is_repeated_until_its_lease_ends() {
 fn a_guard_may_be_dropped_outside_any_runtime() {
     let store = Store::new();
     let locks = locks(&store);
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
-    let first = runtime();
+    let first = first_runtime();
     let guard = first.block_on(async { locks.lock("k").unwrap().acquire().await.unwrap() });
+    let second = continuing(&first);
     drop(first);
     drop(guard);
     assert!(store.calls("release").is_empty());
     // The release stays pending. The next use starts a keeper, which sends it.
-    runtime().block_on(async {
+    second.block_on(async {
         let other = locks.lock("other").unwrap().acquire().await.unwrap();
         settle().await;
         assert!(!store.holds("k"));
@@ -162,7 +162,7 @@ fn a_guard_may_be_dropped_while_its_runtime_shuts_down() {
     let first = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap();
     let (held, is_held) = std::sync::mpsc::channel();
     for key in ["a", "b"] {
-        let (lock, held) = (locks.lock(key).unwrap().with_lease(Lease::renewed(TTL * 60)), held.clone());
+        let (lock, held) = (locks.lock(key).unwrap().with_lease(Lease::renewed(TTL * 600)), held.clone());
         first.spawn(async move {
             let _guard = lock.acquire().await.unwrap();
             held.send(()).unwrap();
@@ -175,13 +175,14 @@ fn a_guard_may_be_dropped_while_its_runtime_shuts_down() {
     // Both locks are released now, or their releases are pending and the next keeper sends them.
     let second = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     second.block_on(async {
-        assert_eq!(locks.lock("c").unwrap().acquire().await.unwrap().release().await.unwrap(), Release::Released);
+        let other = locks.lock("c").unwrap().with_lease(Lease::renewed(TTL * 600));
+        assert_eq!(other.acquire().await.unwrap().release().await.unwrap(), Release::Released);
         let given_back = async {
             while store.holds("a") || store.holds("b") {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(TTL * 10, given_back).await.unwrap();
+        lock_testkit::support::soon(given_back).await;
     });
 }
 

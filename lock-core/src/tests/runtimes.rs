@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use lock_testkit::support::TEST_LIMIT;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 
 use super::store::{Step, Store};
-use super::{TTL, locks, locks_with, ms, pass};
+use super::{TTL, continuing, first_runtime, locks, locks_with, ms, pass, paused};
 use crate::backend::LossSignal;
 use crate::{ErrorKind, Lease, Locks, Options, Release};
 
@@ -15,19 +16,14 @@ fn current_thread() -> Runtime {
     Builder::new_current_thread().enable_time().build().unwrap()
 }
 
-/// Creates a runtime with virtual time.
-fn paused() -> Runtime {
-    Builder::new_current_thread().enable_time().start_paused(true).build().unwrap()
-}
-
-/// Waits for a condition that another thread makes true.
+/// Waits for a condition that another task makes true.
 async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     let wait = async {
         while !is_so() {
             pass(ms(1)).await;
         }
     };
-    timeout(TTL * 20, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
+    timeout(TEST_LIMIT, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
 fn workers(count: usize) -> Runtime {
@@ -67,10 +63,13 @@ fn a_keepers_runtime_without_timers_causes_one_panic_and_no_loss() {
     let keepers = Builder::new_multi_thread().worker_threads(1).build().unwrap();
     let locks = locks_with(&store, Options::new().with_keeper_on(keepers.handle().clone()));
     current_thread().block_on(async {
-        let guard = locks.lock("k").unwrap().with_lease(Lease::renewed(TTL * 3)).acquire().await.unwrap();
-        assert!(timeout(ms(3_100), guard.lost()).await.is_err());
-        assert!(guard.is_held());
-        timeout(TTL * 10, locks.shutdown()).await.unwrap().unwrap();
+        let guard = locks.lock("k").unwrap().with_lease(Lease::renewed(TTL * 600)).acquire().await.unwrap();
+        tokio::select! {
+            reason = guard.lost() => panic!("{reason:?}"),
+            () = until("another keeper starts", || locks.handle.driver.keepers_started() > 1) => {}
+        }
+        guard.extend(TTL * 1_200).await.unwrap();
+        timeout(TEST_LIMIT, locks.shutdown()).await.unwrap().unwrap();
     });
     assert_eq!(locks.handle.driver.keepers_started(), 2, "one on each runtime");
 }
@@ -80,7 +79,7 @@ fn a_keepers_runtime_without_timers_causes_one_panic_and_no_loss() {
 fn failed_starts_of_the_keeper_are_followed_by_pauses() {
     let store = Store::new();
     let locks = locks_with_an_ended_keeper(&store);
-    let ended = current_thread();
+    let ended = paused();
     let handle = ended.handle().clone();
     drop(ended);
     let _callers = handle.enter();
@@ -95,17 +94,17 @@ fn failed_starts_of_the_keeper_are_followed_by_pauses() {
 fn an_extension_is_carried_out_by_another_keeper_when_its_runtime_ends() {
     let store = Store::new();
     let locks = locks(&store);
-    let first = current_thread();
+    let first = first_runtime();
     let lease = Lease::renewed(TTL * 10);
     let guard = first.block_on(async { locks.lock("k").unwrap().with_lease(lease).acquire().await.unwrap() });
-    current_thread().block_on(async {
+    continuing(&first).block_on(async {
         let mut extension = std::pin::pin!(guard.extend(TTL * 20));
         assert!(timeout(ms(20), extension.as_mut()).await.is_err(), "its keeper is not driven");
         // A runtime must not be dropped inside another one.
         std::thread::spawn(move || drop(first)).join().unwrap();
         extension.await.unwrap();
+        assert!(guard.remaining() > TTL * 10);
     });
-    assert!(guard.remaining() > TTL * 10);
 }
 
 #[test]
@@ -113,9 +112,9 @@ fn a_keeper_that_is_not_driven_is_replaced() {
     let store = Store::new();
     let locks = locks_with(&store, Options::new());
     let lease = Lease::renewed(TTL * 5);
-    let first = current_thread();
+    let first = first_runtime();
     let guard = first.block_on(async { locks.lock("k").unwrap().with_lease(lease).acquire().await.unwrap() });
-    current_thread().block_on(async {
+    continuing(&first).block_on(async {
         // The extension depends on the keeper, finds it late, and starts another one.
         guard.extend(TTL * 6).await.unwrap();
         assert!(guard.remaining() > TTL * 5);
@@ -133,10 +132,10 @@ fn a_keeper_that_is_not_driven_is_replaced() {
 fn an_extension_ends_by_the_deadline_even_if_no_keeper_is_driven() {
     let store = Store::new();
     let locks = locks(&store);
-    let first = current_thread();
+    let first = first_runtime();
     let guard =
         first.block_on(async { locks.lock("k").unwrap().with_lease(Lease::fixed(ms(300))).acquire().await.unwrap() });
-    current_thread().block_on(async {
+    continuing(&first).block_on(async {
         let error = timeout(TTL * 5, guard.extend(TTL)).await.unwrap().unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Lost);
     });
@@ -146,13 +145,13 @@ fn an_extension_ends_by_the_deadline_even_if_no_keeper_is_driven() {
 fn a_lost_lease_leaves_the_local_queue_even_if_its_keeper_is_not_driven() {
     let store = Store::new();
     let locks = locks(&store);
-    let first = current_thread();
+    let first = first_runtime();
     let hold = |key: &str| {
         let lock = locks.lock(key).unwrap().with_lease(Lease::fixed(ms(300)));
         first.block_on(async { lock.acquire().await.unwrap() })
     };
     let (waited_for, tried) = (hold("waited for"), hold("tried"));
-    current_thread().block_on(async {
+    continuing(&first).block_on(async {
         let next = locks.lock("waited for").unwrap().acquire_within(TTL * 5).await.unwrap();
         assert!(next.is_held() && !waited_for.is_held());
         pass(ms(20)).await;
@@ -165,10 +164,10 @@ fn a_lost_lease_leaves_the_local_queue_even_if_its_keeper_is_not_driven() {
 fn a_dropped_guard_is_released_even_if_its_keeper_is_not_driven() {
     let store = Store::new();
     let locks = locks(&store);
-    let first = current_thread();
+    let first = first_runtime();
     let guard = first
         .block_on(async { locks.lock("k").unwrap().with_lease(Lease::renewed(TTL * 60)).acquire().await.unwrap() });
-    current_thread().block_on(async {
+    continuing(&first).block_on(async {
         let lock = locks.lock("k").unwrap();
         let waiter = tokio::spawn(async move { lock.acquire_within(TTL * 20).await.map(drop) });
         pass(ms(20)).await;
@@ -182,7 +181,7 @@ fn a_dropped_guard_is_released_even_if_its_keeper_is_not_driven() {
 fn a_release_does_not_wait_for_a_renewal_that_is_not_driven() {
     let store = Store::new();
     let locks = locks(&store);
-    let first = current_thread();
+    let first = first_runtime();
     store.script("renew", [Step::Slow(ms(50), ms(0))]);
     let guard = first.block_on(async {
         let guard = locks.lock("k").unwrap().with_lease(Lease::renewed(TTL)).acquire().await.unwrap();
@@ -191,7 +190,7 @@ fn a_release_does_not_wait_for_a_renewal_that_is_not_driven() {
         }
         guard
     });
-    current_thread().block_on(async {
+    continuing(&first).block_on(async {
         let answer = timeout(TTL * 10, guard.release()).await.expect("it ends");
         assert!(answer.is_ok());
     });
@@ -203,15 +202,16 @@ fn a_new_keeper_watches_the_signals_of_the_old_one() {
     let signal = LossSignal::new();
     store.set_signal(&signal);
     let locks = locks(&store);
-    let first = current_thread();
+    let first = first_runtime();
     let lock = locks.lock("k").unwrap().with_lease(Lease::renewed(TTL * 60));
     let guard = first.block_on(async {
         let guard = lock.acquire().await.unwrap();
         pass(ms(5)).await;
         guard
     });
+    let second = continuing(&first);
     drop(first);
-    current_thread().block_on(async {
+    second.block_on(async {
         let _other = locks.lock("other").unwrap().acquire().await.unwrap();
         let waiter = tokio::spawn(async move { lock.acquire().await.map(drop) });
         pass(ms(20)).await;
@@ -228,7 +228,7 @@ fn a_signal_counts_before_any_keeper_has_run() {
     let store = Store::new();
     let signal = LossSignal::new();
     store.set_signal(&signal);
-    let runtime = current_thread();
+    let runtime = first_runtime();
     let guard = runtime.block_on(async { locks(&store).lock("k").unwrap().acquire().await.unwrap() });
     signal.fire();
     assert!(!guard.is_held());
@@ -255,7 +255,7 @@ fn every_extension_that_races_with_a_loss_ends() {
                 })
             });
             let all = futures_util::future::join_all(extensions.collect::<Vec<_>>());
-            timeout(TTL * 20, all).await.expect("every extension ends");
+            timeout(TEST_LIMIT, all).await.expect("every extension ends");
         }
     });
 }
@@ -309,14 +309,14 @@ fn no_renewal_starts_after_a_release_between_two_steps_of_the_keeper() {
 fn a_keeper_that_is_not_driven_during_a_renewal_is_replaced() {
     let store = Store::new();
     let locks = locks(&store);
-    let first = current_thread();
+    let first = first_runtime();
     store.script("renew", [Step::Slow(ms(50), ms(0))]);
     let guard = first.block_on(async {
         let guard = locks.lock("k").unwrap().with_lease(Lease::renewed(ms(6_000))).acquire().await.unwrap();
         until("the renewal is sent", || !store.calls("renew").is_empty()).await;
         guard
     });
-    current_thread().block_on(async {
+    continuing(&first).block_on(async {
         assert!(timeout(ms(4_500), guard.lost()).await.is_err(), "another keeper has renewed it");
         assert!(guard.is_held());
     });
@@ -327,14 +327,14 @@ fn a_wait_dropped_on_an_idle_runtime_does_not_block_the_key() {
     let store = Store::new();
     let locks = locks(&store);
     let lock = locks.lock("k").unwrap();
-    let first = current_thread();
+    let first = first_runtime();
     store.script("acquire", [Step::Slow(ms(30), ms(0))]);
     first.block_on(async {
         assert!(timeout(ms(10), lock.acquire()).await.is_err());
         // So that the keeper takes over the call.
         super::settle().await;
     });
-    current_thread().block_on(async {
+    continuing(&first).block_on(async {
         let guard = lock.acquire_within(TTL * 10).await.unwrap_or_else(|error| panic!("{error}"));
         assert!(guard.is_held());
     });
@@ -344,9 +344,9 @@ fn a_wait_dropped_on_an_idle_runtime_does_not_block_the_key() {
 fn a_shutdown_waits_until_a_keeper_that_is_not_driven_is_replaced() {
     let store = Store::new().with_guarantees(|guarantees| guarantees.request_limit = ms(0));
     let locks = locks(&store);
-    let first = current_thread();
+    let first = first_runtime();
     let _guard = first.block_on(async { locks.lock("k").unwrap().acquire().await.unwrap() });
-    current_thread().block_on(async { locks.shutdown().await.unwrap_or_else(|error| panic!("{error}")) });
+    continuing(&first).block_on(async { locks.shutdown().await.unwrap_or_else(|error| panic!("{error}")) });
     assert!(store.is_empty());
 }
 
@@ -355,13 +355,13 @@ fn a_shutdown_waits_until_a_keeper_that_is_not_driven_is_replaced() {
 fn a_release_dropped_between_two_attempts_continues() {
     let store = Store::new();
     let locks = locks(&store);
-    let first = current_thread();
+    let first = first_runtime();
     store.script("release", [Step::Refused]);
     first.block_on(async {
         let guard = locks.lock("k").unwrap().with_lease(Lease::renewed(TTL * 60)).acquire().await.unwrap();
         assert!(timeout(ms(10), guard.release()).await.is_err());
     });
-    current_thread().block_on(async {
+    continuing(&first).block_on(async {
         let next = locks.lock("k").unwrap().acquire_within(TTL * 10).await;
         assert!(next.unwrap_or_else(|error| panic!("{error}")).is_held());
     });

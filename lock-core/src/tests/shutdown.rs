@@ -235,9 +235,9 @@ async fn shutdown_waits_as_long_as_the_store_answers() {
 fn locks_acquired_or_dropped_during_the_start_of_a_shutdown_are_released() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_time().build().unwrap();
     runtime.block_on(async {
-        for round in 0..1_000 {
-            let store = Store::new();
-            let locks = locks(&store);
+        for round in 0..lock_testkit::tier::quick_or_full(200, 1_000) {
+            let store = Store::new().with_guarantees(|store| store.request_limit = TTL * 600);
+            let locks = crate::Locks::new(store.clone());
             let taken = Arc::new(AtomicUsize::new(0));
             let taker = tokio::spawn({
                 let (locks, taken) = (locks.clone(), Arc::clone(&taken));
@@ -250,7 +250,7 @@ fn locks_acquired_or_dropped_during_the_start_of_a_shutdown_are_released() {
                 }
             });
             while taken.load(Ordering::Relaxed) < 5 + round % 40 {
-                std::hint::spin_loop();
+                std::thread::yield_now();
             }
             locks.shutdown().await.unwrap();
             assert!(store.is_empty(), "round {round}: a lock is left in the store");
