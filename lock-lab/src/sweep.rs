@@ -85,11 +85,11 @@ impl fmt::Display for Subject {
     }
 }
 
-/// The fixed part that the tests play.
+/// The aimed sweep, which CI plays.
 #[must_use]
 pub const fn quick() -> Sweep {
     let mut sweep = Sweep::new();
-    sweep.one_in = 71;
+    sweep.is_aimed = true;
     sweep
 }
 
@@ -99,7 +99,12 @@ pub fn run(subjects: Vec<Subject>, mut sweep: Sweep) -> impl Stream<Item = Resul
 
     sweep.time = sweep.time.map(|time| time.div_f64(subjects.len().div_ceil(AT_ONCE).max(1) as f64));
     let reports = stream::iter(subjects).map(move |subject| {
-        let sweep = sweep.clone();
+        let mut sweep = sweep.clone();
+        if sweep.is_aimed && subject.way != "direct" {
+            // The other ways run the same scripts, and differ only in their connections.
+            sweep.plot.get_or_insert_with(|| "queue".to_owned());
+            sweep.disturbances = &["lost", "cut", "reply-lost", "event"];
+        }
         async move {
             let report = sweep.run(subject.start().await?).await;
             Ok((subject, report.map_err(|error| format!("{subject}: {error}"))?))

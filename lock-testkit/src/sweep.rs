@@ -59,6 +59,7 @@
 //! # }
 //! ```
 
+mod aim;
 mod case;
 mod checks;
 mod network;

@@ -39,7 +39,7 @@ pub(crate) struct Sweep {
     /// How long to play random runs of depth 2, in addition to all of depth 1 [default: 1200].
     #[arg(long, default_value_t = 1200, hide_default_value = true, requires = "depth")]
     seconds: u32,
-    /// Play only the fixed part that the tests play.
+    /// Play only the aimed sweep, as CI does: each disturbance at the one request that each plot is about.
     #[arg(long, conflicts_with = "depth")]
     quick: bool,
     /// Play one case and print its time line, such as `queue` or `extend,a/EVALSHA/1/late:2`.
@@ -66,7 +66,8 @@ impl Sweep {
             }
             let depths = (1..).zip(&report.runs).map(|(depth, runs)| format!("{runs:>5} runs of depth {depth}, "));
             let (depths, failed) = (depths.collect::<String>(), report.failures.len());
-            println!("{subject:<38}{depths}{:>4} cases not reached, {failed} failed", report.unreached);
+            let (repeated, unreached) = (report.repeated, report.unreached);
+            println!("{subject:<38}{depths}{repeated:>4} repeated, {unreached:>4} cases not reached, {failed} failed");
             runs += report.runs.iter().sum::<usize>();
             failures += failed;
         }

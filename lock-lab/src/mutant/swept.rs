@@ -7,13 +7,15 @@ use crate::mutant::Mutant;
 use crate::mutant::queue::trusting;
 use crate::strategy::kind::Kind;
 
-/// Each mutant, with a part of the sweep that is enough to detect it.
+/// Each mutant, with a part of the sweep that is enough to detect it. If one disturbance is enough, that is a
+/// part of the aimed sweep.
 pub fn all() -> impl Iterator<Item = (Mutant, Sweep)> {
     let part = |plot: &str, disturbances: &'static [&str]| {
         let mut sweep = Sweep::new();
         sweep.plot = Some(plot.to_owned());
         sweep.disturbances = disturbances;
         sweep.depth = disturbances.len();
+        sweep.is_aimed = sweep.depth == 1;
         sweep.max_failures = 1;
         sweep
     };

@@ -5,6 +5,9 @@ use super::plot::Plot;
 
 /// A plot with its disturbances. As text, `extend,a/EVALSHA/1/late:2` is the plot `extend`, in which the first EVALSHA of
 /// client `a` arrives after step 2.
+///
+/// A step can take the place of the command: `a/step-2/1` is the first request of `a` from step 2 on, in any protocol.
+/// Requests that only connect, subscribe, watch or read do not count there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case {
     pub(super) plot: &'static Plot,
@@ -57,6 +60,23 @@ pub(super) struct Position {
 impl Position {
     /// The command of all pushes.
     pub(super) const PUSH: &str = "push";
+
+    /// Counts the client's [essential](Self::is_essential) requests from this step on, whatever their commands.
+    pub(super) fn from_step(client: &'static str, step: usize, number: usize) -> Self {
+        Self { client, command: format!("step-{step}"), number }
+    }
+
+    /// Whether this is a request that may acquire, renew, release or fence.
+    pub(super) fn is_essential(&self) -> bool {
+        const REDIS: &str =
+            "CLIENT CLUSTER GET HELLO MULTI PING SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE UNSUBSCRIBE UNWATCH WATCH";
+        const ETCD: &str = "LeaseGrant Range Watch";
+        const ZOOKEEPER: &str = "closeSession connect getChildren getData ping removeWatches sync";
+        const POSTGRES: &str = "LISTEN Parse Sync UNLISTEN cancel connect";
+
+        let mut others = [Self::PUSH, REDIS, ETCD, ZOOKEEPER, POSTGRES].into_iter().flat_map(|list| list.split(' '));
+        !others.any(|command| command == self.command)
+    }
 }
 
 impl fmt::Display for Position {

@@ -41,13 +41,13 @@ impl Network {
         for (&client, proxies) in &mut network.proxies {
             for (server, addr) in target.servers().into_iter().enumerate() {
                 let proxy = Proxy::start_with(addr, kind)?;
-                // A proxy reports a message just before it looks for a fault, so this is the position of that message.
-                let current = Arc::new(Mutex::new(None));
+                // A proxy reports a message just before it looks for a fault, so these are the names of that message.
+                let current = Arc::new(Mutex::new(Vec::new()));
                 for (position, disturbance) in case.faults.iter().filter(|(at, _)| at.client == client).cloned() {
                     let (current, is_push) = (Arc::clone(&current), position.command == Position::PUSH);
                     let (needs_script, known) = (matches!(disturbance, Disturbance::Refused(_)), scripts.clone());
                     let message = Request::matching(move |words| {
-                        lock(&current).as_ref() == Some(&position) && (!needs_script || known.text(words).is_some())
+                        lock(&current).contains(&position) && (!needs_script || known.text(words).is_some())
                     });
                     let armed = arm(&proxy, message, is_push, &disturbance, kind, scripts)?;
                     network.faults.push(Fault { client, server, disturbance, armed });
@@ -55,7 +55,7 @@ impl Network {
                 let (traffic, scripts) = (Arc::clone(&network.traffic), scripts.clone());
                 proxy.on_message(move |message| {
                     scripts.learn(message);
-                    *lock(&current) = lock(&traffic).record(client, server, message);
+                    *lock(&current) = lock(&traffic).record(client, server, message).unwrap_or_default();
                 });
                 proxies.push(proxy);
             }
@@ -181,6 +181,7 @@ fn arm(
 pub(super) struct Recorded {
     pub(super) position: Position,
     step: usize,
+    is_essential: bool,
     words: Vec<Bytes>,
 }
 
@@ -211,8 +212,8 @@ struct Traffic {
 }
 
 impl Traffic {
-    /// Notes a message, and returns its position if it has one.
-    fn record(&mut self, client: &'static str, server: usize, message: &Message) -> Option<Position> {
+    /// Notes a message, and returns its positions if it has any: that by its command, and one from each step so far.
+    fn record(&mut self, client: &'static str, server: usize, message: &Message) -> Option<Vec<Position>> {
         let step = self.step?;
         let (arrow, command, words) = match message {
             Message::Request(words) => {
@@ -235,7 +236,16 @@ impl Traffic {
         self.timeline.note(client, format_args!("  {arrow} {server}  {position} {}", readable(words.get(1..)?, 8)));
         // Copied, because a slice would keep the whole receive buffer alive.
         let words = words.iter().map(|word| Bytes::copy_from_slice(word)).collect();
-        self.messages.push(Recorded { position: position.clone(), step, words });
-        Some(position)
+        let is_essential = position.is_essential();
+        self.messages.push(Recorded { position: position.clone(), step, is_essential, words });
+        let is_counted = |other: &&Recorded| other.position.client == client && other.is_essential;
+        let mut positions = Vec::new();
+        if is_essential {
+            let steps: Vec<_> = self.messages.iter().filter(is_counted).map(|other| other.step).collect();
+            let count_from = |first| steps.iter().filter(|step| **step >= first).count();
+            positions.extend((1..=step).map(|first| Position::from_step(client, first, count_from(first))));
+        }
+        positions.push(position);
+        Some(positions)
     }
 }

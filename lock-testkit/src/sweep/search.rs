@@ -6,6 +6,7 @@ use futures_util::future::try_join_all;
 use lock_core::Moment;
 use tokio::task::JoinSet;
 
+use super::aim;
 use super::case::Case;
 use super::plot::{PLOTS, Plot, Step};
 use super::run::Outcome;
@@ -27,6 +28,9 @@ pub struct Sweep {
     pub time: Option<Duration>,
     /// Plays one of this many cases, selected by their names; 1 unless set.
     pub one_in: u64,
+    /// Disturbs only the request that each plot is about, in each way; false unless set. These are about twelve cases
+    /// for a plot, and the same ones in every run. It requires a depth of 1.
+    pub is_aimed: bool,
     /// Plays only this plot; all unless set.
     pub plot: Option<String>,
     /// Uses only the disturbances whose names begin with one of these, such as `late`; all unless set.
@@ -44,8 +48,12 @@ pub struct Sweep {
 pub struct Report {
     /// For each depth from 1, the number of runs in which all disturbances happened.
     pub runs: Vec<usize>,
-    /// The number of cases that did not reach one of their positions, in two runs at depth 1 and one run otherwise.
+    /// The number of cases that did not reach one of their positions, in two runs if all cases of depth 1 are played,
+    /// and in one run otherwise.
     pub unreached: usize,
+    /// The number of runs without a violation that were played again: a case that was not reached, or an undisturbed
+    /// plot in which a call failed.
+    pub repeated: usize,
     /// The runs with a violation.
     pub failures: Vec<Outcome>,
 }
@@ -54,20 +62,32 @@ impl Sweep {
     /// Returns the defaults.
     #[must_use]
     pub const fn new() -> Self {
-        Self { depth: 1, time: None, one_in: 1, plot: None, disturbances: &[""], max_failures: 10, parallel: 48 }
+        Self {
+            depth: 1,
+            time: None,
+            one_in: 1,
+            is_aimed: false,
+            plot: None,
+            disturbances: &[""],
+            max_failures: 10,
+            parallel: 48,
+        }
     }
 
     /// Plays the cases. This raises the process's limit of open files as far as it may.
     ///
     /// # Errors
     ///
-    /// `InvalidInput` for an unknown plot. Otherwise if a client cannot connect, a plot does not work without a
-    /// disturbance, or a planned event fails.
+    /// `InvalidInput` for an unknown plot, or an aimed sweep of a greater depth. Otherwise if a client cannot connect,
+    /// a plot does not work without a disturbance, or a planned event fails.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, locks may stay in the store, and a planned event that has begun goes on.
     pub async fn run(&self, target: Arc<dyn Target>) -> io::Result<Report> {
+        if self.is_aimed && self.depth > 1 {
+            return Err(invalid("an aimed sweep has one disturbance in each case; set `depth` to 1".to_owned()));
+        }
         let has_transactions = target.transactions().is_some();
         let plots = PLOTS.iter().filter(|plot| has_transactions || !plot.steps.contains(&Step::Write));
         let plots = plots.filter(|plot| target.has_votes() || !plot.steps.contains(&Step::Occupy));
@@ -76,7 +96,8 @@ impl Sweep {
         let runner = Runner::start(target).await?;
         plots.retain(|plot| runner.lacks_for(plot).is_none());
         let mut search = Search { sweep: self, runner: &runner, report: Report::default(), next: Vec::new() };
-        for outcome in try_join_all(plots.into_iter().map(|plot| record(&runner, plot))).await? {
+        for (outcome, repeated) in try_join_all(plots.into_iter().map(|plot| record(&runner, plot))).await? {
+            search.report.repeated += repeated;
             search.add(outcome);
         }
         for depth in 1..=self.depth {
@@ -84,7 +105,8 @@ impl Sweep {
             search.next.sort_unstable_by_key(|(rank, _)| *rank);
             let cases = search.next.drain(..).map(|(_, case)| case).collect();
             let mut unreached = search.play(cases, self.time.filter(|_| depth > 1)).await?;
-            if depth == 1 && self.one_in <= 1 {
+            if depth == 1 && self.one_in <= 1 && !self.is_aimed {
+                search.report.repeated += unreached.len();
                 unreached = search.play(unreached, None).await?;
             }
             search.report.unreached += unreached.len();
@@ -140,16 +162,17 @@ fn invalid(message: String) -> io::Error {
 }
 
 /// Plays a plot without a disturbance. A backend that only fails, or that bypasses the proxies, would pass every check.
-async fn record(runner: &Arc<Runner>, plot: &'static Plot) -> io::Result<Outcome> {
-    let mut tries = 5;
+/// Also returns how often it was repeated.
+async fn record(runner: &Arc<Runner>, plot: &'static Plot) -> io::Result<(Outcome, usize)> {
+    let mut repeated = 0;
     loop {
         let outcome = Arc::clone(runner).play(Case { plot, faults: Vec::new() }).await?;
-        tries -= 1;
         if !outcome.violations.is_empty() || outcome.errors == 0 && !outcome.later.is_empty() {
-            return Ok(outcome);
-        } else if tries == 0 {
+            return Ok((outcome, repeated));
+        } else if repeated == 4 {
             return Err(io::Error::other(format!("an undisturbed plot has errors, or sends no request: {outcome}")));
         }
+        repeated += 1;
     }
 }
 
@@ -203,6 +226,10 @@ impl Search<'_> {
             self.report.failures.push(outcome);
         } else if !outcome.is_reached {
             return Some(outcome.case);
+        } else if self.sweep.is_aimed && outcome.case.faults.is_empty() {
+            let target = &self.runner.target;
+            let cases = aim::cases(outcome.case.plot, target.protocol().kind(), target.events());
+            self.next.extend((0..).zip(cases).filter(|(_, case)| self.sweep.selects(case)));
         } else if outcome.case.faults.len() < self.sweep.depth {
             let (Runner { target, scripts, .. }, steps) = (&**self.runner, outcome.case.plot.steps.len());
             for (distance, message) in (1..).zip(&outcome.later) {
