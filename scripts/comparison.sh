@@ -12,6 +12,11 @@ lock_bench() {
             ;;
         *) prepare_stores "$@" >&2 ;;
     esac
+    if [ "$1" = mutants ]; then
+        # It measures nothing and runs tests, so it shares their build. The example selects their features.
+        cargo build --workspace --all-features --example hold_a_lock --bin lock-bench
+        exec "$TARGET/debug/lock-bench" "$@"
+    fi
     build_lock_bench >&2
     # A sync costs nothing in memory, so the servers that are measured need a folder on a disk.
     if ! is_set TMPDIR && [ "$(stat --file-system --format %T /tmp)" = tmpfs ] && [ -w /var/tmp ]; then

@@ -9,6 +9,7 @@
 //! | [`scenario`] | the fault catalogue |
 //! | [`matrix`] | plays many scenarios with many strategies |
 //! | [`mutant`], [`mutation`] | strategies with a deliberate flaw, and the run that must detect it |
+//! | [`script_mutants`] | changes each condition of the Lua and SQL, and runs their tests |
 //! | [`soak`] | random faults |
 //! | [`sweep`] | each disturbance at each message |
 //! | [`recording`] | what happened in a play, as data |
@@ -34,7 +35,9 @@ pub mod outline;
 pub mod progress;
 mod recorder;
 pub mod recording;
+pub mod repetition;
 pub mod scenario;
+pub mod script_mutants;
 pub mod soak;
 pub mod strategy;
 pub mod sweep;

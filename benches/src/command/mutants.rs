@@ -6,7 +6,9 @@ use lock_lab::failure::Failure;
 use lock_lab::mutant::catalogue;
 use lock_lab::mutation::{self, MutantRun, Verdict};
 use lock_lab::progress::Progress;
+use lock_lab::script_mutants;
 
+use crate::exit::Misuse;
 use crate::report::text::legend;
 use crate::table::{good, table, wrong};
 
@@ -15,11 +17,29 @@ use crate::table::{good, table, wrong};
 /// Such a strategy is called a mutant: it is one of our strategies with one deliberate flaw. Each mutant is played once
 /// without a fault, and must hold. Then it is played with the faults that must detect its flaw, and must break. A
 /// mutant that goes undetected shows that the faults are too weak. Some mutants are for the sweep instead.
+///
+/// Then each condition of our Lua and SQL is forced to true and to false. A quick test of that script must fail,
+/// unless tests/equivalent-mutants.txt of its crate says why none can.
 #[derive(Debug, Args)]
-pub(crate) struct Mutants {}
+pub(crate) struct Mutants {
+    /// Change only the conditions whose PATH:LINE: contains one of these texts, and play no faults.
+    #[arg(long, value_name = "TEXT", value_delimiter = ',')]
+    scripts: Vec<String>,
+}
 
 impl Mutants {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
+        let all_detected = !self.scripts.is_empty() || Self::play_faults().await?;
+        let counts = script_mutants::run(&self.scripts, &mut Progress::on_stderr())?;
+        if counts.made() == 0 {
+            return Err(Misuse("--scripts matches no condition; use a text such as .lua or sql/share".into()).into());
+        }
+        println!("\nMutants of the scripts: {counts}.");
+        Ok(u8::from(!all_detected || !counts.is_expected()))
+    }
+
+    /// Returns whether all mutants are detected.
+    async fn play_faults() -> Result<bool, Failure> {
         let runs = mutation::run(&std::env::current_exe()?, &mut Progress::on_stderr()).await?;
         print!("{}", text(&runs));
         let mut all_detected = runs.iter().all(|run| run.verdict().is_expected());
@@ -31,7 +51,7 @@ impl Mutants {
             }
             all_detected &= found.is_some();
         }
-        Ok(u8::from(!all_detected))
+        Ok(all_detected)
     }
 }
 
