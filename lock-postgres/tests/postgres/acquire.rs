@@ -4,19 +4,18 @@ use std::time::Duration;
 
 use lock_core::backend::Backend as _;
 use lock_core::{Effect, Locks};
-use lock_postgres::Lease;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, lease_at};
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG: Duration = Duration::from_secs(300);
 
 #[tokio::test]
 async fn an_error_after_a_lost_reply_does_not_exclude_that_the_lock_was_granted() {
     let fixture = Fixture::start().await;
     let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
-    let lease = Lease::connect(&fixture.server.url_at(proxy.addr())).await.unwrap();
+    let lease = lease_at(&fixture.server.url_at(proxy.addr())).await.unwrap();
     let lost = proxy.when(Request::command("hasp acquire")).lose_reply();
     proxy.refuse_connections();
     let error = lease.try_acquire(&claim("a", LONG)).await.unwrap_err();
@@ -26,9 +25,9 @@ async fn an_error_after_a_lost_reply_does_not_exclude_that_the_lock_was_granted(
 /// A firewall cuts the connection while the server still waits for the commit. The repetition finds the row locked.
 #[tokio::test]
 async fn a_lock_that_is_granted_after_its_connection_was_cut_is_released() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::own().await;
     let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
-    let lease = Lease::connect(&fixture.server.url_at(proxy.addr())).await.unwrap();
+    let lease = lease_at(&fixture.server.url_at(proxy.addr())).await.unwrap();
     lease.release(&acquire(&lease, &claim("a", LONG)).await).await.unwrap();
     let lock = Locks::new(lease).lock("a").unwrap();
     let count = |table: &str| fixture.value(&format!("SELECT count(*) FROM {table}")).unwrap();

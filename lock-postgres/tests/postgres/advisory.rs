@@ -1,5 +1,6 @@
 //! `Advisory` uses a session for one lock after another.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::Backend as _;
@@ -9,7 +10,9 @@ use lock_testkit::PostgresServer;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
 
-const LONG: Duration = Duration::from_secs(30);
+use crate::fixture::Fixture;
+
+const LONG: Duration = Duration::from_secs(300);
 
 const OURS: &str = "FROM pg_stat_activity WHERE query LIKE '/* hasp%'";
 
@@ -18,8 +21,8 @@ fn sessions(server: &PostgresServer) -> Vec<Vec<Option<String>>> {
     server.query(&format!("SELECT pid {OURS} ORDER BY pid")).unwrap()
 }
 
-async fn start() -> (PostgresServer, Advisory) {
-    let server = PostgresServer::start().unwrap();
+async fn start() -> (Arc<PostgresServer>, Advisory) {
+    let server = Fixture::empty().server;
     let advisory = Advisory::connect(&server.url()).await.unwrap();
     (server, advisory)
 }
@@ -60,7 +63,8 @@ async fn the_undo_of_an_earlier_claim_does_not_end_its_session() {
 
 #[tokio::test]
 async fn an_idle_session_that_has_ended_costs_no_error() {
-    let (server, advisory) = start().await;
+    let server = PostgresServer::start().unwrap();
+    let advisory = Advisory::connect(&server.url()).await.unwrap();
     use_lock(&advisory, "a").await;
     server.query(&format!("SELECT pg_terminate_backend(pid, 5000) {OURS}")).unwrap();
     use_lock(&advisory, "a").await;

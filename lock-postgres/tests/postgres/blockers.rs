@@ -5,12 +5,12 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use lock_core::backend::{Backend as _, Renew};
 use lock_core::{ErrorKind, Lease as Term, LockGuard, Locks, Release};
-use lock_postgres::{FenceTransaction, Lease, LeaseOptions};
+use lock_postgres::{FenceTransaction, Lease};
 use lock_testkit::PostgresServer;
 use lock_testkit::support::{eventually, soon};
 use sqlx::{Executor as _, PgConnection, Row as _};
 
-use crate::fixture::Fixture;
+use crate::fixture::{BRIEF, Fixture, lease_at, patient};
 
 /// No renewal falls into a test, and no limit of the fence ends.
 const LONG: Duration = Duration::from_secs(600);
@@ -35,7 +35,7 @@ async fn a_waiter_ends_the_transaction_of_a_holder_that_has_stopped_inside_a_sta
     let fixture = Fixture::start().await;
     fixture.server.query("CREATE TABLE data (line text)").unwrap();
     let pooler = fixture.pooler().start().unwrap();
-    let pooled = Lease::connect_with(&pooler.url(), LeaseOptions::new().with_pooler(true)).await.unwrap();
+    let pooled = Lease::connect_with(&pooler.url(), patient().with_pooler(true)).await.unwrap();
     let (direct, pooled) = (fixture.locks().await, Locks::new(pooled));
 
     let (guard, mut connection) = (hold(&fixture, "copy").await, fixture.connection().await);
@@ -66,8 +66,8 @@ async fn a_transaction_that_works_is_named_and_only_a_forced_release_ends_it() {
     let operator = async {
         // The second one waits behind the first, in the queue of this process.
         let lock = locks.lock("a").unwrap();
-        let within = |seconds| lock.acquire_within(Duration::from_secs(seconds));
-        for error in <[_; 2]>::from(tokio::join!(within(3), within(2))).map(Result::unwrap_err) {
+        let within = |seconds| lock.acquire_within(BRIEF + Duration::from_secs(seconds));
+        for error in <[_; 2]>::from(tokio::join!(within(2), within(1))).map(Result::unwrap_err) {
             assert!(error.kind() == ErrorKind::TimedOut && error.to_string().contains(&process), "{error}");
         }
         let found = locks.backend().inspect(guard.key()).await.unwrap();
@@ -109,7 +109,7 @@ async fn what_this_client_cannot_end_is_named_with_the_statement_that_does() {
     let server = PostgresServer::builder().config("max_prepared_transactions", "1").start().unwrap();
     let fixture = Fixture::over(server).await;
     fixture.add_user("app");
-    let lease = Lease::connect(&fixture.server.url_as("app")).await.unwrap();
+    let lease = lease_at(&fixture.server.url_as("app")).await.unwrap();
     for (key, sql, remedy) in [
         ("foreign", "SELECT", "SELECT pg_terminate_backend("),
         ("prepared", "PREPARE TRANSACTION 'it''s'", "ROLLBACK PREPARED or COMMIT PREPARED 'it''s'"),
@@ -150,7 +150,7 @@ async fn a_longer_limit_of_the_program_turns_no_limit_of_the_fence_off() {
         WHERE name IN ('transaction_timeout', 'idle_in_transaction_session_timeout')";
     connection.execute(limits).await.unwrap();
     let lock = fixture.locks().await.lock("a").unwrap();
-    let guard = lock.clone().with_lease(Term::fixed(Duration::from_secs(2))).acquire().await.unwrap();
+    let guard = lock.clone().with_lease(Term::fixed(BRIEF)).acquire().await.unwrap();
     let _transaction = guard.begin_fenced(&mut connection).await.unwrap();
     let _next = soon(fixture.locks().await.lock("a").unwrap().acquire()).await.unwrap();
 }

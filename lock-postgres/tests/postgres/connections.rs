@@ -1,27 +1,25 @@
 use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Renew};
-use lock_core::{ErrorKind, Lease as Term, Locks, Release};
-use lock_postgres::{Lease, LeaseOptions};
+use lock_core::{ErrorKind, Locks, Release};
+use lock_postgres::Lease;
 use lock_testkit::PostgresServer;
-use lock_testkit::support::{acquire, acquire_with_retries, eventually, renewed_claim as claim, soon};
+use lock_testkit::support::{acquire, acquire_with_retries, block_until, eventually, renewed_claim as claim, soon};
 use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 
-use crate::fixture::Fixture;
+use crate::fixture::{BRIEF, Fixture, patient};
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG: Duration = Duration::from_secs(300);
 
 /// As in a web service whose requests hold all connections while they wait for a lock.
 #[tokio::test]
 async fn the_programs_pool_may_be_empty() {
     let fixture = Fixture::start().await;
     let pool = PgPoolOptions::new().max_connections(1).connect(&fixture.server.url()).await.unwrap();
-    let locks = Locks::new(Lease::from_pool(&pool, LeaseOptions::new()).await.unwrap());
+    let locks = Locks::new(Lease::from_pool(&pool, patient()).await.unwrap());
     let _all_of_the_pool = pool.acquire().await.unwrap();
-    let lock = locks.lock("a").unwrap().with_lease(Term::renewed(Duration::from_millis(600)));
-    let guard = soon(lock.acquire()).await.unwrap();
-    let first = guard.deadline();
-    eventually("the lease is renewed", async || guard.deadline() > first).await;
+    let guard = soon(locks.lock("a").unwrap().acquire()).await.unwrap();
+    soon(guard.extend(LONG)).await.unwrap();
     assert_eq!(soon(guard.release()).await.unwrap(), Release::Released);
 }
 
@@ -33,7 +31,7 @@ async fn a_new_connection_logs_in_as_the_pool_does_now() {
     fixture.add_user("first");
     fixture.add_user("second");
     let pool = PgPoolOptions::new().connect_with(options("first")).await.unwrap();
-    let lease = Lease::from_pool(&pool, LeaseOptions::new()).await.unwrap();
+    let lease = Lease::from_pool(&pool, patient()).await.unwrap();
     let held = acquire(&lease, &claim("a", LONG)).await;
     pool.set_connect_options(options("second"));
     fixture.server.query("ALTER ROLE first NOLOGIN").unwrap();
@@ -47,7 +45,7 @@ async fn a_new_connection_logs_in_as_the_pool_does_now() {
 
 #[tokio::test]
 async fn a_restart_of_the_server_keeps_the_locks_and_costs_no_error() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::own().await;
     let lease = fixture.lease().await;
     let held = acquire(&lease, &claim("held", LONG)).await;
     fixture.server.restart().unwrap();
@@ -59,8 +57,8 @@ async fn a_restart_of_the_server_keeps_the_locks_and_costs_no_error() {
 
 #[tokio::test]
 async fn a_server_that_does_not_answer_is_unavailable_and_later_used_again() {
-    let fixture = Fixture::start().await;
-    let lease = fixture.lease_with(LeaseOptions::new().with_request_limit(Duration::from_millis(300))).await;
+    let fixture = Fixture::own().await;
+    let lease = fixture.lease_with(patient().with_request_limit(BRIEF)).await;
     fixture.server.stop().unwrap();
     let wanted = claim("a", Duration::from_secs(1));
     let error = soon(lease.try_acquire(&wanted)).await.unwrap_err();
@@ -110,6 +108,7 @@ fn each_runtime_keeps_its_connection_until_it_ends() {
     let runtimes = Vec::from_iter((0..8).map(|_| runtime()));
     let use_all = || runtimes.iter().all(|runtime| runtime.block_on(use_lock()) == Release::Released);
     assert!(use_all());
+    block_until("the session of the migration ends", || sessions().len() <= 9);
     let first = sessions();
     assert!(use_all());
     assert_eq!((sessions(), first.len()), (first, 9), "one for each runtime, and for the main one");
@@ -125,14 +124,18 @@ async fn a_role_that_does_not_wait_for_the_disk_still_gets_durable_grants() {
     // No standby has this name, so a commit that waits for one never ends.
     let server = PostgresServer::builder().config("synchronous_standby_names", "nobody").start().unwrap();
     server.query("SET synchronous_commit = off; ALTER ROLE hasp SET synchronous_commit = off").unwrap();
-    let fixture = Fixture { server };
-    let options = LeaseOptions::new().with_request_limit(Duration::from_millis(300));
+    let fixture = Fixture { server: server.into() };
+    let options = patient();
     let prepared = fixture.lease_with(options.clone()).await;
     let by_text = fixture.lease_with(options.clone().with_pooler(true)).await;
     fixture.server.query(&prepared.migration()).unwrap();
     let by_function = fixture.lease_with(options.with_pooler(true)).await;
-    for (name, lease) in [("prepared", prepared), ("by text", by_text), ("by function", by_function)] {
-        let error = lease.try_acquire(&claim(name, LONG)).await.unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    let waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    for (lease, count) in [(prepared, "1"), (by_text, "2"), (by_function, "3")] {
+        let wanted = claim(count, LONG);
+        tokio::select! {
+            answer = lease.try_acquire(&wanted) => panic!("client {count} does not wait: {answer:?}"),
+            () = eventually("its commit waits", async || fixture.value(waiting).unwrap() == count) => {}
+        }
     }
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use lock_core::ErrorKind::{InvalidInput, Rejected, Unavailable};
 use lock_core::backend::Backend as _;
 use lock_core::{Effect, Error, ErrorKind};
-use lock_postgres::{Advisory, Lease, LeaseOptions};
-use lock_testkit::PostgresServer;
+use lock_postgres::{Advisory, Lease};
+use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::renewed_claim as claim;
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, lease_at, patient};
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG: Duration = Duration::from_secs(300);
 
 fn assert_says(error: &Error, kind: ErrorKind, message: &str) {
     assert_eq!((error.kind(), error.effect()), (kind, Effect::None), "{error}");
@@ -24,27 +24,29 @@ async fn a_wrong_address_is_an_error_of_the_constructor() {
     let (url, addr) = (fixture.server.url(), fixture.server.addr());
     fixture.server.query("CREATE ROLE someone").unwrap();
     fixture.server.query("CREATE DATABASE closed ALLOW_CONNECTIONS false").unwrap();
+    let nobody = WrongAddress::closed().unwrap();
     for (url, kind, message) in [
         ("redis://127.0.0.1".to_owned(), InvalidInput, "use one such as postgres://"),
         ("postgres://host:port/hasp".to_owned(), InvalidInput, "use a URL such as postgres://"),
-        ("postgres://hasp@127.0.0.1:1/hasp".to_owned(), Unavailable, "check that the server is up"),
-        ("postgres://hasp@no.such.host.invalid/hasp".to_owned(), Unavailable, "check the spelling of the host"),
+        (format!("postgres://hasp@{}/hasp", nobody.addr()), Unavailable, "check that the server is up"),
+        // The resolver refuses an empty label itself, so the test waits for no name server.
+        ("postgres://hasp@no..host.invalid/hasp".to_owned(), Unavailable, "check the spelling of the host"),
         (format!("postgres://hasp@{addr}/other"), Rejected, "check the name of the database"),
         (format!("postgres://hasp@{addr}/closed"), Unavailable, "try again later"),
         (format!("{url}?options=-c%20unknown=1"), InvalidInput, "correct the `options`"),
         (format!("postgres://someone@{addr}/hasp"), Rejected, "check user and password"),
         (format!("postgres://nobody@{addr}/hasp"), Rejected, "check user and password"),
     ] {
-        assert_says(&Lease::connect(&url).await.unwrap_err(), kind, message);
+        assert_says(&lease_at(&url).await.unwrap_err(), kind, message);
         assert_says(&Advisory::connect(&url).await.unwrap_err(), kind, message);
     }
     for options in [
-        LeaseOptions::new().with_prefix("no prefix"),
-        LeaseOptions::new().with_connections(0),
-        LeaseOptions::new().with_request_limit(Duration::ZERO),
-        LeaseOptions::new().with_connect_limit(Duration::ZERO),
-        LeaseOptions::new().with_retention(Duration::from_secs(59)),
-        LeaseOptions::new().with_retention(Duration::MAX),
+        patient().with_prefix("no prefix"),
+        patient().with_connections(0),
+        patient().with_request_limit(Duration::ZERO),
+        patient().with_connect_limit(Duration::ZERO),
+        patient().with_retention(Duration::from_secs(59)),
+        patient().with_retention(Duration::MAX),
     ] {
         assert_says(&Lease::connect_with(&url, options).await.unwrap_err(), InvalidInput, "");
     }
@@ -52,8 +54,8 @@ async fn a_wrong_address_is_an_error_of_the_constructor() {
 
 #[tokio::test]
 async fn missing_tables_and_rights_are_named() {
-    let server = PostgresServer::start().unwrap();
-    let lease = Lease::connect(&server.url()).await.unwrap();
+    let server = Fixture::empty().server;
+    let lease = lease_at(&server.url()).await.unwrap();
     let missing = lease.try_acquire(&claim("a", LONG)).await.unwrap_err();
     assert_says(&missing, Rejected, "create or update the tables and functions with `Lease::migrate`");
     lease.migrate().await.unwrap();
@@ -62,7 +64,7 @@ async fn missing_tables_and_rights_are_named() {
     server.query("CREATE ROLE someone LOGIN").unwrap();
     // Before PostgreSQL 15, every user had this right.
     server.query("REVOKE CREATE ON SCHEMA public FROM PUBLIC").unwrap();
-    let theirs = Lease::connect(&format!("postgres://someone@{}/hasp", server.addr())).await.unwrap();
+    let theirs = lease_at(&format!("postgres://someone@{}/hasp", server.addr())).await.unwrap();
     theirs.migrate().await.expect("there is nothing to do");
     server.query("ALTER FUNCTION hasp_renew RESET search_path").unwrap();
     assert_says(&theirs.migrate().await.unwrap_err(), Rejected, "grant the user this right");
@@ -81,7 +83,7 @@ async fn missing_tables_and_rights_are_named() {
 
 #[tokio::test]
 async fn a_server_that_accepts_no_writes_or_connections_is_unavailable() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::own().await;
     let lease = fixture.lease().await;
     fixture.server.query("ALTER ROLE hasp SET default_transaction_read_only = on").unwrap();
     let read_only = fixture.lease().await.try_acquire(&claim("a", LONG)).await.unwrap_err();
@@ -90,7 +92,7 @@ async fn a_server_that_accepts_no_writes_or_connections_is_unavailable() {
 
     fixture.server.query("CREATE ROLE someone LOGIN CONNECTION LIMIT 0").unwrap();
     let url = format!("postgres://someone@{}/hasp", fixture.server.addr());
-    assert_says(&Lease::connect(&url).await.unwrap_err(), Unavailable, "use fewer connections");
+    assert_says(&lease_at(&url).await.unwrap_err(), Unavailable, "use fewer connections");
     lease.try_acquire(&claim("a", LONG)).await.unwrap().expect("the lock is free");
 }
 
@@ -99,10 +101,10 @@ async fn no_error_and_no_description_shows_the_password() {
     let fixture = Fixture::start().await;
     let url = format!("postgres://hasp:secret-word@{}/hasp", fixture.server.addr());
     let described = [
-        format!("{:?}", Lease::connect(&url).await.unwrap()),
+        format!("{:?}", lease_at(&url).await.unwrap()),
         format!("{:?}", Advisory::connect(&url).await.unwrap()),
-        format!("{:?}", Lease::connect(&url.replace("/hasp", "/other")).await.unwrap_err()),
-        format!("{:?}", Lease::connect(&url.replace("postgres://", "postgres//")).await.unwrap_err()),
+        format!("{:?}", lease_at(&url.replace("/hasp", "/other")).await.unwrap_err()),
+        format!("{:?}", lease_at(&url.replace("postgres://", "postgres//")).await.unwrap_err()),
     ];
     for text in described {
         assert!(!text.contains("secret-word"), "{text}");

@@ -2,11 +2,12 @@ use std::time::Duration;
 
 use lock_core::{ErrorKind, Lease, Locks};
 use lock_postgres::{FenceTransaction, was_idle_too_long};
+use lock_testkit::support::soon;
 use sqlx::{Connection as _, Executor as _, PgConnection, Row as _};
 
-use crate::fixture::Fixture;
+use crate::fixture::{BRIEF, EXPIRE, Fixture};
 
-const SHORT: Duration = Duration::from_millis(300);
+const HOUR: Duration = Duration::from_secs(3600);
 
 async fn orders(connection: &mut PgConnection) {
     connection
@@ -41,7 +42,7 @@ async fn a_holder_writes_and_a_former_holder_does_not() {
     assert_eq!(state(&mut other).await, "sent");
 
     // The guard does not know yet that it has lost the lock.
-    fixture.server.query("UPDATE hasp_lease SET expires_at = clock_timestamp()").unwrap();
+    fixture.server.query(EXPIRE).unwrap();
     let next = fixture.locks().await.lock("orders/42").unwrap().try_acquire().await.unwrap().expect("the lock is free");
     assert!(guard.is_held() && next.is_held());
 
@@ -63,9 +64,7 @@ async fn a_transaction_that_the_client_refuses_to_fence_commits_nothing() {
     let fixture = Fixture::start().await;
     let mut connection = fixture.connection().await;
     orders(&mut connection).await;
-    let locks = fixture.locks().await;
-    let lost = locks.lock("lost").unwrap().with_lease(Lease::fixed(SHORT)).acquire().await.unwrap();
-    lost.lost().await;
+    let lost = fixture.lost_guard("lost").await;
     let foreign = Locks::new(lock_memory::Memory::new()).lock("foreign").unwrap().acquire().await.unwrap();
     for (guard, kind) in [(lost, ErrorKind::Lost), (foreign, ErrorKind::InvalidInput)] {
         let mut transaction = connection.begin().await.unwrap();
@@ -81,15 +80,15 @@ async fn nobody_gets_the_lock_before_a_fenced_transaction_ends() {
     let fixture = Fixture::start().await;
     let (mut connection, mut other) = (fixture.connection().await, fixture.connection().await);
     orders(&mut connection).await;
-    let lock = fixture.locks().await.lock("orders/42").unwrap().with_lease(Lease::fixed(SHORT));
+    let lock = fixture.locks().await.lock("orders/42").unwrap().with_lease(Lease::fixed(HOUR));
     let guard = lock.acquire().await.unwrap();
     let mut transaction = guard.begin_fenced(&mut connection).await.unwrap();
     transaction.execute(PAY).await.unwrap();
-    guard.lost().await;
+    fixture.server.query(EXPIRE).unwrap();
     let next = fixture.locks().await.lock("orders/42").unwrap();
     assert!(next.try_acquire().await.unwrap().is_none(), "the lease has ended, but the transaction has not");
     transaction.commit().await.unwrap();
-    let next = next.acquire_within(Duration::from_secs(5)).await.unwrap();
+    let next = soon(next.acquire()).await.unwrap();
     assert_eq!(state(&mut other).await, "paid");
     assert!(next.fencing_token() > guard.fencing_token());
 }
@@ -99,11 +98,11 @@ async fn a_client_that_stops_in_a_fenced_transaction_delays_the_next_holder_for_
     let fixture = Fixture::start().await;
     let mut connection = fixture.connection().await;
     orders(&mut connection).await;
-    let lock = fixture.locks().await.lock("orders/42").unwrap().with_lease(Lease::fixed(SHORT));
+    let lock = fixture.locks().await.lock("orders/42").unwrap().with_lease(Lease::fixed(BRIEF));
     let guard = lock.acquire().await.unwrap();
     let mut transaction = guard.begin_fenced(&mut connection).await.unwrap();
     transaction.execute(PAY).await.unwrap();
-    let next = fixture.locks().await.lock("orders/42").unwrap().acquire_within(Duration::from_secs(8)).await.unwrap();
+    let next = soon(fixture.locks().await.lock("orders/42").unwrap().acquire()).await.unwrap();
     let error = transaction.commit().await.unwrap_err();
     assert!(was_idle_too_long(&error), "{error}");
     assert_eq!(state(&mut fixture.connection().await).await, "new");
@@ -115,27 +114,29 @@ async fn a_client_that_stops_in_a_fenced_transaction_delays_the_next_holder_for_
 async fn the_transaction_of_a_fixed_lease_has_a_limit_if_the_server_knows_one() {
     let fixture = Fixture::start().await;
     let mut connection = fixture.connection().await;
-    let lock = fixture.locks().await.lock("orders/42").unwrap().with_lease(Lease::fixed(SHORT));
+    let lock = fixture.locks().await.lock("orders/42").unwrap().with_lease(Lease::fixed(HOUR));
     let guard = lock.acquire().await.unwrap();
     let mut transaction = guard.begin_fenced(&mut connection).await.unwrap();
     let limit = "SELECT current_setting('server_version_num')::int, setting::int FROM (SELECT) AS always
         LEFT JOIN pg_settings ON name = 'transaction_timeout'";
     let row = transaction.fetch_one(limit).await.unwrap();
     let (version, limit): (i32, Option<i32>) = (row.get(0), row.get(1));
-    assert_eq!(limit.is_some_and(|limit| (1..10_000).contains(&limit)), version >= 170_000, "{version}: {limit:?}");
+    assert_eq!(limit.is_some_and(|limit| (1..=3_601_000).contains(&limit)), version >= 170_000, "{version}: {limit:?}");
 }
 
 #[tokio::test]
 async fn a_shorter_limit_of_the_program_stays() {
     let fixture = Fixture::start().await;
     let mut connection = fixture.connection().await;
-    let guard = fixture.locks().await.lock("orders/42").unwrap().acquire().await.unwrap();
-    for (own, expected) in [("0", 31_000..=31_000), ("5s", 5_000..=5_000), ("1h", 29_000..=31_000)] {
+    let guard =
+        fixture.locks().await.lock("orders/42").unwrap().with_lease(Lease::renewed(HOUR)).acquire().await.unwrap();
+    for (own, expected) in [("0", None), ("5min", Some(300_000)), ("2h", None)] {
         connection.execute(format!("SET idle_in_transaction_session_timeout = '{own}'").as_str()).await.unwrap();
         let mut transaction = guard.begin_fenced(&mut connection).await.unwrap();
         let limit = "SELECT setting::int FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'";
         let limit: i32 = transaction.fetch_one(limit).await.unwrap().get(0);
-        assert!((*expected.start() - 2_000..=*expected.end()).contains(&limit), "{own}: {limit}");
+        let of_the_lease = i32::try_from(guard.remaining().as_millis()).unwrap() + 1_000..=3_601_000;
+        assert!(expected.map_or(of_the_lease, |own| own..=own).contains(&limit), "{own}: {limit}");
     }
 }
 

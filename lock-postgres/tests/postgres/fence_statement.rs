@@ -1,16 +1,13 @@
 //! Fenced transactions of another client library.
 
-use std::time::Duration;
-
-use lock_core::{ErrorKind, Lease, Locks};
-use lock_postgres::{FenceStatement, LeaseOptions};
+use lock_core::{ErrorKind, Locks};
+use lock_postgres::FenceStatement;
 use lock_testkit::support::soon;
 use tokio_postgres::{Client, Error, IsolationLevel, NoTls, Transaction};
 
-use crate::fixture::Fixture;
+use crate::fixture::{EXPIRE, Fixture, patient};
 
 const KEY: &str = r#"it's "$2" \ 100% -- hasp_lease ä"#;
-const EXPIRE: &str = "UPDATE hasp_lease SET expires_at = clock_timestamp()";
 const WRITE: &str = "CREATE TABLE IF NOT EXISTS writes (); INSERT INTO writes DEFAULT VALUES";
 
 async fn connect(url: &str) -> Client {
@@ -60,10 +57,8 @@ async fn a_statement_keeps_the_lock_until_the_commit_and_is_refused_after_the_ne
 async fn the_statement_of_a_lost_guard_is_refused_although_the_row_still_names_it() {
     let fixture = Fixture::start().await;
     let mut client = connect(&fixture.server.url()).await;
-    let lock = fixture.locks().await.lock(KEY).unwrap().with_lease(Lease::fixed(Duration::from_secs(1)));
-    let guard = lock.acquire().await.unwrap();
     fixture.server.query("ALTER TABLE hasp_lease ADD CONSTRAINT no_release CHECK (claim IS NOT NULL)").unwrap();
-    guard.lost().await;
+    let guard = fixture.lost_guard(KEY).await;
     let fence = FenceStatement::new(&guard).unwrap();
     assert!(fence.is_refusal(&run(&fence, &client.transaction().await.unwrap()).await.unwrap_err()));
 }
@@ -89,7 +84,7 @@ async fn a_prepared_statement_finds_the_named_schema_and_restores_the_search_pat
     // The function of this version looks for its table in the `search_path` of its caller.
     let fixture = Fixture::of_0_1_0();
     fixture.server.query(r#"ALTER SCHEMA public RENAME TO "it's ""$1"", \""#).unwrap();
-    let locks = Locks::new(fixture.lease_with(LeaseOptions::new().with_schema(r#"it's "$1", \"#)).await);
+    let locks = Locks::new(fixture.lease_with(patient().with_schema(r#"it's "$1", \"#)).await);
     let mut client = connect(&fixture.server.url()).await;
     client.batch_execute("SET search_path = tenant").await.unwrap();
     let first = locks.lock("first").unwrap().acquire().await.unwrap();

@@ -1,36 +1,93 @@
-use lock_core::Locks;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lock_core::{LockGuard, Locks, Result};
 use lock_postgres::{Lease, LeaseOptions};
+use lock_testkit::support::soon;
 use lock_testkit::{PgBouncer, PgBouncerBuilder, PostgresServer};
 use sqlx::postgres::PgConnectOptions;
 use sqlx::{ConnectOptions as _, PgConnection};
 
 pub(crate) const MIGRATION_0_1_0: &str = include_str!("migration-0.1.0.sql");
 
+pub(crate) const EXPIRE: &str = "UPDATE hasp_lease SET expires_at = clock_timestamp()";
+
+/// A limit or a ttl whose end a test awaits. It outlasts the stalls of a busy machine.
+pub(crate) const BRIEF: Duration = Duration::from_secs(4);
+
+/// Removes what a test has left on a server.
+const RESET: &str = "
+    SELECT pg_terminate_backend(pid, 9000) FROM pg_stat_activity
+    WHERE backend_type = 'client backend' AND pid <> pg_backend_pid();
+    ALTER ROLE hasp RESET ALL;
+    ALTER DATABASE hasp RESET ALL;
+    ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO PUBLIC;
+    DO $$ DECLARE name text; BEGIN
+        FOR name IN SELECT nspname FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema)' LOOP
+            EXECUTE format('DROP SCHEMA %I CASCADE', name);
+        END LOOP;
+        FOR name IN SELECT rolname FROM pg_roles WHERE rolname !~ '^(pg_|hasp$)' LOOP
+            EXECUTE format('DROP ROLE %I', name);
+        END LOOP;
+    END $$;
+    CREATE SCHEMA public;
+    GRANT USAGE ON SCHEMA public TO PUBLIC";
+
 pub(crate) struct Fixture {
-    pub(crate) server: PostgresServer,
+    pub(crate) server: Arc<PostgresServer>,
 }
 
 impl Fixture {
+    /// A server without tables. It serves one test after another, because its start costs more than most tests.
+    pub(crate) fn empty() -> Self {
+        static SERVERS: Mutex<Vec<Arc<PostgresServer>>> = Mutex::new(Vec::new());
+        let unused = SERVERS.lock().unwrap().iter().find(|server| Arc::strong_count(server) == 1).cloned();
+        let server = unused.unwrap_or_else(|| {
+            let server = Arc::new(PostgresServer::builder().config("autovacuum", "off").start().unwrap());
+            SERVERS.lock().unwrap().push(Arc::clone(&server));
+            server
+        });
+        server.query(RESET).unwrap();
+        Self { server }
+    }
+
     /// A server with our tables.
     pub(crate) async fn start() -> Self {
-        Self::over(PostgresServer::start().unwrap()).await
+        Self::empty().migrated().await
     }
 
     /// A server with the tables and functions of version 0.1.0.
     pub(crate) fn of_0_1_0() -> Self {
-        let server = PostgresServer::start().unwrap();
-        server.query(MIGRATION_0_1_0).unwrap();
-        Self { server }
-    }
-
-    pub(crate) async fn over(server: PostgresServer) -> Self {
-        let fixture = Self { server };
-        fixture.lease().await.migrate().await.unwrap();
+        let fixture = Self::empty();
+        fixture.server.query(MIGRATION_0_1_0).unwrap();
         fixture
     }
 
+    /// A server with our tables that no later test gets, so this one may stop or break it.
+    pub(crate) async fn own() -> Self {
+        Self::over(PostgresServer::start().unwrap()).await
+    }
+
+    pub(crate) async fn over(server: PostgresServer) -> Self {
+        Self { server: server.into() }.migrated().await
+    }
+
+    async fn migrated(self) -> Self {
+        self.lease().await.migrate().await.unwrap();
+        self
+    }
+
+    /// A guard that knows that its lease has ended.
+    pub(crate) async fn lost_guard(&self, key: &str) -> LockGuard {
+        let guard = self.locks().await.lock(key).unwrap().acquire().await.unwrap();
+        self.server.query(EXPIRE).unwrap();
+        guard.extend(Duration::from_secs(60)).await.unwrap_err();
+        soon(guard.lost()).await;
+        guard
+    }
+
     pub(crate) async fn lease(&self) -> Lease {
-        self.lease_with(LeaseOptions::new()).await
+        self.lease_with(patient()).await
     }
 
     pub(crate) async fn lease_with(&self, options: LeaseOptions) -> Lease {
@@ -66,4 +123,13 @@ impl Fixture {
 /// A connection of the program's own, to a server or a pooler.
 pub(crate) async fn connect(url: &str) -> PgConnection {
     url.parse::<PgConnectOptions>().unwrap().extra_float_digits(None).connect().await.unwrap()
+}
+
+/// The default options, with a request limit that no slow machine reaches.
+pub(crate) fn patient() -> LeaseOptions {
+    LeaseOptions::new().with_request_limit(Duration::from_secs(10))
+}
+
+pub(crate) async fn lease_at(url: &str) -> Result<Lease> {
+    Lease::connect_with(url, patient()).await
 }

@@ -6,7 +6,7 @@ use lock_core::{ErrorKind, Lease};
 use lock_postgres::FenceTransaction;
 use sqlx::{Connection as _, Executor as _};
 
-use crate::fixture::Fixture;
+use crate::fixture::{EXPIRE, Fixture};
 
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 
@@ -18,7 +18,7 @@ async fn a_takeover_after_the_snapshot_makes_the_transaction_fail() {
         let guard = fixture.locks().await.lock(level).unwrap().acquire().await.unwrap();
         let mut transaction = connection.begin_with(format!("BEGIN ISOLATION LEVEL {level}")).await.unwrap();
         transaction.execute("SELECT count(*) FROM hasp_lease").await.unwrap();
-        fixture.server.query("UPDATE hasp_lease SET expires_at = clock_timestamp()").unwrap();
+        fixture.server.query(EXPIRE).unwrap();
         let next = fixture.locks().await.lock(level).unwrap().try_acquire().await.unwrap().expect("the lock is free");
         let error = guard.fenced(&mut transaction).await.unwrap_err();
         // A snapshot does not show why the row has changed. The repetition does.

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Renew};
-use lock_postgres::{Lease, LeaseOptions, lab};
+use lock_postgres::{Lease, lab};
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, renewed_claim as claim, soon};
 use sqlx::Executor as _;
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, patient};
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG: Duration = Duration::from_secs(300);
 
 /// A client that waits for a delayed request, so that the test knows when the server has run it.
 async fn behind(proxy: &Proxy, fixture: &Fixture, pooler: bool) -> Lease {
-    let options = LeaseOptions::new().with_request_limit(LONG).with_pooler(pooler);
+    let options = patient().with_request_limit(LONG).with_pooler(pooler);
     Lease::connect_with(&fixture.server.url_at(proxy.addr()), options).await.unwrap()
 }
 

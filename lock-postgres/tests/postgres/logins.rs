@@ -6,21 +6,18 @@ use futures_util::future::join_all;
 use lock_core::backend::{Backend as _, Renew};
 use lock_core::{Effect, ErrorKind};
 use lock_postgres::{Advisory, Lease, LeaseOptions};
-use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::fault::{Proxy, Request, WrongAddress};
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
 
-use crate::fixture::Fixture;
+use crate::fixture::{BRIEF, Fixture, lease_at, patient};
 
-const LONG: Duration = Duration::from_secs(30);
-
-/// Longer than the default request limit.
-const SLOW: Duration = Duration::from_millis(1500);
+const LONG: Duration = Duration::from_secs(300);
 
 #[tokio::test]
 async fn one_connection_serves_renewals_and_many_requests_while_logins_are_refused() {
     let fixture = Fixture::start().await;
     fixture.add_user("app");
-    let lease = Lease::connect(&fixture.server.url_as("app")).await.unwrap();
+    let lease = lease_at(&fixture.server.url_as("app")).await.unwrap();
     let held = acquire(&lease, &claim("held", LONG)).await;
     fixture.server.query("ALTER ROLE app NOLOGIN").unwrap();
     let others = join_all((0..20).map(async |number| acquire(&lease, &claim(&format!("{number}"), LONG)).await));
@@ -39,7 +36,8 @@ async fn a_connection_that_works_renews_after_another_one_has_failed() {
     let fixture = Fixture::start().await;
     fixture.add_user("app");
     let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
-    let lease = Lease::connect(&format!("postgres://app@{}/hasp", proxy.addr())).await.unwrap();
+    let url = format!("postgres://app@{}/hasp", proxy.addr());
+    let lease = Lease::connect_with(&url, patient().with_request_limit(BRIEF)).await.unwrap();
     let held = acquire(&lease, &claim("a", LONG)).await;
     let sessions = "SELECT count(*) > 1 FROM pg_stat_activity WHERE usename = 'app' AND query LIKE '%hasp inspect%'";
     eventually("a second connection is in use", async || {
@@ -53,23 +51,46 @@ async fn a_connection_that_works_renews_after_another_one_has_failed() {
     lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap();
 }
 
+/// The server waits for so many seconds after each login.
+fn slow_url(fixture: &Fixture, seconds: u64) -> String {
+    format!("{}?options=-c%20post_auth_delay={seconds}", fixture.server.url())
+}
+
 #[tokio::test]
 async fn a_login_may_take_longer_than_a_request() {
     let fixture = Fixture::start().await;
-    // The server waits after each login, in whole seconds.
-    let url = fixture.server.url() + "?options=-c%20post_auth_delay=2";
-    let (lease, advisory) = tokio::join!(Lease::connect(&url), Advisory::connect(&url));
-    let (lease, _advisory) = (lease.unwrap(), advisory.unwrap());
+    let options = patient().with_request_limit(BRIEF).with_connect_limit(LONG);
+    let urls = [BRIEF.as_secs() + 1, 2].map(|seconds| slow_url(&fixture, seconds));
+    let (lease, advisory) = tokio::join!(Lease::connect_with(&urls[0], options), Advisory::connect(&urls[1]));
+    advisory.unwrap();
+    acquire(&lease.unwrap(), &claim("a", LONG)).await;
+}
+
+#[tokio::test]
+async fn a_login_that_is_too_slow_for_one_renewal_serves_the_next() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let options = patient().with_request_limit(BRIEF).with_connect_limit(LONG);
+    let lease = Lease::connect_with(&fixture.server.url_at(proxy.addr()), options).await.unwrap();
     let held = acquire(&lease, &claim("a", LONG)).await;
-
-    let end = "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE query LIKE '/* hasp%'";
-    fixture.server.query(end).unwrap();
+    let slow = proxy.when(Request::command("connect")).hold_request();
+    proxy.cut_connections();
     let renew = async || lease.renew(&[Renew::new(&held, LONG)]).await.remove(0);
-    let error = renew().await.unwrap_err();
+    let (renewed, ()) = tokio::join!(renew(), async {
+        soon(slow.seen()).await;
+        proxy.refuse_connections();
+    });
+    let error = renewed.unwrap_err();
     assert!(error.to_string().contains("did not answer a new connection"), "{error}");
-    eventually("the login serves a later renewal", async || renew().await.is_ok()).await;
+    slow.release();
+    renew().await.unwrap();
+}
 
-    let error = Lease::connect_with(&url, LeaseOptions::new().with_connect_limit(SLOW)).await.unwrap_err();
+#[tokio::test]
+async fn a_login_ends_at_the_connect_limit() {
+    let silent = WrongAddress::silent().unwrap();
+    let options = LeaseOptions::new().with_connect_limit(Duration::from_millis(1500));
+    let error = Lease::connect_with(&format!("postgres://hasp@{}/hasp", silent.addr()), options).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
     assert!(error.to_string().contains("within 1.5s") && error.to_string().contains("connect limit"), "{error}");
 }
@@ -79,7 +100,7 @@ async fn a_lost_login_does_not_cost_the_connect_limit() {
     let fixture = Fixture::start().await;
     let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
     let lost = proxy.when(Request::command("connect")).hold_request();
-    let options = LeaseOptions::new().with_connect_limit(Duration::from_secs(3600));
+    let options = patient().with_request_limit(BRIEF).with_connect_limit(LONG);
     soon(Lease::connect_with(&fixture.server.url_at(proxy.addr()), options)).await.unwrap();
     assert_eq!(lost.times_seen(), 1);
 }

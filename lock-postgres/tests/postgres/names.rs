@@ -2,13 +2,13 @@ use std::time::Duration;
 
 use lock_core::Locks;
 use lock_core::backend::Backend as _;
-use lock_postgres::{Advisory, FenceTransaction, Lease, LeaseOptions};
+use lock_postgres::{Advisory, FenceTransaction, Lease};
 use lock_testkit::support::{acquire, renewed_claim as claim};
 use sqlx::{Connection as _, Executor as _};
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, patient};
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG: Duration = Duration::from_secs(300);
 
 #[tokio::test]
 async fn installations_in_other_schemas_and_with_other_prefixes_are_separate() {
@@ -16,10 +16,10 @@ async fn installations_in_other_schemas_and_with_other_prefixes_are_separate() {
     fixture.server.query("CREATE SCHEMA \"my locks\"").unwrap();
     let mut held = Vec::new();
     for options in [
-        LeaseOptions::new(),
-        LeaseOptions::new().with_schema("my locks"),
-        LeaseOptions::new().with_prefix("jobs"),
-        LeaseOptions::new().with_prefix("jobs").with_schema("my locks"),
+        patient(),
+        patient().with_schema("my locks"),
+        patient().with_prefix("jobs"),
+        patient().with_prefix("jobs").with_schema("my locks"),
     ] {
         let lease = fixture.lease_with(options).await;
         // The second time, nothing is missing.
@@ -55,7 +55,7 @@ async fn a_migration_that_finds_its_tables_waits_for_no_vacuum() {
 #[tokio::test]
 async fn several_clients_can_create_the_tables_at_once() {
     let fixture = Fixture::start().await;
-    let options = LeaseOptions::new().with_prefix("jobs");
+    let options = patient().with_prefix("jobs");
     let clients = futures_util::future::join_all((0..8).map(|_| fixture.lease_with(options.clone()))).await;
     for migrated in futures_util::future::join_all(clients.iter().map(Lease::migrate)).await {
         migrated.unwrap();

@@ -9,18 +9,19 @@ use lock_core::{ErrorKind, Lease as Term, Locks};
 use lock_postgres::{FenceTransaction, Lease, LeaseOptions};
 use lock_testkit::PostgresServer;
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
+use lock_testkit::tier::quick_or_full;
 use sqlx::{Connection as _, Executor as _};
 
-use crate::fixture::{Fixture, connect};
+use crate::fixture::{BRIEF, Fixture, connect, lease_at, patient};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn eighty_waiters_are_served_one_after_another_and_leave_no_session_state() {
+async fn many_waiters_are_served_one_after_another_and_leave_no_session_state() {
     let fixture = Fixture::start().await;
     let pooler = fixture.pooler().pool_size(4).start().unwrap();
     let (inside, most, served) = <(Arc<AtomicU32>, Arc<AtomicU32>, Arc<AtomicU32>)>::default();
-    let mut tasks = Vec::new();
-    for _ in 0..80 {
-        let options = LeaseOptions::new().with_pooler(true).with_connections(1);
+    let (mut tasks, waiters) = (Vec::new(), quick_or_full(16, 80));
+    for _ in 0..waiters {
+        let options = patient().with_pooler(true).with_connections(1);
         // Each waiter is a client of its own, because one client would queue them by itself.
         let locks = Locks::new(soon(Lease::connect_with(&pooler.url(), options)).await.unwrap());
         let (inside, most, served) = (Arc::clone(&inside), Arc::clone(&most), Arc::clone(&served));
@@ -36,7 +37,7 @@ async fn eighty_waiters_are_served_one_after_another_and_leave_no_session_state(
     for task in tasks {
         soon(task).await.unwrap();
     }
-    assert_eq!((most.load(Ordering::SeqCst), served.load(Ordering::SeqCst)), (1, 80));
+    assert_eq!((most.load(Ordering::SeqCst), served.load(Ordering::SeqCst)), (1, waiters));
     let state = "SELECT (SELECT count(*) FROM pg_prepared_statements) + (SELECT count(*) FROM pg_listening_channels())";
     let mut connection = connect(&pooler.url()).await;
     for _ in 0..8 {
@@ -50,7 +51,7 @@ async fn eighty_waiters_are_served_one_after_another_and_leave_no_session_state(
 async fn a_fence_works_through_the_pooler() {
     let fixture = Fixture::start().await;
     let pooler = fixture.pooler().start().unwrap();
-    let locks = Locks::new(Lease::connect_with(&pooler.url(), LeaseOptions::new().with_pooler(true)).await.unwrap());
+    let locks = Locks::new(Lease::connect_with(&pooler.url(), patient().with_pooler(true)).await.unwrap());
     let guard = locks.lock("a").unwrap().acquire().await.unwrap();
     let mut connection = connect(&pooler.url()).await;
     guard.begin_fenced(&mut connection).await.unwrap().commit().await.unwrap();
@@ -67,7 +68,7 @@ async fn a_fence_works_through_the_pooler() {
 async fn a_named_schema_is_found_after_another_client_has_changed_the_search_path() {
     let fixture = Fixture::start().await;
     let pooler = fixture.pooler().pool_size(1).start().unwrap();
-    let options = LeaseOptions::new().with_pooler(true);
+    let options = patient().with_pooler(true);
     let unnamed = Lease::connect_with(&pooler.url(), options.clone()).await.unwrap();
     let named = Lease::connect_with(&pooler.url(), options.with_schema("public")).await.unwrap();
     let mut other = connect(&pooler.url()).await;
@@ -81,7 +82,7 @@ async fn a_named_schema_is_found_after_another_client_has_changed_the_search_pat
 async fn what_a_pooler_refuses_is_named() {
     let fixture = Fixture::start().await;
     let pooler = fixture.pooler().start().unwrap();
-    let options = LeaseOptions::new().with_pooler(true);
+    let options = patient().with_pooler(true);
     let url = format!("{}?options=-c%20search_path=public", pooler.url());
     let error = Lease::connect_with(&url, options.clone()).await.unwrap_err();
     assert!(error.to_string().contains("no `options` in the URL"), "{error}");
@@ -97,14 +98,14 @@ async fn a_pooler_that_was_not_named_is_refused() {
     let fixture = Fixture::start().await;
     for ignored in ["", "extra_float_digits", "extra_float_digits, options"] {
         let pooler = fixture.pooler().config("ignore_startup_parameters", ignored).start().unwrap();
-        let error = Lease::connect(&pooler.url()).await.unwrap_err();
+        let error = lease_at(&pooler.url()).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
         assert!(error.to_string().contains("LeaseOptions::with_pooler(true)"), "{error}");
     }
 }
 
 fn pooled() -> LeaseOptions {
-    LeaseOptions::new().with_pooler(true)
+    patient().with_pooler(true)
 }
 
 /// Above READ COMMITTED, requests for different locks would conflict with each other.
@@ -128,13 +129,13 @@ async fn requests_have_the_settings_of_a_direct_connection() {
         locks.backend().force_release(guard.key()).await.unwrap();
     }
     let seen = fixture.value("SELECT string_agg(DISTINCT settings, ' | ') FROM seen");
-    assert_eq!(seen.unwrap(), "read committed, 1s, 500ms, on, off");
+    assert_eq!(seen.unwrap(), "read committed, 10s, 500ms, on, off");
 }
 
 #[tokio::test]
 async fn a_refused_login_is_rejected() {
     let server = PostgresServer::builder().password("right").start().unwrap();
-    let fixture = Fixture { server };
+    let fixture = Fixture { server: server.into() };
     let pooler = fixture.pooler().start().unwrap();
     let url = pooler.url();
     for (url, message) in [
@@ -153,8 +154,8 @@ async fn a_lock_that_a_full_pooler_loses_names_the_remedy_which_keeps_it() {
     let fixture = Fixture::start().await;
     let (shared, own) = (fixture.pooler().pool_size(1).start().unwrap(), fixture.pooler().start().unwrap());
     let hold = async |url: String, key| {
-        let locks = Locks::new(Lease::connect_with(&url, pooled()).await.unwrap());
-        locks.lock(key).unwrap().with_lease(Term::renewed(Duration::from_secs(4))).acquire().await.unwrap()
+        let locks = Locks::new(Lease::connect_with(&url, pooled().with_request_limit(BRIEF)).await.unwrap());
+        locks.lock(key).unwrap().with_lease(Term::renewed(BRIEF * 3)).acquire().await.unwrap()
     };
     let (kept, starved) = (hold(own.url(), "kept").await, hold(shared.url(), "starved").await);
     let mut request = connect(&shared.url()).await;

@@ -2,18 +2,18 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend, Renew};
 use lock_core::{Locks, Release};
-use lock_postgres::{Advisory, Lease};
+use lock_postgres::Advisory;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, renewed_claim as claim, soon};
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, lease_at};
 
 #[tokio::test]
 async fn a_release_whose_reply_is_lost_reports_no_loss() {
     let fixture = Fixture::start().await;
     let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
     let url = fixture.server.url_at(proxy.addr());
-    let lease: Box<dyn Backend> = Box::new(Lease::connect(&url).await.unwrap());
+    let lease: Box<dyn Backend> = Box::new(lease_at(&url).await.unwrap());
     for backend in [lease, Box::new(Advisory::connect(&url).await.unwrap())] {
         let name = backend.name().to_owned();
         let guard =
@@ -29,8 +29,7 @@ async fn a_release_whose_reply_is_lost_reports_no_loss() {
 async fn a_forced_release_whose_reply_is_lost_does_not_take_the_lock_from_the_next_holder() {
     let fixture = Fixture::start().await;
     let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
-    let (clients, operator) =
-        (fixture.lease().await, Lease::connect(&fixture.server.url_at(proxy.addr())).await.unwrap());
+    let (clients, operator) = (fixture.lease().await, lease_at(&fixture.server.url_at(proxy.addr())).await.unwrap());
     let ttl = Duration::from_secs(30);
     let former = acquire(&clients, &claim("a", ttl)).await;
     let lost = proxy.when(Request::command("hasp release")).lose_reply();

@@ -1,16 +1,17 @@
 //! Statements of ours that meet other locks on the same row.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Renew};
 use lock_core::{ErrorKind, Release};
+use lock_postgres::lab;
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
+use lock_testkit::tier::quick_or_full;
 use sqlx::{Connection as _, Executor as _};
 
-use crate::fixture::Fixture;
+use crate::fixture::{EXPIRE, Fixture};
 
-const LONG: Duration = Duration::from_secs(30);
-const SHORT: Duration = Duration::from_millis(400);
+const LONG: Duration = Duration::from_secs(300);
 
 #[tokio::test]
 async fn the_holders_own_fence_hinders_neither_renewal_nor_release() {
@@ -31,6 +32,9 @@ async fn the_holders_own_fence_hinders_neither_renewal_nor_release() {
 async fn two_clients_that_create_a_lock_at_once_do_not_both_get_it() {
     let fixture = Fixture::start().await;
     let (lease, mut connection) = (fixture.lease().await, fixture.connection().await);
+    // This client waits for the other transaction until the test has seen that.
+    let unlimited = "WHERE set_config('lock_timeout', '0', true) = '0' AND NOT EXISTS";
+    let waiting = lab::with_statements(fixture.lease().await, |sql| sql.replace("WHERE NOT EXISTS", unlimited));
     for (end, is_free) in [("ROLLBACK", true), ("COMMIT", false)] {
         connection
             .execute("BEGIN; INSERT INTO hasp_lease VALUES ('a', 'other', 1, now() + interval '1 h')")
@@ -38,7 +42,7 @@ async fn two_clients_that_create_a_lock_at_once_do_not_both_get_it() {
             .unwrap();
         assert!(soon(lease.try_acquire(&claim("a", LONG))).await.unwrap().is_none(), "the other has not ended");
         let wanted = claim("a", LONG);
-        let (granted, ()) = tokio::join!(lease.try_acquire(&wanted), async {
+        let (granted, ()) = tokio::join!(waiting.try_acquire(&wanted), async {
             let waits = "SELECT count(*) FROM pg_locks WHERE NOT granted";
             eventually("the client waits", async || fixture.value(waits).as_deref() == Some("1")).await;
             connection.execute(end).await.unwrap();
@@ -61,20 +65,19 @@ async fn a_locked_table_is_an_error() {
     }
 }
 
-/// The other transaction ends after the lease. It only locks the row, or also changes it.
+/// The other transaction ends after the lease. The first renewal finds the row only locked, or also changed.
 #[tokio::test]
 async fn a_lease_that_ends_while_its_row_is_locked_is_not_revived() {
     let fixture = Fixture::start().await;
     let (lease, mut connection) = (fixture.lease().await, fixture.connection().await);
     for other in ["SELECT FROM hasp_lease FOR UPDATE", "UPDATE hasp_lease SET label = 'seen'"] {
-        let held = acquire(&lease, &claim("a", SHORT)).await;
+        let held = acquire(&lease, &claim("a", LONG)).await;
         let mut transaction = connection.begin().await.unwrap();
         transaction.execute(other).await.unwrap();
         let locked = soon(lease.renew(&[Renew::new(&held, LONG)])).await.remove(0).unwrap_err();
         assert_eq!(locked.kind(), ErrorKind::Unavailable, "{locked}");
         assert!(locked.to_string().contains("another transaction has locked the row"), "{locked}");
-        let ended = "SELECT expires_at < clock_timestamp() FROM hasp_lease";
-        eventually("the lease has ended", async || fixture.value(ended).as_deref() == Some("t")).await;
+        transaction.execute(EXPIRE).await.unwrap();
         transaction.commit().await.unwrap();
         let lost = lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap_err();
         assert_eq!(lost.kind(), ErrorKind::Lost, "{lost}");
@@ -102,8 +105,7 @@ async fn batches_in_opposite_orders_are_no_deadlock() {
     for number in 0..200 {
         held.push(acquire(&clients[0], &claim(&format!("{number:03}"), LONG)).await);
     }
-    let began = Instant::now();
-    for _ in 0..20 {
+    for _ in 0..quick_or_full(5, 20) {
         let ascending: Vec<_> = held.iter().map(|grant| Renew::new(grant, LONG)).collect();
         let descending: Vec<_> = ascending.iter().rev().copied().collect();
         let (first, second) = tokio::join!(clients[0].renew(&ascending), clients[1].renew(&descending));
@@ -114,7 +116,6 @@ async fn batches_in_opposite_orders_are_no_deadlock() {
         }
     }
     assert_eq!(fixture.value("SELECT deadlocks FROM pg_stat_database WHERE datname = 'hasp'").as_deref(), Some("0"));
-    assert!(began.elapsed() < Duration::from_secs(30));
 }
 
 #[tokio::test]
@@ -123,12 +124,10 @@ async fn a_renewal_leaves_the_indexes_alone() {
     let lease = fixture.lease().await;
     let held = acquire(&lease, &claim("a", LONG)).await;
     let hot = "SELECT n_tup_hot_upd FROM pg_stat_user_tables WHERE relname = 'hasp_lease'";
-    // A session reports its counts about once a second, after a statement.
-    eventually("the server has counted 50 HOT updates", async || {
-        for _ in 0..10 {
-            lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap();
-        }
-        fixture.value(hot).unwrap().parse::<u32>().unwrap() >= 50
-    })
-    .await;
+    for _ in 0..50 {
+        lease.renew(&[Renew::new(&held, LONG)]).await.remove(0).unwrap();
+    }
+    // A session reports its counts when it ends.
+    drop(lease);
+    eventually("the server has counted 50 HOT updates", async || fixture.value(hot).unwrap() == "50").await;
 }

@@ -1,20 +1,19 @@
 //! In which schema a migration creates the tables.
 
 use lock_core::ErrorKind;
-use lock_postgres::{Lease, LeaseOptions};
-use lock_testkit::PostgresServer;
+use lock_postgres::Lease;
 use sqlx::Executor as _;
 
-use crate::fixture::{Fixture, connect};
+use crate::fixture::{Fixture, connect, lease_at, patient};
 
 const SETS: &str = "SELECT count(*) FROM pg_tables WHERE tablename = 'hasp_lease'";
 
 #[tokio::test]
 async fn of_two_roles_with_their_own_schemas_only_one_creates_tables() {
-    let fixture = Fixture { server: PostgresServer::start().unwrap() };
+    let fixture = Fixture::empty();
     let connect = async |role: &str| {
         fixture.server.query(&format!("CREATE ROLE {role} LOGIN; CREATE SCHEMA AUTHORIZATION {role}")).unwrap();
-        Lease::connect(&fixture.server.url_as(role)).await.unwrap()
+        lease_at(&fixture.server.url_as(role)).await.unwrap()
     };
     let (web, worker) = (connect("web").await, connect("worker").await);
     let (first, second) = tokio::join!(web.migrate(), worker.migrate());
@@ -26,7 +25,7 @@ async fn of_two_roles_with_their_own_schemas_only_one_creates_tables() {
 
 #[tokio::test]
 async fn a_search_path_chooses_a_schema_only_by_its_name() {
-    let fixture = Fixture { server: PostgresServer::start().unwrap() };
+    let fixture = Fixture::empty();
     fixture.server.query(r#"CREATE SCHEMA first; CREATE SCHEMA second; CREATE SCHEMA "My, ""own""""#).unwrap();
     for (path, is_accepted) in [
         ("first", true),
@@ -51,7 +50,7 @@ async fn the_search_path_of_another_client_of_the_pooler_is_no_choice() {
     let pooler = fixture.pooler().pool_size(1).start().unwrap();
     let mut other = connect(&pooler.url()).await;
     other.execute("CREATE SCHEMA tenant; SET search_path = tenant").await.unwrap();
-    let lease = Lease::connect_with(&pooler.url(), LeaseOptions::new().with_pooler(true)).await.unwrap();
+    let lease = Lease::connect_with(&pooler.url(), patient().with_pooler(true)).await.unwrap();
     let error = lease.migrate().await.unwrap_err();
     assert!(error.to_string().contains("another schema (public)"), "{error}");
 }
@@ -62,6 +61,6 @@ async fn the_functions_are_the_same_whether_or_not_the_migration_names_the_schem
     let functions = "SELECT md5(string_agg(pg_get_functiondef(oid), '' ORDER BY proname)) FROM pg_proc
         WHERE starts_with(proname, 'hasp_')";
     let unnamed = fixture.value(functions).unwrap();
-    fixture.lease_with(LeaseOptions::new().with_schema("public")).await.migrate().await.unwrap();
+    fixture.lease_with(patient().with_schema("public")).await.migrate().await.unwrap();
     assert_eq!(fixture.value(functions), Some(unnamed));
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use lock_core::backend::Backend as _;
 use lock_core::{Locks, Release};
-use lock_postgres::{FenceTransaction, LeaseOptions};
+use lock_postgres::FenceTransaction;
 use lock_testkit::support::{acquire, renewed_claim as claim};
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, patient};
 
 const SETTINGS: &[&str] = &[
     "IntervalStyle = sql_standard",
@@ -32,12 +32,12 @@ async fn locks_do_not_depend_on_the_settings_of_the_role() {
         fixture.server.query(&format!("ALTER ROLE hasp SET {setting}")).unwrap();
     }
     for pooler in [false, true] {
-        let lease = fixture.lease_with(LeaseOptions::new().with_pooler(pooler)).await;
+        let lease = fixture.lease_with(patient().with_pooler(pooler)).await;
         lease.migrate().await.unwrap();
-        let held = acquire(&lease, &claim("ä", Duration::from_secs(90)).with_label("ö")).await;
+        let held = acquire(&lease, &claim("ä", Duration::from_secs(5400)).with_label("ö")).await;
         let found = lease.inspect(&held.claim.key).await.unwrap();
         assert_eq!(found.label.as_deref(), Some("ö"));
-        assert!(found.remaining > Some(Duration::from_secs(60)), "{found:?}");
+        assert!(found.remaining > Some(Duration::from_secs(3600)), "{found:?}");
         assert_eq!(lease.release(&held).await.unwrap(), Release::Released);
         let guard = Locks::new(lease).lock("a").unwrap().acquire().await.unwrap();
         let mut connection = fixture.connection().await;

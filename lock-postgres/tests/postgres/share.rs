@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend, Claim, Grant, Renew};
 use lock_core::{Effect, ErrorKind, Locks, Mode, Release, Result};
-use lock_postgres::{FenceStatement, FenceTransaction, Lease, LeaseOptions, lab};
+use lock_postgres::{FenceStatement, FenceTransaction, Lease, lab};
 use lock_testkit::support::{acquire, renewed_claim};
 use sqlx::{Connection as _, Executor as _};
 
-use crate::fixture::{Fixture, MIGRATION_0_1_0};
+use crate::fixture::{Fixture, MIGRATION_0_1_0, patient};
 
 const LONG: Duration = Duration::from_secs(300);
 
@@ -121,10 +121,10 @@ async fn tables_of_0_1_0_serve_writers_and_tell_others_to_migrate() {
     fixture.server.query("CREATE SCHEMA later; ALTER ROLE hasp SET search_path = public, later").unwrap();
     for has_later_functions in [false, true] {
         if has_later_functions {
-            fixture.lease_with(LeaseOptions::new().with_schema("later")).await.migrate().await.unwrap();
+            fixture.lease_with(patient().with_schema("later")).await.migrate().await.unwrap();
         }
         for pooler in [false, true] {
-            let locks = Locks::new(fixture.lease_with(LeaseOptions::new().with_pooler(pooler)).await);
+            let locks = Locks::new(fixture.lease_with(patient().with_pooler(pooler)).await);
             let error = locks.semaphore("a", 2).unwrap().acquire().await.unwrap_err();
             assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
             assert!(error.to_string().contains("`Lease::migrate`"), "{error}");
@@ -145,7 +145,7 @@ async fn tables_of_0_1_0_serve_writers_and_tell_others_to_migrate() {
 #[tokio::test]
 async fn holds_need_only_the_rights_of_a_writer_also_with_other_names() {
     let fixture = Fixture::start().await;
-    let options = LeaseOptions::new().with_prefix("p".repeat(32)).with_schema("It's \"ours\"");
+    let options = patient().with_prefix("p".repeat(32)).with_schema("It's \"ours\"");
     let schema = "\"It's \"\"ours\"\"\"";
     fixture.server.query(&format!("CREATE SCHEMA {schema}")).unwrap();
     fixture.lease_with(options.clone()).await.migrate().await.unwrap();

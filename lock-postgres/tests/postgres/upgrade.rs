@@ -9,9 +9,9 @@ use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, renewed_claim as claim, soon};
 use sqlx::{Executor as _, Row as _};
 
-use crate::fixture::{Fixture, MIGRATION_0_1_0, connect};
+use crate::fixture::{Fixture, MIGRATION_0_1_0, connect, patient};
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG: Duration = Duration::from_secs(300);
 
 /// Whether an extended lease survives a copy of the request that acquired it.
 async fn survives_a_late_acquire(lease: &Lease) -> bool {
@@ -25,7 +25,7 @@ async fn survives_a_late_acquire(lease: &Lease) -> bool {
 }
 
 fn pooled() -> LeaseOptions {
-    LeaseOptions::new().with_pooler(true)
+    patient().with_pooler(true)
 }
 
 #[tokio::test]
@@ -51,7 +51,7 @@ async fn a_late_acquire_shortens_no_lease_whichever_version_has_migrated_last() 
 async fn a_named_schema_counts_whichever_version_has_migrated_last() {
     let fixture = Fixture::of_0_1_0();
     fixture.server.query("CREATE SCHEMA tenant").unwrap();
-    fixture.lease_with(LeaseOptions::new().with_schema("tenant")).await.migrate().await.unwrap();
+    fixture.lease_with(patient().with_schema("tenant")).await.migrate().await.unwrap();
     let pooler = fixture.pooler().pool_size(1).start().unwrap();
     let mut tenant = connect(&pooler.url()).await;
     tenant.execute("SET search_path = tenant, public").await.unwrap();
@@ -93,7 +93,7 @@ async fn our_migration_corrects_the_functions_that_old_clients_call() {
 async fn a_newer_function_in_a_later_schema_does_not_lead_to_its_tables() {
     let fixture = Fixture::of_0_1_0();
     fixture.server.query("CREATE SCHEMA later; ALTER ROLE hasp SET search_path = public, later").unwrap();
-    fixture.lease_with(LeaseOptions::new().with_schema("later")).await.migrate().await.unwrap();
+    fixture.lease_with(patient().with_schema("later")).await.migrate().await.unwrap();
     acquire(&fixture.lease().await, &claim("a", LONG)).await;
     assert!(fixture.lease_with(pooled()).await.try_acquire(&claim("a", LONG)).await.unwrap().is_none());
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use lock_core::backend::Backend as _;
-use lock_postgres::{LeaseOptions, lab};
+use lock_postgres::lab;
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
 use sqlx::{Connection as _, Executor as _};
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, patient};
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG: Duration = Duration::from_secs(300);
 
 #[tokio::test]
 async fn rows_are_swept_a_day_after_the_release_or_the_end_of_the_lease() {
@@ -82,9 +82,9 @@ async fn a_short_program_sweeps_what_is_older_than_its_retention() {
     let names =
         || fixture.value("SELECT string_agg(name, ' ' ORDER BY name) FROM hasp_lease WHERE name <> 'a'").unwrap();
     fixture.server.query(rows).unwrap();
-    fixture.lease_with(LeaseOptions::new().with_pooler(true)).await;
+    fixture.lease_with(patient().with_pooler(true)).await;
     assert_eq!(names(), "1min 2h");
-    let lease = fixture.lease_with(LeaseOptions::new().with_retention(Duration::from_secs(3600))).await;
+    let lease = fixture.lease_with(patient().with_retention(Duration::from_secs(3600))).await;
     assert_eq!(names(), "1min");
 
     // It may use more names than its start has swept.

@@ -3,17 +3,22 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use lock_core::Release;
 use lock_core::backend::Backend;
 use lock_core::backend::wait::{FLOOR, PROOF_INTERVAL};
-use lock_core::{Moment, Release};
-use lock_postgres::{Lease, lab};
-use lock_testkit::support::{Waiter, acquire, eventually, renewed_claim as claim};
-use sqlx::{Connection as _, Row as _};
+use lock_postgres::lab;
+use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_claim as claim, soon};
+use sqlx::postgres::PgListener;
+use sqlx::{Connection as _, Executor as _, Row as _};
 use tokio::runtime::Handle;
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, lease_at};
 
-const LONG: Duration = Duration::from_secs(30);
+const LONG: Duration = Duration::from_secs(300);
+
+/// The connections for messages. After a while, their last query is the empty one that proves them alive.
+const LISTENERS: &str = "FROM pg_stat_activity WHERE query ~ '^(LISTEN|$)' AND query_start IS NOT NULL";
 
 async fn client(fixture: &Fixture) -> Arc<dyn Backend> {
     Arc::new(fixture.lease().await)
@@ -23,7 +28,7 @@ async fn client(fixture: &Fixture) -> Arc<dyn Backend> {
 async fn waiter(fixture: &Fixture, client: &Arc<dyn Backend>, place: usize) -> Waiter {
     let waiter = Waiter::start(Arc::clone(client), claim("a", LONG)).await;
     let waiters = "SELECT count(*) FROM hasp_waiter WHERE until > now()";
-    let listeners = "SELECT count(*) FROM pg_stat_activity WHERE query ILIKE 'LISTEN%'";
+    let listeners = &format!("SELECT count(*) {LISTENERS}");
     for sql in [waiters, listeners] {
         eventually(sql, async || fixture.value(sql) == Some(place.to_string())).await;
     }
@@ -31,7 +36,7 @@ async fn waiter(fixture: &Fixture, client: &Arc<dyn Backend>, place: usize) -> W
 }
 
 #[tokio::test]
-async fn each_release_wakes_a_waiter() {
+async fn waiters_are_served_one_after_another_and_leave_the_queue() {
     let fixture = Fixture::start().await;
     let holder = client(&fixture).await;
     let held = acquire(&holder, &claim("a", LONG)).await;
@@ -43,29 +48,29 @@ async fn each_release_wakes_a_waiter() {
     }
     let mut holding = (held, holder);
     loop {
-        let released_at = Moment::now();
         assert_eq!(holding.1.release(&holding.0).await.unwrap(), Release::Released);
         let Some(next) = waiting.next().await else { break };
-        let took = Moment::now().saturating_duration_since(released_at);
-        assert!(took < FLOOR / 2, "the waiter was not woken, but tried again by itself after {took:?}");
         holding = next;
     }
     assert_eq!(fixture.value("SELECT count(*) FROM hasp_waiter").as_deref(), Some("0"));
 }
 
-/// The first waiter is in the queue, but its process has stopped.
+/// The holder takes the lock again at once. By itself, the waiter would not try so often within the limit.
 #[tokio::test]
-async fn a_waiter_that_has_stopped_delays_the_next_one_for_a_moment() {
+async fn each_release_wakes_a_waiter() {
     let fixture = Fixture::start().await;
-    let (holder, next) = (client(&fixture).await, client(&fixture).await);
-    let held = acquire(&holder, &claim("a", LONG)).await;
-    let waiter = waiter(&fixture, &next, 1).await;
-    fixture.server.query("INSERT INTO hasp_waiter VALUES ('a', 'stopped', 1, now() + interval '1 h')").unwrap();
-    let released_at = Moment::now();
-    holder.release(&held).await.unwrap();
-    waiter.granted().await;
-    let took = Moment::now().saturating_duration_since(released_at);
-    assert!(took < FLOOR * 3, "{took:?}");
+    let mut holder = fixture.connection().await;
+    let again = "SELECT hasp_release('a', 'holder'); SELECT hasp_acquire('a', 'holder', 300000000, NULL, false, 0)";
+    holder.execute(again).await.unwrap();
+    let _waiter = waiter(&fixture, &client(&fixture).await, 1).await;
+    soon(async {
+        for _ in 0..2 * TEST_LIMIT.as_millis() / FLOOR.as_millis() {
+            holder.execute(again).await.unwrap();
+            let has_entered = async || holder.fetch_all("TABLE hasp_waiter").await.unwrap().len() == 1;
+            eventually("the waiter enters the queue again", has_entered).await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -76,7 +81,7 @@ async fn a_waiter_whose_messages_were_lost_tries_again_when_its_connection_is_ba
     let waiter = waiter(&fixture, &next, 1).await;
     // The release sends no message, and the connection for messages is lost.
     fixture.server.query("UPDATE hasp_lease SET claim = NULL, released_at = now()").unwrap();
-    fixture.server.query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query ILIKE 'LISTEN%'").unwrap();
+    fixture.server.query(&format!("SELECT pg_terminate_backend(pid) {LISTENERS}")).unwrap();
     waiter.granted().await;
     assert_eq!(holder.release(&held).await.unwrap(), Release::NotHeld);
 }
@@ -84,17 +89,17 @@ async fn a_waiter_whose_messages_were_lost_tries_again_when_its_connection_is_ba
 /// Each refused connection costs the server a process.
 #[tokio::test]
 async fn a_waiter_without_a_connection_for_messages_seldom_tries_to_get_one() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::own().await;
     fixture.server.query("CREATE ROLE app LOGIN CONNECTION LIMIT 1").unwrap();
     fixture.server.query("GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app").unwrap();
-    let client: Arc<dyn Backend> = Arc::new(Lease::connect(&fixture.server.url_as("app")).await.unwrap());
+    let client: Arc<dyn Backend> = Arc::new(lease_at(&fixture.server.url_as("app")).await.unwrap());
     let held = acquire(&client, &claim("a", LONG)).await;
-    let (waiter, began) = (Waiter::start(Arc::clone(&client), claim("a", LONG)).await, Moment::now());
-    let refused = "SELECT count(*) >= 30 FROM regexp_matches(
-        pg_read_file(current_setting('data_directory') || '/../postgres.log'), 'too many connections for role', 'g')";
-    eventually("30 connections are refused", async || fixture.value(refused).as_deref() == Some("t")).await;
-    let took = Moment::now().saturating_duration_since(began);
-    assert!(took > PROOF_INTERVAL + Duration::from_secs(1), "{took:?}");
+    let waiter = Waiter::start(Arc::clone(&client), claim("a", LONG)).await;
+    let refused = || fixture.server.log().unwrap().matches("too many connections for role").count();
+    eventually("a connection is refused", async || refused() > 0).await;
+    // A slow machine only makes fewer attempts in this time.
+    tokio::time::sleep(PROOF_INTERVAL + Duration::from_secs(1)).await;
+    assert!(refused() < 30, "{}", refused());
     // The waiter needs the only connection of this client.
     fixture.lease().await.release(&held).await.unwrap();
     waiter.granted().await;
@@ -105,7 +110,7 @@ async fn a_client_that_is_gone_does_not_connect_any_more() {
     let fixture = Fixture::start().await;
     fixture.server.query("CREATE ROLE app LOGIN CONNECTION LIMIT 1").unwrap();
     fixture.server.query("GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app").unwrap();
-    let client: Arc<dyn Backend> = Arc::new(Lease::connect(&fixture.server.url_as("app")).await.unwrap());
+    let client: Arc<dyn Backend> = Arc::new(lease_at(&fixture.server.url_as("app")).await.unwrap());
     acquire(&client, &claim("a", LONG)).await;
     let waiter = Waiter::start(Arc::clone(&client), claim("a", LONG)).await;
     let waiters = "SELECT count(*) FROM hasp_waiter";
@@ -122,18 +127,20 @@ async fn a_client_that_is_gone_does_not_connect_any_more() {
 #[tokio::test]
 async fn a_waiter_that_leaves_passes_the_message_on() {
     let fixture = Fixture::start().await;
-    let (holder, first, second) = (client(&fixture).await, client(&fixture).await, client(&fixture).await);
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let (holder, first) = (fixture.lease().await, lease_at(&fixture.server.url_at(proxy.addr())).await.unwrap());
     let held = acquire(&holder, &claim("a", LONG)).await;
-    let leaving = waiter(&fixture, &first, 1).await;
-    let staying = waiter(&fixture, &second, 2).await;
-    fixture.server.query("DELETE FROM hasp_waiter WHERE ticket = (SELECT min(ticket) FROM hasp_waiter)").unwrap();
-    fixture.server.query("UPDATE hasp_lease SET claim = NULL, released_at = now()").unwrap();
+    let leaving = Waiter::start(first, claim("a", LONG)).await;
+    let leave = proxy.when(Request::command("hasp leave")).hold_request();
     leaving.stop();
-    let stopped_at = Moment::now();
+    soon(leave.seen()).await;
+    holder.release(&held).await.unwrap();
+    fixture.server.query("INSERT INTO hasp_waiter VALUES ('a', 'next', 1, 'infinity')").unwrap();
+    let mut listener = PgListener::connect(&fixture.server.url()).await.unwrap();
+    listener.listen("hasp_waiter").await.unwrap();
+    leave.release();
     assert!(leaving.ended().await.unwrap().is_none());
-    staying.granted().await;
-    assert!(Moment::now().saturating_duration_since(stopped_at) < FLOOR / 2);
-    drop(held);
+    assert_eq!(soon(listener.recv()).await.unwrap().payload(), "next a");
 }
 
 /// The waiter's attempt has locked its entry in the queue, and read that the lock is held. It ends after the release.

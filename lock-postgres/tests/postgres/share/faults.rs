@@ -2,18 +2,18 @@
 
 use lock_core::backend::{Backend as _, Renew};
 use lock_core::{Effect, ErrorKind, Release};
-use lock_postgres::{Lease, LeaseOptions};
+use lock_postgres::Lease;
 use lock_testkit::PostgresServer;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, acquire_with_retries, eventually, soon};
 use sqlx::{Connection as _, Executor as _};
 
 use super::{LONG, is_granted, pass, permit, reader, renew, writer};
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, patient};
 
 /// A client that waits for a delayed request, so that the test knows when the server has run it.
 async fn behind(proxy: &Proxy, fixture: &Fixture) -> Lease {
-    let options = LeaseOptions::new().with_request_limit(LONG);
+    let options = patient().with_request_limit(LONG);
     Lease::connect_with(&fixture.server.url_at(proxy.addr()), options).await.unwrap()
 }
 

@@ -11,7 +11,8 @@ use crate::fixture::Fixture;
 /// Runs `is_correct` without a flaw, and with `part` of the migration replaced by `flaw`.
 async fn detects(fixture: &Fixture, part: &str, flaw: &str, is_correct: impl AsyncFn(&Lease) -> bool) {
     let lease = fixture.lease().await;
-    let migration = lease.migration();
+    // A woken waiter keeps its place, however slow the machine is.
+    let migration = lease.migration().replace("'700 ms'", "'1 h'");
     assert_eq!(migration.matches(part).count(), 1, "{part}");
     for (sql, expected) in [(migration.clone(), true), (migration.replace(part, flaw), false)] {
         fixture.server.query(&format!("DELETE FROM hasp_lease; DELETE FROM hasp_waiter; {sql}")).unwrap();
@@ -123,7 +124,6 @@ async fn no_claim_overtakes_a_waiter_that_was_just_woken() {
     ];
     for ((part, flaw), waiter, size) in cases {
         detects(&fixture, part, flaw, async |_| {
-            // One request, so that the next claim comes at once.
             let sql = format!(
                 "DO $$ BEGIN {}; INSERT INTO hasp_waiter VALUES ('a', '{waiter}', 1, 'infinity');
                  PERFORM hasp_share_release(NULL, 'a', ARRAY['first'], 0); END $$; {}",
