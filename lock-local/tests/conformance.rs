@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use lock_core::backend::{Backend, Guarantees, async_trait};
-use lock_local::Local;
-use lock_testkit::suite::{self, Clock, Fixture};
+use lock_local::{Local, Options};
+use lock_testkit::suite::{self, Clock, Fixture, REQUEST_LIMIT};
 
 struct LocalFixture {
     name: &'static str,
@@ -27,16 +27,18 @@ impl Fixture for LocalFixture {
     }
 
     async fn connect(&self) -> Arc<dyn Backend> {
-        Arc::new(Local::open(&self.folder).await.expect("the folder can keep locks"))
+        let options = Options::new().with_request_limit(REQUEST_LIMIT);
+        Arc::new(Local::open_with(&self.folder, options).await.expect("the folder can keep locks"))
     }
 }
 
 fn main() {
     let folders = [("local", std::env::temp_dir()), ("local on tmpfs", "/dev/shm".into())]
         .map(|(name, parent)| (name, tempfile::tempdir_in(parent).expect("a temporary folder can be created")));
-    let conclusion = suite::run(folders.iter().map(|(name, folder)| -> Arc<dyn Fixture> {
+    let [on_disk, on_tmpfs] = folders.each_ref().map(|(name, folder)| -> Arc<dyn Fixture> {
         Arc::new(LocalFixture { name, folder: folder.path().to_owned() })
-    }));
+    });
+    let conclusion = suite::run_with_variants([on_disk], [on_tmpfs]);
     drop(folders);
     conclusion.exit();
 }

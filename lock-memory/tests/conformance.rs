@@ -49,10 +49,12 @@ fn main() {
     let fixture = |name, clock, lazy| -> Arc<dyn Fixture> {
         Arc::new(MemoryFixture { name, clock, lazy, memories: Mutex::default() })
     };
-    suite::run([
-        fixture("memory", Clock::Real, false),
-        fixture("memory in virtual time", Clock::Virtual, false),
-        fixture("memory on first use", Clock::Virtual, true),
-    ])
+    suite::run_with_variants(
+        [
+            fixture("memory in virtual time", Clock::Virtual, false),
+            fixture("memory on first use", Clock::Virtual, true),
+        ],
+        [fixture("memory", Clock::Real, false)],
+    )
     .exit();
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use lock_core::backend::{Backend, Claim, Grant, Renew, Stop};
 use lock_core::{Moment, Release};
 use lock_memory::Memory;
-use lock_testkit::support::{acquire, eventually, fixed_claim};
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually, fixed_claim};
 use tokio::task::JoinHandle;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -121,11 +121,13 @@ async fn a_waiter_that_is_not_polled_does_not_block_the_others() {
 fn a_runtime_that_ends_with_the_first_waiter_does_not_block_the_others() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     let (memory, ending, lasting) = (Memory::new(), runtime(), runtime());
-    let held = lasting.block_on(acquire(&memory, &fixed_claim("a", SECOND / 5)));
+    let held = lasting.block_on(acquire(&memory, &fixed_claim("a", TEST_LIMIT)));
     ending.block_on(start_waiters(&memory, 1, &Arc::default()));
     lasting.block_on(async {
-        let next = tokio::spawn(wait(memory.clone(), fixed_claim("a", SECOND), Arc::default()));
+        let next = tokio::spawn(wait(memory.clone(), fixed_claim("a", TEST_LIMIT), Arc::default()));
         tokio::task::yield_now().await;
+        // The lease becomes short only now, when both wait.
+        let held = memory.renew(&[Renew::last(&held, SECOND / 5)]).await.remove(0).unwrap();
         ending.shutdown_background();
         let grant =
             tokio::time::timeout(SECOND * 5, next).await.expect("the ended runtime leaves no queue entry").unwrap();

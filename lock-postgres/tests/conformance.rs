@@ -2,24 +2,26 @@
 
 use lock_core::Result;
 use lock_postgres::{Advisory, Lease, LeaseOptions};
-use lock_testkit::suite::{self, on_servers};
+use lock_testkit::suite::{self, REQUEST_LIMIT, on_servers};
 use lock_testkit::{PgBouncer, PostgresServer};
 
 fn main() {
     let server = PostgresServer::builder().config("max_connections", "500").start().expect("postgres starts");
-    let pooler = PgBouncer::builder(&server).default_settings().start().expect("pgbouncer starts");
+    let pooler = PgBouncer::builder(&server).default_settings().config("max_client_conn", "500");
+    let pooler = pooler.start().expect("pgbouncer starts");
     let functions = LeaseOptions::new().with_prefix("functions").with_pooler(true);
-    let conclusion = suite::run([
+    let fixtures = [
         on_servers("postgres-lease", server.url(), |url| migrated(url, LeaseOptions::new())),
         on_servers("postgres-lease, by functions", pooler.url(), move |url| migrated(url, functions.clone())),
         on_servers("postgres-advisory", server.url(), |url| async move { Advisory::connect(&url).await }),
-    ]);
+    ];
+    let conclusion = suite::run_with_variants(fixtures, []);
     drop((pooler, server)); // `exit` runs no destructors
     conclusion.exit();
 }
 
 async fn migrated(url: String, options: LeaseOptions) -> Result<Lease> {
-    let lease = Lease::connect_with(&url, options).await?;
+    let lease = Lease::connect_with(&url, options.with_request_limit(REQUEST_LIMIT)).await?;
     lease.migrate().await?;
     Ok(lease)
 }

@@ -9,15 +9,29 @@ use lock_core::backend::Backend;
 use lock_redis::{
     Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock,
 };
-use lock_testkit::suite::{self, on_servers};
+use lock_testkit::suite::{self, REQUEST_LIMIT, on_servers};
 use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
+use redis::AsyncConnectionConfig;
+use redis::aio::ConnectionManagerConfig;
+
+/// These have scripts, keys or a way to wait of their own. The others only connect in another way.
+const WITH_EVERY_TRIAL: [&str; 8] = [
+    "token over a connection",
+    "token without fencing",
+    "token unlocked by WATCH",
+    "reentrant over a connection",
+    "fair over a connection",
+    "fair over a pool",
+    "token in a cluster",
+    "fair in a cluster",
+];
 
 fn main() {
     let server = RedisServer::start().expect("redis-server starts");
     let on_one_server: [(&'static str, Connect); 16] = [
         ("token over a connection", |url| Box::pin(async move { token(open(url).await?).await })),
         ("token after a quick start", |url| {
-            let options = ConnectionOptions::new().with_quick_start(true);
+            let options = options().with_quick_start(true);
             Box::pin(async move { token(Connection::connect_with(url, options).await?).await })
         }),
         ("token without fencing", |url| Box::pin(async move { unfenced(open(url).await?).await })),
@@ -38,7 +52,7 @@ fn main() {
         ("reentrant over a pool", |url| Box::pin(async move { reentrant(over_pool(url).await?).await })),
         ("fair over a connection", |url| Box::pin(async move { fair(open(url).await?).await })),
         ("fair after a quick start", |url| {
-            let options = ConnectionOptions::new().with_quick_start(true);
+            let options = options().with_quick_start(true);
             Box::pin(async move { fair(Connection::connect_with(url, options).await?).await })
         }),
         ("fair over a pool", |url| Box::pin(async move { fair(over_pool(url).await?).await })),
@@ -64,8 +78,10 @@ fn main() {
         ("reentrant in a cluster", |urls| Box::pin(async move { reentrant(over_cluster(urls).await?).await })),
         ("fair in a cluster", |urls| Box::pin(async move { fair(over_cluster(urls).await?).await })),
     ];
-    let cluster = cluster();
-    let sentinel = sentinel();
+    let cluster = RedisCluster::start().expect("redis-server starts");
+    let sentinel = RedisSentinel::start().expect("redis-server starts");
+    cluster.set_automatic_failover(false).expect("the nodes run");
+    sentinel.set_automatic_failover(false).expect("the sentinels run");
     let groups = [
         (server.url(), &on_one_server[..]),
         (replicated.url(), &with_replica[..]),
@@ -74,9 +90,11 @@ fn main() {
     ];
     let fixtures =
         groups.iter().flat_map(|(urls, on_one_server)| on_one_server.iter().map(|strategy| (urls.clone(), *strategy)));
-    let conclusion = suite::run(
-        fixtures.map(|(urls, (name, connect))| on_servers(name, urls, move |urls| async move { connect(&urls).await })),
-    );
+    let (fixtures, variants): (Vec<_>, Vec<_>) = fixtures
+        .map(|(urls, (name, connect))| on_servers(name, urls, move |urls| async move { connect(&urls).await }))
+        .partition(|fixture| WITH_EVERY_TRIAL.contains(&fixture.name()));
+    assert_eq!(fixtures.len(), WITH_EVERY_TRIAL.len());
+    let conclusion = suite::run_with_variants(fixtures, variants);
     // `exit` runs no destructors, so the servers are stopped here.
     drop((server, replica, replicated, sentinel, cluster));
     conclusion.exit();
@@ -114,62 +132,52 @@ async fn fair(connection: Connection) -> Result<Arc<dyn Backend>> {
     Ok(Arc::new(Fair::from_connection(connection, FairOptions::new()).await?))
 }
 
+fn options() -> ConnectionOptions {
+    ConnectionOptions::new().with_request_limit(REQUEST_LIMIT)
+}
+
 async fn open(url: &str) -> Result<Connection> {
-    Connection::connect_with(url, ConnectionOptions::new()).await
+    Connection::connect_with(url, options()).await
 }
 
 async fn over_pool(url: &str) -> Result<Connection> {
-    Connection::from_pool(pool(url), ConnectionOptions::new()).await
+    Connection::from_pool(pool(url), options()).await
 }
 
 fn resp2(url: &str) -> redis::Client {
     redis::Client::open(format!("{url}?protocol=resp2")).expect("the URL is valid")
 }
 
+/// The client library's own limits are too short for a busy machine.
+fn manager_config() -> ConnectionManagerConfig {
+    ConnectionManagerConfig::new().set_response_timeout(None).set_connection_timeout(None)
+}
+
 async fn over_manager(url: &str) -> Result<Connection> {
-    let manager = resp2(url).get_connection_manager().await.expect("the server runs");
-    Connection::from_manager(manager, ConnectionOptions::new()).await
+    let manager = resp2(url).get_connection_manager_with_config(manager_config()).await.expect("the server runs");
+    Connection::from_manager(manager, options()).await
 }
 
 async fn over_pushes(url: &str) -> Result<Connection> {
     let (sender, pushes) = tokio::sync::mpsc::unbounded_channel();
-    let config = redis::aio::ConnectionManagerConfig::new().set_push_sender(sender);
+    let config = manager_config().set_push_sender(sender);
     let client = redis::Client::open(format!("{url}?protocol=resp3")).expect("the URL is valid");
     let manager = client.get_connection_manager_with_config(config).await.expect("the server runs");
-    Connection::from_manager_with_pushes(manager, pushes, ConnectionOptions::new()).await
-}
-
-/// Starts servers under Sentinel, without a failover while this machine is busy.
-fn sentinel() -> RedisSentinel {
-    let redis = RedisSentinel::start().expect("redis-server starts");
-    for sentinel in redis.sentinels() {
-        let long_timeout = ["SENTINEL", "SET", RedisSentinel::NAME, "down-after-milliseconds", "600000"];
-        sentinel.command::<()>(&long_timeout).expect("the sentinel runs");
-    }
-    redis
-}
-
-/// Starts a cluster, without a failover while this machine is busy.
-fn cluster() -> RedisCluster {
-    let cluster = RedisCluster::start().expect("redis-server starts");
-    for node in cluster.iter() {
-        let long_timeout = ["CONFIG", "SET", "cluster-node-timeout", "600000"];
-        node.command::<()>(&long_timeout).expect("the node runs");
-    }
-    cluster
+    Connection::from_manager_with_pushes(manager, pushes, options()).await
 }
 
 async fn over_cluster(urls: &str) -> Result<Connection> {
     let nodes: Vec<_> = urls.split(',').collect();
-    Connection::connect_cluster(&nodes, ConnectionOptions::new()).await
+    Connection::connect_cluster(&nodes, options()).await
 }
 
 async fn over_sentinel(urls: &str) -> Result<Connection> {
     let sentinels: Vec<_> = urls.split(',').collect();
-    Connection::connect_sentinel(&sentinels, &format!("redis://{}", RedisSentinel::NAME), ConnectionOptions::new())
-        .await
+    Connection::connect_sentinel(&sentinels, &format!("redis://{}", RedisSentinel::NAME), options()).await
 }
 
 fn pool(url: &str) -> deadpool_redis::Pool {
-    deadpool_redis::Config::from_url(url).create_pool(Some(deadpool_redis::Runtime::Tokio1)).expect("the URL is valid")
+    let config = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(None);
+    let manager = deadpool_redis::Manager::new_with_config(url, config).expect("the URL is valid");
+    deadpool_redis::Pool::builder(manager).runtime(deadpool_redis::Runtime::Tokio1).build().expect("it has a runtime")
 }

@@ -1,29 +1,32 @@
 //! Runs the conformance suite on three, four and five real nodes, without and with fencing tokens.
 
-use std::time::Duration;
-
 use lock_core::Result;
+use lock_redis::ConnectionOptions;
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_testkit::RedisNodes;
-use lock_testkit::suite::{self, on_servers};
+use lock_testkit::suite::{self, REQUEST_LIMIT, on_servers};
 
 fn main() {
     let [three, four, five] = [3, 4, 5].map(|count| RedisNodes::start(count).expect("redis-server starts"));
-    let conclusion = suite::run([
-        on_servers("redlock on 3 nodes", three.urls(), redlock),
-        on_servers("redlock on 4 nodes", four.urls(), redlock),
-        on_servers("redlock on 5 nodes", five.urls(), redlock),
-        on_servers("fenced redlock on 3 nodes", three.urls(), fenced),
-        on_servers("fenced redlock on 5 nodes", five.urls(), fenced),
-    ]);
+    let conclusion = suite::run_with_variants(
+        [
+            on_servers("redlock on 3 nodes", three.urls(), redlock),
+            on_servers("fenced redlock on 3 nodes", three.urls(), fenced),
+        ],
+        [
+            on_servers("redlock on 4 nodes", four.urls(), redlock),
+            on_servers("redlock on 5 nodes", five.urls(), redlock),
+            on_servers("fenced redlock on 5 nodes", five.urls(), fenced),
+        ],
+    );
     // `exit` runs no destructors, so stop the servers here.
     drop((three, four, five));
     conclusion.exit();
 }
 
 async fn redlock(urls: Vec<String>) -> Result<Redlock> {
-    // Some trials use leases of 100 ms. A tenth of that is too short for a node on a busy machine.
-    let options = RedlockOptions::new().with_node_limit(Duration::from_secs(2));
+    let connection = ConnectionOptions::new().with_request_limit(REQUEST_LIMIT);
+    let options = RedlockOptions::new().with_node_limit(REQUEST_LIMIT).with_connection(connection);
     Redlock::connect_with(urls, options).await
 }
 

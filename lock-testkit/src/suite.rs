@@ -35,6 +35,8 @@ use lock_core::Result;
 
 pub use self::fixture::{Clock, Fixture};
 pub use self::servers::on_servers;
+#[doc(hidden)]
+pub use self::tiers::{REQUEST_LIMIT, run_with_variants};
 use self::trial::{Suite, Trial};
 
 mod abandon;
@@ -58,6 +60,7 @@ mod renew;
 mod servers;
 mod shared;
 mod steps;
+mod tiers;
 mod trial;
 mod wait;
 
@@ -65,20 +68,13 @@ mod wait;
 ///
 /// The trials mostly wait, so sixteen run at once by default. Use `--test-threads` to change this.
 pub fn run(fixtures: impl IntoIterator<Item = Arc<dyn Fixture>>) -> Conclusion {
-    let mut arguments = Arguments::from_args();
-    arguments.test_threads.get_or_insert(16);
-    let trials = fixtures.into_iter().flat_map(|fixture| trials(&fixture)).collect();
-    libtest_mimic::run(&arguments, trials)
+    run_trials(fixtures.into_iter().flat_map(|fixture| trials(&fixture)).collect(), 16)
 }
 
 /// The trials that apply to a fixture. Their names have the form `<fixture>::<trial>`.
 #[must_use]
 pub fn trials(fixture: &Arc<dyn Fixture>) -> Vec<libtest_mimic::Trial> {
-    let test = |Trial { name, run }: Trial| {
-        let fixture = Arc::clone(fixture);
-        libtest_mimic::Trial::test(format!("{}::{name}", fixture.name()), move || run(&*fixture))
-    };
-    applying_to(&**fixture).into_iter().map(test).collect()
+    trials_of(fixture, Suite::new(&**fixture))
 }
 
 /// Runs a single trial. This is for tests of the suite itself, which check that a broken backend fails the trial.
@@ -91,7 +87,7 @@ pub fn trials(fixture: &Arc<dyn Fixture>) -> Vec<libtest_mimic::Trial> {
 ///
 /// If no trial with this name applies to the fixture.
 pub fn try_one(fixture: &dyn Fixture, name: &str) -> Result<(), Failed> {
-    let trial = applying_to(fixture).into_iter().find(|trial| trial.name == name);
+    let trial = applying_to(Suite::new(fixture)).into_iter().find(|trial| trial.name == name);
     let trial = trial.unwrap_or_else(|| panic!("no trial `{name}` applies to {}", fixture.name()));
     catch_unwind(AssertUnwindSafe(|| (trial.run)(fixture))).unwrap_or_else(|panic| {
         let message =
@@ -100,12 +96,29 @@ pub fn try_one(fixture: &dyn Fixture, name: &str) -> Result<(), Failed> {
     })
 }
 
-fn applying_to(fixture: &dyn Fixture) -> Vec<Trial> {
-    let mut suite = Suite::new(fixture);
-    acquire::trials(&mut suite);
+fn trials_of(fixture: &Arc<dyn Fixture>, suite: Suite) -> Vec<libtest_mimic::Trial> {
+    let test = |Trial { name, run }: Trial| {
+        let fixture = Arc::clone(fixture);
+        libtest_mimic::Trial::test(format!("{}::{name}", fixture.name()), move || run(&*fixture))
+    };
+    applying_to(suite).into_iter().map(test).collect()
+}
+
+fn run_trials(trials: Vec<libtest_mimic::Trial>, default_threads: usize) -> Conclusion {
+    let mut arguments = Arguments::from_args();
+    arguments.test_threads.get_or_insert(default_threads);
+    libtest_mimic::run(&arguments, trials)
+}
+
+/// The files with the longest trials come first, so that the others run while those wait.
+fn applying_to(mut suite: Suite) -> Vec<Trial> {
+    lease::trials(&mut suite);
     wait::trials(&mut suite);
     renew::trials(&mut suite);
     last_renewal::trials(&mut suite);
+    group::trials(&mut suite);
+    locks::trials(&mut suite);
+    acquire::trials(&mut suite);
     release::trials(&mut suite);
     abandon::trials(&mut suite);
     inspect::trials(&mut suite);
@@ -115,9 +128,6 @@ fn applying_to(fixture: &dyn Fixture) -> Vec<Trial> {
     exclusion::trials(&mut suite);
     key::trials(&mut suite);
     fencing::trials(&mut suite);
-    lease::trials(&mut suite);
-    locks::trials(&mut suite);
-    group::trials(&mut suite);
     shared::trials(&mut suite);
     permit::trials(&mut suite);
     suite.trials

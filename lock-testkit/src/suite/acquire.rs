@@ -8,7 +8,7 @@ use lock_core::{Effect, ErrorKind, Lease, Moment, Owner, Result};
 use super::expect::{MARGIN, expect, expect_error, expect_so, expect_some, release_held};
 use super::steps::{
     another, assert_free, assert_held, claim, deadline, hold, hold_after, hold_shortly, hold_soon, key, long, renew,
-    short, store_ttl, take,
+    short, steady, store_ttl, take,
 };
 use super::trial::Suite;
 
@@ -89,7 +89,7 @@ pub(super) fn trials(suite: &mut Suite) {
         "acquire::the_same_claim_again_after_a_renewal_counts_once",
         async |fixture| {
             let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
-            let claim = claim(fixture, &key("again"), store_ttl(fixture, Duration::from_secs(3)));
+            let claim = claim(fixture, &key("again"), steady(fixture));
             let first = take(&*ours, &claim).await?;
             renew(&*ours, &first, long(fixture)).await?;
             tokio::time::sleep(first.ttl + Duration::from_millis(50)).await;

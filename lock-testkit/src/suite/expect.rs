@@ -13,6 +13,9 @@ use tokio::task::JoinError;
 /// trial.
 pub(super) const MARGIN: Duration = Duration::from_secs(8);
 
+/// How long a trial may take.
+pub(super) const TRIAL_LIMIT: Duration = Duration::from_secs(120);
+
 /// Checks the result of a step. `step` names the key.
 #[track_caller]
 pub(super) fn expect<T: PartialEq + Debug>(step: impl Display, got: &T, wanted: &T) {

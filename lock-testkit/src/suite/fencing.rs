@@ -10,14 +10,14 @@ use super::steps::{another, hold, hold_shortly, hold_soon, hold_until_it_ends, k
 use super::trial::Suite;
 
 pub(super) fn trials(suite: &mut Suite) {
-    let &mut Suite { entry, fenced, server_clock, .. } = suite;
+    let &mut Suite { entry, fenced, server_clock, stride, .. } = suite;
 
     // Tokens grow with every kind of hand-over between two clients, and are exactly representable as a double.
-    suite.when(fenced, "fencing::tokens_strictly_grow_over_hand_overs", async |fixture| {
+    suite.when(fenced, "fencing::tokens_strictly_grow_over_hand_overs", async move |fixture| {
         let clients = [fixture.connect().await, fixture.connect().await];
         let key = key("grow");
         let mut tokens = Vec::new();
-        for round in 0..100 {
+        for round in 0..100 / stride {
             let client = &clients[round % 2];
             let grant = hold(fixture, &**client, &key).await?;
             tokens.push(token(&grant));
@@ -42,7 +42,12 @@ pub(super) fn trials(suite: &mut Suite) {
             let step = format!("token of `{key}` at grant {} of {}", round + 2, tokens.len());
             expect_so(step, pair[0] < pair[1], format!("more than {}", pair[0]), pair[1]);
         }
-        expect_so(format!("token of `{key}`"), tokens[101] < 1 << 53, "less than 2^53, exact as a double", tokens[101]);
+        expect_so(
+            format!("token of `{key}`"),
+            token(&next) < 1 << 53,
+            "less than 2^53, exact as a double",
+            token(&next),
+        );
         Ok(())
     });
 

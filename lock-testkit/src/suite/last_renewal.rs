@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use lock_core::{Lease, Moment, Release};
 
-use super::expect::{MARGIN, expect, expect_so, release_held, soon};
+use super::expect::{expect, expect_so, release_held, soon};
 use super::steps::{
-    Waiter, another, assert_free, assert_held, claim, deadline, hold, hold_after, hold_soon, key, locks, long, renew,
-    renew_last, steady, take,
+    Waiter, another, assert_free, assert_held, claim, hold, hold_after, key, locks, long, renew, renew_last, short,
+    steady, take,
 };
 use super::trial::Suite;
 
@@ -30,15 +30,15 @@ pub(super) fn trials(suite: &mut Suite) {
     // The client had a fixed lease, and stays in use.
     suite.when(outlives_client, "last_renewal::it_can_lengthen_a_fixed_lease", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
-        let ttl = steady(fixture);
+        let (ttl, longer) = (steady(fixture), steady(fixture) + short(fixture));
         let held = take(&*ours, &claim(fixture, &key("longer"), ttl)).await?;
-        for last_ttl in [ttl * 2, ttl] {
+        for last_ttl in [longer, ttl] {
             // The driver repeats a last renewal after a lost reply, with the time that is left.
             let renewal = renew_last(&*ours, &held, last_ttl).await?;
             let step = format!("ttl of the last renewal of `{}`", held.claim.key);
             expect_so(step, renewal.ttl >= last_ttl, format!("at least {last_ttl:?}"), renewal.ttl);
         }
-        let renewal = renew_last(&*ours, &held, ttl * 2).await?;
+        let renewal = renew_last(&*ours, &held, longer).await?;
         hold_after(fixture, &*theirs, &held.claim.key, renewal.sent_at, renewal.ttl).await
     });
 
@@ -67,7 +67,7 @@ pub(super) fn trials(suite: &mut Suite) {
             let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
             let outer = hold(fixture, &*ours, &key("nested")).await?;
             let inner = take(&*ours, &another(&outer.claim)).await?;
-            let renewal = renew_last(&*ours, &inner, steady(fixture)).await?;
+            let renewal = renew_last(&*ours, &inner, short(fixture)).await?;
             tokio::time::sleep(renewal.ttl + Duration::from_millis(50)).await;
             assert_held(fixture, &*theirs, &outer.claim.key).await?;
             renew(&*ours, &outer, outer.ttl).await?;
@@ -84,11 +84,8 @@ pub(super) fn trials(suite: &mut Suite) {
             let released = guard.release_after(delay).await?;
             locks.shutdown().await.map(|()| released)
         };
-        let next = hold_soon(fixture, &*others, &key, delay + MARGIN);
-        let (released, next) = tokio::join!(ended, next);
-        let early = deadline(start, delay).remaining();
+        let (released, next) = tokio::join!(ended, hold_after(fixture, &*others, &key, start, delay));
         expect(format!("release of `{key}` after {delay:?}"), &released?, &Release::Released);
-        expect_so(format!("acquire of `{key}` by another"), early.is_zero(), "none before the delay has passed", early);
-        release_held(&*others, &next?).await
+        next
     });
 }

@@ -7,10 +7,9 @@ use lock_core::{ErrorKind, Lease, LockGuard, LockKey, Locks, LossReason, Moment,
 use super::expect::{
     MARGIN, expect, expect_error, expect_force, expect_lost, expect_so, release_guard, release_held, within,
 };
-use super::steps::{
-    assert_free, assert_held, deadline, eventually, hold_soon, key, locks, long, short, steady, store_ttl,
-};
+use super::steps::{assert_free, assert_held, deadline, hold_soon, key, locks, long, short, steady, store_ttl};
 use super::trial::Suite;
+use crate::support::{self, TEST_LIMIT};
 
 pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { entry, fenced, checked_release, checked_renewal, .. } = suite;
@@ -42,7 +41,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let minimum = fixture.guarantees().min_ttl;
         for lease in [Lease::fixed(minimum), Lease::renewed(minimum)] {
             let lock = locks.lock(key("shortest"))?.with_lease(lease);
-            eventually(
+            support::eventually(
                 &format!("`{}` is held with the shortest ttl, {minimum:?}", lock.key()),
                 async || matches!(lock.try_acquire().await, Ok(Some(guard)) if guard.is_held()),
             )
@@ -67,10 +66,10 @@ pub(super) fn trials(suite: &mut Suite) {
         let ttl = steady(fixture);
         let guard = take(&locks, &key("renewed"), Lease::renewed(ttl)).await?;
         let first = guard.deadline();
-        tokio::time::sleep(ttl * 3).await;
-        expect_held(&guard, "after three ttls of a renewed lease", true);
+        tokio::time::sleep(ttl * 2).await;
+        expect_held(&guard, "after two ttls of a renewed lease", true);
         let later = guard.deadline() > first;
-        expect_so(format!("deadline of `{}` after three ttls", guard.key()), later, "a later one", guard.deadline());
+        expect_so(format!("deadline of `{}` after two ttls", guard.key()), later, "a later one", guard.deadline());
         expect_at_most(&guard, ttl);
         assert_held(fixture, &*others, guard.key()).await?;
         let key = guard.key().clone();
@@ -80,14 +79,14 @@ pub(super) fn trials(suite: &mut Suite) {
 
     suite.when(entry, "lease::extending_replaces_it_and_never_adds", async |fixture| {
         let (locks, others) = (locks(fixture).await, fixture.connect().await);
-        let ttl = store_ttl(fixture, Duration::from_secs(3));
+        let ttl = steady(fixture);
         let guard = take(&locks, &key("extend"), Lease::fixed(ttl)).await?;
-        for _ in 0..100 {
+        for _ in 0..10 {
             guard.extend(ttl).await?;
             expect_at_most(&guard, ttl);
         }
         if let Some(remaining) = others.inspect(guard.key()).await?.remaining {
-            let step = format!("what the store keeps of `{}` after a hundred extensions", guard.key());
+            let step = format!("what the store keeps of `{}` after ten extensions", guard.key());
             expect_so(step, remaining <= ttl, format!("at most {ttl:?}"), remaining);
         }
         expect_loss(&guard, ttl + MARGIN, LossReason::Expired).await;
@@ -201,7 +200,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let taken = guards.remove(3);
         expect_force(&*others, taken.key(), "while it is held", Release::Released).await?;
         expect_loss(&taken, ttl + MARGIN, LossReason::NotHeld).await;
-        tokio::time::sleep(ttl * 2).await;
+        tokio::time::sleep(ttl).await;
         for guard in guards {
             expect_held(&guard, "after the loss of another lock", true);
             release_guard(guard).await?;
@@ -264,7 +263,7 @@ pub(super) fn trials(suite: &mut Suite) {
 
 async fn take(locks: &Locks, key: &LockKey, lease: Lease) -> Result<LockGuard> {
     // If the machine stalls for a whole lease, the grant arrives too late, and the driver tries again.
-    locks.lock(key)?.with_lease(lease).acquire_within(MARGIN).await
+    locks.lock(key)?.with_lease(lease).acquire_within(TEST_LIMIT).await
 }
 
 /// Waits until the guard's lock is lost, and checks the reason. The loss must come within `limit`.

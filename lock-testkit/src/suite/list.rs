@@ -9,36 +9,41 @@ use super::expect::{expect, expect_so, release_held};
 use super::steps::{hold, hold_until_it_ends, nonce};
 use super::trial::Suite;
 
+const STEMS: [&str; 18] =
+    ["*", "?", "[a-z]", "[^a]", "%", "_", ".", "\\", "\\*", "\\_", "{x}", "a/b", "A", "é", "🔒", ":", "%2F", ""];
+const INSIDE: [&str; 12] = ["", "1", "2", "*", "{1}", "1/1", " ", "+", "'", "~~", "é", "🔒"];
+const SIMILAR: [&str; 12] = ["a/1", "b/1", "x/1", "/1", "*/1", "?/1", "%/1", "_/1", "/x/1", "É/1", "é", "1"];
+
 pub(super) fn trials(suite: &mut Suite) {
-    let &mut Suite { entry, .. } = suite;
+    let &mut Suite { entry, stride, .. } = suite;
 
     // Prefixes with characters that have a meaning in globs, SQL patterns or regular expressions, or that differ only
     // in case. Other names exist that such a pattern would match too.
-    suite.always("list::every_held_key_that_begins_with_the_prefix_byte_for_byte_is_listed_once", async |fixture| {
-        let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
-        let root = nonce();
-        for stem in
-            ["*", "?", "[a-z]", "[^a]", "%", "_", ".", "\\", "\\*", "\\_", "{x}", "a/b", "A", "é", "🔒", ":", "%2F", ""]
-        {
-            let prefix = format!("{root}{stem}/");
-            let inside =
-                ["", "1", "2", "*", "{1}", "1/1", " ", "+", "'", "~~", "é", "🔒"].map(|name| format!("{prefix}{name}"));
-            let outside = ["a/1", "b/1", "x/1", "/1", "*/1", "?/1", "%/1", "_/1", "/x/1", "É/1", "é", "1"];
-            let outside = outside.map(|name| format!("{root}{name}"));
+    suite.always(
+        "list::every_held_key_that_begins_with_the_prefix_byte_for_byte_is_listed_once",
+        async move |fixture| {
+            let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
+            let root = nonce();
+            let prefixes = STEMS.map(|stem| format!("{root}{stem}/"));
+            let inside = prefixes.iter().flat_map(|prefix| INSIDE.map(|name| format!("{prefix}{name}")));
+            let all: BTreeSet<_> = inside.step_by(stride).chain(SIMILAR.map(|name| format!("{root}{name}"))).collect();
             let mut held = Vec::new();
-            for name in inside.iter().chain(outside.iter().filter(|name| !name.starts_with(&prefix))) {
+            for name in &all {
                 held.push(hold(fixture, &*ours, &LockKey::new(name)?).await?);
             }
-            let Some(listed) = names(&*theirs, &prefix).await? else { return Ok(()) };
-            expect_names(&prefix, "while they are held", &listed, &inside.into_iter().collect());
+            for prefix in &prefixes {
+                let Some(listed) = names(&*theirs, prefix).await? else { return Ok(()) };
+                let wanted = all.iter().filter(|name| name.starts_with(prefix.as_str())).cloned().collect();
+                expect_names(prefix, "while they are held", &listed, &wanted);
+            }
             for grant in held {
                 release_held(&*ours, &grant).await?;
             }
-            let listed = names(&*theirs, &prefix).await?.unwrap_or_default();
-            expect_names(&prefix, "after their release", &listed, &BTreeSet::new());
-        }
-        Ok(())
-    });
+            let listed = names(&*theirs, &root).await?.unwrap_or_default();
+            expect_names(&root, "after their release", &listed, &BTreeSet::new());
+            Ok(())
+        },
+    );
 
     suite.always("list::it_is_complete", async |fixture| {
         let client = fixture.connect().await;
@@ -55,10 +60,6 @@ pub(super) fn trials(suite: &mut Suite) {
         let all = names(&*client, "").await?.unwrap_or_default();
         let missing = held.iter().find(|name| !all.contains(name));
         expect(format!("a held key beginning with `{prefix}` that a list of everything lacks"), &missing, &None);
-        for name in &held {
-            // On a busy machine, the first lease may end before all three hundred locks are acquired.
-            let _released_or_ended = client.force_release(&LockKey::new(name)?).await?;
-        }
         Ok(())
     });
 

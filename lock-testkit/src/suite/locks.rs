@@ -14,7 +14,7 @@ use super::steps::{
 use super::trial::Suite;
 
 pub(super) fn trials(suite: &mut Suite) {
-    let &mut Suite { entry, reentrant, excludes, .. } = suite;
+    let &mut Suite { entry, reentrant, excludes, stride, .. } = suite;
 
     // Four programs with two tasks each. Each task has its own lock object.
     suite.when(excludes, "locks::eight_contenders_lose_no_update", async |fixture| {
@@ -60,8 +60,10 @@ pub(super) fn trials(suite: &mut Suite) {
         let (locks, others) = (locks(fixture).await, fixture.connect().await);
         let held = hold(fixture, &*others, &key("limit")).await?;
         let lock = locks.lock(&held.claim.key)?;
-        let step = format!("acquire_within 500 ms of `{}` while it is held", lock.key());
-        expect_error(step, lock.acquire_within(Duration::from_millis(500)).await, ErrorKind::TimedOut);
+        // The store must have answered within the limit; otherwise the error rightly reports an outage.
+        let limit = steady(fixture);
+        let step = format!("acquire_within {limit:?} of `{}` while it is held", lock.key());
+        expect_error(step, lock.acquire_within(limit).await, ErrorKind::TimedOut);
         release_held(&*others, &held).await?;
         hold_soon(fixture, &*others, lock.key(), MARGIN).await.map(drop)
     });
@@ -87,16 +89,16 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // The waits are dropped at different moments: before the first poll, during a request, and while waiting in the
     // queue.
-    suite.always("locks::a_dropped_wait_leaves_nothing", async |fixture| {
+    suite.always("locks::a_dropped_wait_leaves_nothing", async move |fixture| {
         let (locks, others) = (locks(fixture).await, fixture.connect().await);
         let lock = locks.lock(key("drop"))?.with_lease(Lease::renewed(long(fixture)));
-        for polls in 0..40 {
+        for polls in (0..40).filter(|polls| *polls < 5 || polls % stride == 0) {
             drop_after(polls, lock.acquire()).await;
             drop_after(polls, lock.try_acquire()).await;
         }
         // A lock that a dropped wait left behind would last longer than this.
         let held = hold_soon(fixture, &*others, lock.key(), MARGIN).await?;
-        for polls in 0..40 {
+        for polls in (0..40).filter(|polls| *polls < 5 || polls % stride == 0) {
             drop_after(polls, lock.acquire()).await;
             drop_after(polls, lock.acquire_within(MARGIN)).await;
         }
@@ -169,10 +171,10 @@ pub(super) fn trials(suite: &mut Suite) {
 
     // A released lock is never renewed again. So another client's lease ends on time, without a renewal from the former
     // holder.
-    suite.when(entry, "locks::no_renewal_follows_a_release", async |fixture| {
+    suite.when(entry, "locks::no_renewal_follows_a_release", async move |fixture| {
         let (locks, others) = (locks(fixture).await, fixture.connect().await);
         let lock = locks.lock(key("silence"))?.with_lease(Lease::renewed(steady(fixture)));
-        for _ in 0..50 {
+        for _ in 0..50 / stride {
             release_guard(lock.acquire().await?).await?;
         }
         let held = take(&*others, &claim(fixture, lock.key(), steady(fixture))).await?;

@@ -84,7 +84,8 @@ pub(super) fn trials(suite: &mut Suite) {
         let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("crash"));
         let _staying = hold_as(fixture, &*ours, &key, permit(2)).await?;
         let dead = take(&*ours, &claim(fixture, &key, steady(fixture)).with_mode(permit(2))).await?;
-        let grant = Waiter::start(Arc::clone(&theirs), claim_as(fixture, &key, permit(2))).await.granted().await?;
+        let waiter = Waiter::start(Arc::clone(&theirs), claim_as(fixture, &key, permit(2))).await;
+        let grant = waiter.granted_after(dead.ttl).await?;
         let (step, early) = (format!("wait for a permit of `{key}`"), deadline(dead.sent_at, dead.ttl).remaining());
         expect_so(step, early.is_zero(), "no grant before the holder's deadline", format!("one {early:?} early"));
         release_held(&*theirs, &grant).await

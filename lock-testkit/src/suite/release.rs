@@ -7,7 +7,7 @@ use lock_core::backend::{Backend, Claim};
 
 use super::expect::{MARGIN, expect_force, expect_release, expect_so, release_held};
 use super::steps::{
-    Waiter, another, assert_free, assert_held, claim, hold, hold_shortly, hold_soon, hold_until_it_ends, key, short,
+    Waiter, another, assert_free, assert_held, claim, hold, hold_shortly, hold_soon, hold_until_it_ends, key, long,
     take,
 };
 use super::trial::Suite;
@@ -18,7 +18,7 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.always("release::it_frees_its_own_lock_and_wakes_a_waiter", async |fixture| {
         let (ours, theirs): (Arc<dyn Backend>, _) = (fixture.connect().await, fixture.connect().await);
         let held = hold(fixture, &*ours, &key("release")).await?;
-        let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &held.claim.key, short(fixture))).await;
+        let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &held.claim.key, long(fixture))).await;
         release_held(&*ours, &held).await?;
         let grant = waiter.granted().await?;
         let step = format!("sent_at of the waiter's grant of `{}`", grant.claim.key);

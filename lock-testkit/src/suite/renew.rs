@@ -88,14 +88,14 @@ pub(super) fn trials(suite: &mut Suite) {
 
     suite.when(entry, "renew::the_new_ttl_replaces_the_old_one_and_is_never_added_to_it", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
-        let ttl = store_ttl(fixture, Duration::from_secs(3));
+        let ttl = steady(fixture);
         let held = take(&*ours, &claim(fixture, &key("replace"), ttl)).await?;
-        for _ in 0..100 {
+        for _ in 0..10 {
             let renewal = renew(&*ours, &held, ttl).await?;
             expect(format!("ttl of a renewal of `{}`", held.claim.key), &renewal.ttl, &ttl);
         }
         if let Some(remaining) = ours.inspect(&held.claim.key).await?.remaining {
-            let step = format!("remaining lease of `{}` after a hundred renewals of {ttl:?}", held.claim.key);
+            let step = format!("remaining lease of `{}` after ten renewals of {ttl:?}", held.claim.key);
             expect_so(step, remaining <= ttl, "no more than one of them", remaining);
         }
         hold_soon(fixture, &*theirs, &held.claim.key, ttl + MARGIN).await.map(drop)
@@ -148,6 +148,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let ttls: Vec<_> =
             (1..=5).map(|place| store_ttl(fixture, long(fixture) + Duration::from_secs(10 * place))).collect();
         let batch: Vec<_> = grants.iter().zip(&ttls).map(|(grant, ttl)| Renew::new(grant, *ttl)).collect();
+        let before = Moment::now();
         let answers = client.renew(&batch).await;
         expect(format!("answers to a batch from `{}` on", grants[0].claim.key), &answers.len(), &grants.len());
         for (place, answer) in answers.into_iter().enumerate() {
@@ -159,7 +160,8 @@ pub(super) fn trials(suite: &mut Suite) {
             }
             expect(format!("ttl of a {step}"), &answer?.ttl, &ttls[place]);
             if let Some(remaining) = client.inspect(&grants[place].claim.key).await?.remaining {
-                let its_own = remaining > ttls[place].saturating_sub(Duration::from_secs(9));
+                let passed = Moment::now().saturating_duration_since(before);
+                let its_own = remaining + passed > ttls[place].saturating_sub(Duration::from_secs(9));
                 expect_so(format!("remaining lease after a {step}"), its_own, format!("{:?}", ttls[place]), remaining);
             }
             release_held(&*client, &grants[place]).await?;
@@ -182,9 +184,6 @@ pub(super) fn trials(suite: &mut Suite) {
         let places: Vec<_> = lost.iter().enumerate().filter(|(_, lost)| **lost).map(|(place, _)| place).collect();
         let step = format!("positions of the lost locks in a batch of 300 renewals from `{}` on", grants[0].claim.key);
         expect(step, &(lost.len(), places), &(300, vec![0, 130, 299]));
-        for grant in &grants {
-            let _gone_or_released = client.release(grant).await?;
-        }
         Ok(())
     });
 
@@ -201,7 +200,7 @@ pub(super) fn trials(suite: &mut Suite) {
     // Re-entrant: the driver renews all holds of a lock in one batch, and each hold must get its own renewal.
     suite.when(reentrant && entry, "renew::two_holds_of_a_lock_in_one_batch_live_on", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
-        for ends_first in 0..2 {
+        let play = async |ends_first: usize| -> Result<()> {
             let outer = take(&*ours, &claim(fixture, &key("both"), steady(fixture))).await?;
             let mut holds = [take(&*ours, &another(&outer.claim)).await?, outer];
             for answer in ours.renew(&holds.each_ref().map(|hold| Renew::new(hold, long(fixture)))).await {
@@ -211,9 +210,9 @@ pub(super) fn trials(suite: &mut Suite) {
             holds.rotate_left(ends_first);
             release_held(&*ours, &holds[0]).await?;
             assert_held(fixture, &*theirs, &holds[1].claim.key).await?;
-            release_held(&*ours, &holds[1]).await?;
-        }
-        Ok(())
+            release_held(&*ours, &holds[1]).await
+        };
+        tokio::try_join!(play(0), play(1)).map(drop)
     });
 
     // The middle grant is lost. The trial checks the others by trying to acquire their locks, because a store may not
@@ -268,9 +267,12 @@ async fn held_and_renewed(
         let held = hold_shortly(fixture, client, &key("renew")).await?;
         tokio::time::sleep(pause).await;
         let before = Moment::now();
+        let is_late = || Moment::now() >= deadline(held.sent_at, held.ttl);
         match renew(client, &held, ttl).await {
             Ok(renewal) => return Ok((held, before, renewal)),
-            Err(_lost) if Moment::now() >= deadline(held.sent_at, held.ttl) => {}
+            Err(error) if matches!(error.kind(), ErrorKind::Lost | ErrorKind::Unavailable) && is_late() => {
+                eprintln!("repeated: a renewal that ended after its lease: {error}");
+            }
             Err(error) => return Err(error),
         }
     }

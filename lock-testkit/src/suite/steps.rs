@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::{Backend, Claim, ClaimId, Grant, Renew, Renewal, Stop};
-use lock_core::{Lease, LockKey, Locks, Mode, Moment, Options, Owner, Result};
+use lock_core::{ErrorKind, Lease, LockKey, Locks, Mode, Moment, Options, Owner, Result};
 use tokio::task::JoinHandle;
 
-use super::expect::{MARGIN, expect, expect_so, expect_some, output, release_held, soon};
+use super::expect::{MARGIN, TRIAL_LIMIT, expect, expect_so, expect_some, output, release_held, within};
 use super::fixture::Fixture;
-use crate::support::eventually_within;
 
-/// How often a condition is checked.
+/// The shortest pause between two checks of a condition.
 const TICK: Duration = Duration::from_millis(5);
+
+/// For how long a busy machine may stand still.
+const STALL: Duration = Duration::from_secs(2);
 
 /// A key that no other trial uses.
 pub(super) fn key(stem: &str) -> LockKey {
@@ -24,19 +26,19 @@ pub(super) fn nonce() -> String {
     format!("{:032x}", ClaimId::random().bits())
 }
 
-/// A ttl that is short enough to wait for its end.
+/// A ttl that is short enough to wait for its end. On a busy machine it may end before the next step of the trial.
 pub(super) fn short(fixture: &dyn Fixture) -> Duration {
     store_ttl(fixture, Duration::from_millis(300))
 }
 
-/// A ttl that is long enough for renewals on a busy machine.
+/// A ttl for a lease that must last until the next step. If it is renewed, it survives a [`STALL`].
 pub(super) fn steady(fixture: &dyn Fixture) -> Duration {
-    store_ttl(fixture, Duration::from_millis(1_500))
+    store_ttl(fixture, Duration::from_secs(4))
 }
 
 /// A ttl that does not end during a trial.
 pub(super) fn long(fixture: &dyn Fixture) -> Duration {
-    store_ttl(fixture, Duration::from_secs(40))
+    store_ttl(fixture, TRIAL_LIMIT)
 }
 
 /// The ttl that the store uses for this ttl: at least its minimum, rounded up to its step.
@@ -106,7 +108,19 @@ pub(super) async fn assert_holders(client: &dyn Backend, key: &LockKey, when: &s
 
 /// Acquires a lock that must be free, or held by the same owner.
 pub(super) async fn take(client: &dyn Backend, claim: &Claim) -> Result<Grant> {
-    let granted = client.try_acquire(claim).await?;
+    let granted = loop {
+        let end = deadline(Moment::now(), claim.lease.ttl());
+        match client.try_acquire(claim).await {
+            // A backend may refuse to return a grant that has already ended.
+            Err(error)
+                if error.kind() == ErrorKind::Unavailable && Moment::now() >= end && claim.lease.ttl() < STALL =>
+            {
+                eprintln!("repeated: an acquire that took longer than its lease: {error}");
+                client.abandon(claim).await?;
+            }
+            answer => break answer?,
+        }
+    };
     Ok(expect_some(format!("acquire of `{}`, which is free or the owner's own", claim.key), granted, "a grant"))
 }
 
@@ -137,13 +151,14 @@ pub(super) async fn hold_soon(
     within: Duration,
 ) -> Result<Grant> {
     let claim = claim(fixture, key, long(fixture));
-    let limit = Moment::now().saturating_add(within);
+    let start = Moment::now();
     loop {
+        let waited = Moment::now().saturating_duration_since(start);
         if let Some(grant) = client.try_acquire(&claim).await? {
             return Ok(grant);
         }
-        assert!(Moment::now() < limit, "acquire of `{key}` by another: expected a grant within {within:?}, got none");
-        tokio::time::sleep(TICK).await;
+        assert!(waited < within, "acquire of `{key}` by another: expected a grant within {within:?}, got none");
+        pause(waited).await;
     }
 }
 
@@ -156,11 +171,18 @@ pub(super) async fn hold_after(
     sent_at: Moment,
     ttl: Duration,
 ) -> Result<()> {
-    hold_soon(fixture, client, key, ttl + MARGIN).await?;
-    let early = deadline(sent_at, ttl).remaining();
-    let step = format!("acquire of `{key}` by another while a lease of {ttl:?} runs");
-    expect_so(step, early.is_zero(), "no grant before the holder's deadline", format!("one {early:?} early"));
-    Ok(())
+    let (claim, end) = (claim(fixture, key, long(fixture)), deadline(sent_at, ttl));
+    while Moment::now() < end {
+        if client.try_acquire(&claim).await?.is_some() {
+            let (step, early) =
+                (format!("acquire of `{key}` by another while a lease of {ttl:?} runs"), end.remaining());
+            expect_so(step, early.is_zero(), "no grant before the holder's deadline", format!("one {early:?} early"));
+            return Ok(());
+        }
+        // A lock that ends early stays free, so only the attempts near the deadline must be close together.
+        tokio::time::sleep(TICK.max(end.remaining() / 2)).await;
+    }
+    hold_soon(fixture, client, key, MARGIN).await.map(drop)
 }
 
 /// Checks that a client holds the lock.
@@ -239,14 +261,23 @@ impl Waiter {
 
     /// The result of the wait, which must end soon.
     pub(super) async fn ended(self) -> Result<Option<Grant>> {
+        self.ended_within(MARGIN).await
+    }
+
+    async fn ended_within(self, limit: Duration) -> Result<Option<Grant>> {
         let step = format!("wait for `{}` after its release or its stop", self.claim.key);
-        output(soon(step, self.wait).await)
+        output(within(limit, step, self.wait).await)
     }
 
     /// The grant of the wait, which must come soon.
     pub(super) async fn granted(self) -> Result<Grant> {
+        self.granted_after(Duration::ZERO).await
+    }
+
+    /// The grant of the wait, which must come soon after a lease with this ttl has ended.
+    pub(super) async fn granted_after(self, ttl: Duration) -> Result<Grant> {
         let step = format!("wait for `{}`, without a stop", self.claim.key);
-        Ok(expect_some(step, self.ended().await?, "a grant"))
+        Ok(expect_some(step, self.ended_within(ttl + MARGIN).await?, "a grant"))
     }
 
     /// Checks that the wait ends soon without a grant.
@@ -259,8 +290,21 @@ impl Waiter {
 }
 
 /// Waits until the condition is true. `what` names the key.
-pub(super) async fn eventually(what: &str, condition: impl AsyncFnMut() -> bool) {
-    eventually_within(MARGIN, what, condition).await;
+pub(super) async fn eventually(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let start = Moment::now();
+    loop {
+        let waited = Moment::now().saturating_duration_since(start);
+        if condition().await {
+            return;
+        }
+        assert!(waited < MARGIN, "expected within {MARGIN:?}, got no change: {what}");
+        pause(waited).await;
+    }
+}
+
+/// The pause between two checks. It grows with the wait, so that a trial that waits does not slow down the others.
+async fn pause(waited: Duration) {
+    tokio::time::sleep(TICK.max(waited / 10)).await;
 }
 
 /// `Locks` with a new client and the default options.

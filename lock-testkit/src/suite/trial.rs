@@ -1,11 +1,11 @@
 use std::any::type_name;
 use std::pin::Pin;
-use std::time::Duration;
 
 use libtest_mimic::Failed;
 use lock_core::backend::{Exclusion, Expiry, Fencing, OwnerCheck, WakeUp};
 use lock_core::{Mode, Result};
 
+use super::expect::TRIAL_LIMIT;
 use super::fixture::{Clock, Fixture};
 use super::steps::permit;
 
@@ -20,6 +20,8 @@ type Run = Box<dyn FnOnce(&dyn Fixture) -> Result<(), Failed> + Send>;
 /// The trials for a backend, and the properties that determine which trials apply.
 pub(super) struct Suite {
     pub(super) trials: Vec<Trial>,
+    /// A trial with many similar rounds plays every n-th of them.
+    pub(super) stride: usize,
     /// An entry that is not renewed ends by its own ttl.
     pub(super) entry: bool,
     /// An entry ends with its session.
@@ -50,6 +52,7 @@ impl Suite {
         let guarantees = fixture.guarantees();
         Self {
             trials: Vec::new(),
+            stride: 1,
             entry: guarantees.expiry == Expiry::Entry,
             session: guarantees.expiry == Expiry::Session,
             outlives_client: guarantees.outlives_client,
@@ -111,9 +114,8 @@ fn run(fixture: &dyn Fixture, trial: Pin<Box<dyn Future<Output = Result<()>> + '
         Clock::Virtual => tokio::runtime::Builder::new_current_thread(),
     };
     let runtime = runtime.worker_threads(2).start_paused(fixture.clock() == Clock::Virtual).enable_all().build()?;
-    let limit = Duration::from_secs(120);
-    match runtime.block_on(async { tokio::time::timeout(limit, trial).await }) {
+    match runtime.block_on(async { tokio::time::timeout(TRIAL_LIMIT, trial).await }) {
         Ok(outcome) => Ok(outcome?),
-        Err(_elapsed) => Err(format!("the trial did not end within {limit:?}").into()),
+        Err(_elapsed) => Err(format!("the trial did not end within {TRIAL_LIMIT:?}").into()),
     }
 }

@@ -11,13 +11,14 @@ use super::acquire::expect_sent_since;
 use super::expect::{MARGIN, expect, expect_so, expect_some, output, release_held, soon, within};
 use super::fixture::Fixture;
 use super::steps::{
-    Waiter, another, assert_free, assert_held, claim, deadline, hold, hold_after, hold_shortly, key, long, short,
-    steady, store_ttl, take,
+    Waiter, another, assert_free, assert_held, claim, deadline, hold, hold_after, hold_shortly, key, long, steady,
+    store_ttl, take,
 };
+use super::tiers::REQUEST_LIMIT;
 use super::trial::Suite;
 
 pub(super) fn trials(suite: &mut Suite) {
-    let &mut Suite { entry, session, fair, idempotent, reentrant, notified, .. } = suite;
+    let &mut Suite { entry, session, fair, idempotent, reentrant, notified, stride, .. } = suite;
 
     suite.always("wait::a_free_lock_is_granted_at_once", async |fixture| {
         let client = fixture.connect().await;
@@ -104,19 +105,16 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.when(entry, "wait::the_end_of_the_next_holders_lease_is_noticed_too", async |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
         let held = hold(fixture, &*ours, &key("vanish-next")).await?;
-        let wait = || claim(fixture, &held.claim.key, short(fixture));
+        let wait = || claim(fixture, &held.claim.key, steady(fixture));
         let first = Waiter::start(Arc::clone(&theirs), wait()).await;
         let second = Waiter::start(Arc::clone(&theirs), wait()).await;
         release_held(&*ours, &held).await?;
-        let (first, second) = tokio::join!(first.granted(), second.granted());
-        let (first, second) = (first?, second?);
-        let (earlier, later) = if first.sent_at < second.sent_at { (&first, &second) } else { (&second, &first) };
-        let early = deadline(earlier.sent_at, earlier.ttl).saturating_duration_since(later.sent_at);
-        // A request is sent before the end of the lease, and answered after it. So this detects only a grant that is
-        // far too early.
+        let (first, second) =
+            tokio::try_join!(first.granted_after(steady(fixture)), second.granted_after(steady(fixture)))?;
+        let early = deadline(first.sent_at, first.ttl).min(deadline(second.sent_at, second.ttl)).remaining();
         let step = format!("wait for `{}`, whose next holder does not renew either", held.claim.key);
         let wanted = "no grant before that holder's deadline";
-        expect_so(step, early <= earlier.ttl / 2, wanted, format!("one {early:?} early"));
+        expect_so(step, early.is_zero(), wanted, format!("one {early:?} early"));
         Ok(())
     });
 
@@ -172,8 +170,11 @@ pub(super) fn trials(suite: &mut Suite) {
             waits.push((held, Waiter::start(Arc::clone(&theirs), wait).await));
         }
         for (held, waiter) in waits {
+            // A stall may delay the release and a request of the waiter together. So the margin counts from the
+            // planned moment, and the release follows a round trip of the waiter's client.
+            let released = Moment::now().saturating_add(STEP);
             tokio::time::sleep(STEP).await;
-            let released = Moment::now();
+            theirs.inspect(&held.claim.key).await?;
             release_held(&*ours, &held).await?;
             let grant = waiter.granted().await?;
             let margin = grant.sent_at.saturating_add(grant.ttl.min(lease.ttl())).saturating_duration_since(released);
@@ -211,10 +212,10 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     // The lock is released. The stop comes at different moments until the waiter's next request has been answered.
-    suite.always("wait::a_stop_at_any_moment_leaves_nothing", async |fixture| {
+    suite.always("wait::a_stop_at_any_moment_leaves_nothing", async move |fixture| {
         let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
         let mut rounds = tokio::task::JoinSet::new();
-        for round in 0..100 {
+        for round in (0..100).step_by(stride) {
             let held = hold(fixture, &*ours, &key("any-moment")).await?;
             let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &held.claim.key, long(fixture))).await;
             let (ours, theirs) = (Arc::clone(&ours), Arc::clone(&theirs));
@@ -241,11 +242,16 @@ pub(super) fn trials(suite: &mut Suite) {
         let waiter = Waiter::start(theirs, claim(fixture, &held.claim.key, long(fixture))).await;
         let metrics = tokio::runtime::Handle::current().metrics();
         let woken = || (0..metrics.num_workers()).map(|worker| metrics.worker_park_count(worker)).sum::<u64>();
-        let before = woken();
+        let (start, before) = (Moment::now(), woken());
         tokio::time::sleep(Duration::from_secs(2)).await;
-        let woken = woken() - before;
+        let (woken, waited) = (woken() - before, Moment::now().saturating_duration_since(start));
         let step = format!("wait for `{}` while nothing happens", held.claim.key);
-        expect_so(step, woken < 400, "fewer than 200 wake-ups a second", format!("{woken} in two seconds"));
+        expect_so(
+            step,
+            u128::from(woken) < waited.as_millis() / 5,
+            "fewer than 200 wake-ups a second",
+            format!("{woken} in {waited:?}"),
+        );
         waiter.stop();
         waiter.ended_empty().await?;
         release_held(&*ours, &held).await
@@ -256,7 +262,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let held = hold(fixture, &*ours, &key("waiting")).await?;
         // `start` returns when the wait is reported. The wait must then last longer than a store's limit for a request.
         let waiter = Waiter::start(theirs, claim(fixture, &held.claim.key, long(fixture))).await;
-        tokio::time::sleep(Duration::from_secs(6)).await;
+        tokio::time::sleep(REQUEST_LIMIT + Duration::from_secs(1)).await;
         waiter.assert_waiting();
         waiter.stop();
         waiter.ended_empty().await?;
@@ -341,7 +347,8 @@ pub(super) fn trials(suite: &mut Suite) {
 }
 
 /// Checks that the store notifies a waiter. Without a notification, a new waiter would sleep for at least three
-/// quarters of [`FLOOR`]. The fastest of five hand-overs must take less than half of it.
+/// quarters of [`FLOOR`]. So one hand-over in less than half of it is the proof, and a busy machine may delay the
+/// others.
 pub(super) async fn hand_over_beats_polling(
     fixture: &dyn Fixture,
     by: &str,
@@ -350,18 +357,21 @@ pub(super) async fn hand_over_beats_polling(
     let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
     let key = key("notified");
     let mut quickest = Duration::MAX;
-    for _ in 0..5 {
+    for _ in 0..30 {
         let held = hold(fixture, &*ours, &key).await?;
         let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &key, long(fixture))).await;
         // The backend reports the wait before it subscribes. This is time for the subscription.
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let released = Moment::now();
+        let released = Moment::now().saturating_add(Duration::from_millis(100));
+        tokio::time::sleep(released.remaining()).await;
         end(&*ours, &held).await?;
         let grant = waiter.granted().await?;
         quickest = quickest.min(Moment::now().saturating_duration_since(released));
         release_held(&*theirs, &grant).await?;
+        if quickest < FLOOR / 2 {
+            break;
+        }
     }
-    let step = format!("the fastest of five hand-overs of `{key}` to a waiter by {by}");
+    let step = format!("the fastest of thirty hand-overs of `{key}` to a waiter by {by}");
     expect_so(step, quickest < FLOOR / 2, "less than half of the shortest polling interval", quickest);
     Ok(())
 }
