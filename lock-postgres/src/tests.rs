@@ -2,6 +2,7 @@
 
 mod quoting;
 mod reading;
+mod waking;
 
 use lock_testkit::PostgresServer;
 use lock_testkit::support::TEST_LIMIT;
