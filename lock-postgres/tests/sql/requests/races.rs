@@ -83,7 +83,7 @@ async fn these_requests_do_not_wait_for_an_open_transaction() {
 async fn these_requests_wait_for_an_open_transaction_and_see_its_result() {
     let (session, other) = (Session::migrated("behind").await, Session::join("behind").await);
     let cases: &[(&[&str], &str, &str, &str)] = &[
-        (&[WAITER], WRITER, &format!("{WRITE}; SELECT claim FROM hasp_waiter"), "x"),
+        (&[WAITER], WRITER, &format!("{WRITE}; SELECT ticket FROM hasp_waiter"), "1"),
         (&[WRITER, &WAITER.replace('x', "~0.n")], "DELETE FROM hasp_waiter", READ, "held t"),
         (&[WRITER, WAITER], "DELETE FROM hasp_waiter", WRITE, "held t"),
         (&[], WRITER, &try_hold(0), "held"),
