@@ -3,6 +3,7 @@
 use std::{fs, thread};
 
 use lock_testkit::support::block_until;
+use lock_testkit::tier::quick_or_full;
 use lock_testkit::{RedisServer, TempFolder};
 
 use crate::program::{HASP, Running, hasp, outcome, run, status};
@@ -12,15 +13,16 @@ fn commands_that_name_their_keys_in_any_order_exclude_each_other_and_end() {
     let (server, folder) = (RedisServer::start().unwrap(), TempFolder::new("also").unwrap());
     let count = folder.path().join("count");
     fs::write(&count, "0").unwrap();
+    let rounds = quick_or_full(4, 10);
     thread::scope(|scope| {
         // Each pair of them has a key in common.
         for keys in ["a --also b", "b --also a", "c --also b", "c --also a --also c"] {
             let mut command = hasp(&server.url(), &format!("run --wait 1m {keys} -c"));
             command.arg("n=$(cat count); sleep 0.01; echo $((n + 1)) > count").current_dir(folder.path());
-            scope.spawn(move || (0..10).for_each(|_| assert_eq!(outcome(&mut command).code, 0)));
+            scope.spawn(move || (0..rounds).for_each(|_| assert_eq!(outcome(&mut command).code, 0)));
         }
     });
-    assert_eq!(fs::read_to_string(count).unwrap(), "40\n");
+    assert_eq!(fs::read_to_string(count).unwrap(), format!("{}\n", 4 * rounds));
 }
 
 #[test]
@@ -38,7 +40,7 @@ fn a_busy_key_is_named_and_the_others_are_released() {
     let server = RedisServer::start().unwrap();
     let store = server.url();
     let (holder, input) = Running::hold(&store, "b");
-    for limit in ["-n", "--wait 200ms"] {
+    for limit in ["-n", "--wait 3s"] {
         let ended = run(&store, &format!("run {limit} a --also b --also c -- echo ran"));
         assert_eq!((ended.code, &*ended.output), (75, ""), "{ended:?}");
         assert!(ended.messages.contains("`b`") && ended.messages.contains("held by hasp hold"), "{ended:?}");
@@ -70,11 +72,11 @@ fn the_earliest_deadline_stops_the_command() {
     let server = RedisServer::start().unwrap();
     let store = server.url();
     let (_holder, input) = Running::hold(&store, "b");
-    let running = Running::start(&mut hasp(&store, "run --max-hold 8s b --also a -- sleep 60"));
+    let running = Running::start(&mut hasp(&store, "run --max-hold 9s b --also a -- sleep 60"));
     running.wait_for_message("waiting for `b`");
     drop(input);
     let ended = running.end();
-    assert!(ended.code == 76 && ended.messages.contains("`a` ends soon: --max-hold 8s is almost over"), "{ended:?}");
+    assert!(ended.code == 76 && ended.messages.contains("`a` ends soon: --max-hold 9s is almost over"), "{ended:?}");
 }
 
 #[test]

@@ -97,8 +97,10 @@ fn a_cluster_and_sentinels_take_the_certificates_for_every_server() {
     let chain = files.own.server().to_owned() + files.own.authority();
     let first = |urls: Vec<String>| urls[0].trim_start_matches("rediss://").to_owned();
     let cluster = RedisCluster::builder().tls(&chain, files.own.key()).start().unwrap();
+    cluster.set_automatic_failover(false).unwrap();
     files.expect(&format!("rediss-cluster://{}{query}", first(cluster.urls())), 0, "");
     let sentinel = RedisSentinel::builder().tls(&chain, files.own.key()).start().unwrap();
+    sentinel.set_automatic_failover(false).unwrap();
     files.expect(&format!("rediss-sentinel://{}/{}{query}", first(sentinel.urls()), RedisSentinel::NAME), 0, "");
 }
 

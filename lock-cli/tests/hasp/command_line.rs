@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use crate::program::{HASP, hasp, outcome, run};
 use lock_testkit::TempFolder;
+use lock_testkit::fault::WrongAddress;
 
 const COMMANDS: [&str; 7] = ["run", "status", "unlock", "hold", "doctor", "completions", "man"];
 
@@ -33,6 +34,7 @@ fn the_help_of_each_command_has_an_example() {
 
 #[test]
 fn an_error_is_one_sentence_that_names_the_fix() {
+    let closed = WrongAddress::closed().unwrap();
     for (arguments, message) in [
         ("stats", "a similar subcommand exists: 'status'; see `hasp --help`"),
         ("status", "write: hasp status KEY, or hasp status --all; see `hasp status --help`"),
@@ -49,7 +51,7 @@ fn an_error_is_one_sentence_that_names_the_fix() {
         ("run deploy", "write: hasp run KEY -- COMMAND; see `hasp run --help`"),
         ("run deploy make -j4", "write `--` before the command: hasp run KEY -- "),
     ] {
-        let refused = run("redis://127.0.0.1:1", arguments);
+        let refused = run(&format!("redis://{closed}"), arguments);
         assert_eq!((refused.code, &*refused.output), (64, ""), "{arguments}");
         assert!(refused.messages.contains(message), "{arguments}: {}", refused.messages);
         assert_eq!(refused.messages.lines().count(), 1, "{arguments}: {}", refused.messages);

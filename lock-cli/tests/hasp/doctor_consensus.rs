@@ -1,11 +1,12 @@
 //! `hasp doctor` on etcd and ZooKeeper: checks that cannot run, and warnings before the store is full.
 
+use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Proxy, Request, WrongAddress};
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, ZooKeeperEnsemble};
 use serde_json::{Value, json};
 
 use crate::program::run;
+use crate::servers::ZOOKEEPER;
 
 #[test]
 fn etcd_reports_each_check_that_could_not_run() {
@@ -42,7 +43,7 @@ fn etcd_reports_a_database_that_is_nearly_full_and_its_compaction() {
 
 #[test]
 fn zookeeper_reports_each_check_that_could_not_run() {
-    let (server, closed) = (ZooKeeperEnsemble::start(1).unwrap(), WrongAddress::closed().unwrap());
+    let (server, closed) = (&*ZOOKEEPER, WrongAddress::closed().unwrap());
     let partly = findings(&format!("zookeeper://{},{closed}", server.hosts()));
     assert_unchecked(&partly, "endpoint", &format!("{closed}: Connection refused"));
     assert_eq!(finding(&partly, "nodes")["level"], "ok");

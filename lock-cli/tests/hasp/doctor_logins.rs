@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
-use lock_testkit::{RedisServer, ZooKeeperEnsemble};
 use serde_json::{Value, json};
 
 use crate::program::run;
+use crate::servers::ZOOKEEPER;
 
 /// Longer than the doctor waits for an answer.
 const LOGIN: Duration = Duration::from_secs(3);
@@ -26,8 +27,13 @@ fn the_checks_of_redis_wait_for_the_connect_limit() {
     assert_all_checked("redis", server.addr());
 }
 
-#[test]
-fn the_checks_of_zookeeper_wait_for_the_connect_limit() {
-    let server = ZooKeeperEnsemble::start(1).unwrap();
-    assert_all_checked("zookeeper", server.addr(0));
+/// Each check of ZooKeeper has its own connection, and so its own delay.
+mod full {
+    use super::*;
+
+    #[test]
+    fn the_checks_of_zookeeper_wait_for_the_connect_limit() {
+        let server = &*ZOOKEEPER;
+        assert_all_checked("zookeeper", server.addr(0));
+    }
 }

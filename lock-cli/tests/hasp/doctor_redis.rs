@@ -56,6 +56,7 @@ fn each_master_of_a_cluster_is_checked_or_reported_as_not_checked() {
     block_until("every node has the flag", || {
         cluster[0].command::<String>(&["CLUSTER", "NODES"]).unwrap().lines().all(|node| node.contains("nofailover"))
     });
+    cluster.set_automatic_failover(false).unwrap();
     let store = format!("redis-cluster://{}", cluster[0].addr());
     assert_eq!(finding(&store, "eviction")["level"], "danger");
     assert!(finding(&store, "topology")["found"].as_str().unwrap().contains("masters: 3"));

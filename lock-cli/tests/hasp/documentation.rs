@@ -110,7 +110,7 @@ fn run(block: &Block) -> Result<(), String> {
     let script = script.replace("/tmp", folder.path().to_str().unwrap());
     let path = format!("{}:{}", Path::new(HASP).parent().unwrap().display(), std::env::var("PATH").unwrap());
     let mut command = program("timeout");
-    command.args(["20", "bash", "-e", "-c", &script]).current_dir(folder.path());
+    command.args(["60", "bash", "-e", "-c", &script]).current_dir(folder.path());
     command.env("PATH", path).env("HASP_STORE", redis.url()).stdin(Stdio::null());
     let ended = outcome(&mut command);
     if ended.code == 0 { Ok(()) } else { Err(format!("exit code {}\n{}{}", ended.code, ended.output, ended.messages)) }
@@ -120,7 +120,7 @@ fn run(block: &Block) -> Result<(), String> {
 fn check(line: &str) -> Result<(), String> {
     let words: Vec<_> = words(line).collect();
     match *words {
-        ["./x", "test", "--stores", _] => check_x("test", &words[2..]),
+        ["./x", "test", "--stores" | "--full" | "--tools", ..] => check_x("test", &words[2..]),
         ["./x", "test", ref arguments @ ..] | ["cargo", "test" | "run" | "bench", ref arguments @ ..] => {
             check_cargo(arguments)
         }

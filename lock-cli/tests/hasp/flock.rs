@@ -1,6 +1,7 @@
 //! The habits that people bring from flock(1).
 
 use lock_testkit::RedisServer;
+use lock_testkit::fault::WrongAddress;
 
 use crate::program::{Running, hasp, outcome, run, status};
 
@@ -12,8 +13,8 @@ fn the_options_of_flock_mean_the_same() {
     for (arguments, code, message) in [
         ("run -n held -- true", 75, "`held` is held by"),
         ("run --nonblock held -- true", 75, "`held` is held by"),
-        ("run -w 0.2 held -- true", 75, "not free within 200ms"),
-        ("run --timeout 200ms held -- true", 75, "not free within 200ms"),
+        ("run -w 2.5 held -- true", 75, "not free within 2s 500ms"),
+        ("run --timeout 3s held -- true", 75, "use a longer --wait"),
         ("run -n -E 0 held -- false", 0, "`held` is held by"),
         ("run -nE3 held -c true", 3, "`held` is held by"),
         ("hold -n -E 1 held", 1, "`held` is held by"),
@@ -26,9 +27,10 @@ fn the_options_of_flock_mean_the_same() {
         let ended = run(&store, arguments);
         assert!(ended.code == code && ended.messages.contains(message), "{arguments}: {ended:?}");
     }
-    let own = outcome(hasp(&store, "run -w 5 -E 0 free -c").arg("echo $HASP_KEY && exit 75"));
+    let own = outcome(hasp(&store, "run -w 60 -E 0 free -c").arg("echo $HASP_KEY && exit 75"));
     assert_eq!((own.code, &*own.output), (75, "free\n"), "-E leaves the command's own code");
-    assert_eq!(run("redis://127.0.0.1:1", "run -n -E 0 --connect-limit 100ms free -- true").code, 69);
+    let closed = WrongAddress::closed().unwrap();
+    assert_eq!(run(&format!("redis://{closed}"), "run -n -E 0 --connect-limit 100ms free -- true").code, 69);
 }
 
 #[test]

@@ -4,11 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use crate::program::{HASP, Running, hasp, outcome, program, run, status};
+use crate::servers::ZOOKEEPER;
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, RedisServer, TempFolder, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -58,8 +60,8 @@ fn in_the_background_only_a_signal_ends_it() {
     let mut holder = Running::start(&mut shell);
     let token = holder.line().split(' ').next().unwrap().to_owned();
     holder.signal(Signal::SIGHUP);
-    // The holder has seen the HUP and the end of its input by the time it can have renewed the lock once.
-    assert_eq!(run(&server.url(), "hold k --wait 300ms").code, 75);
+    // This is time for the holder to see the HUP and the end of its input.
+    assert_eq!(run(&server.url(), "hold k --wait 3s").code, 75);
     assert_eq!(status(&server.url(), "k")["fencing_token"].to_string(), token);
     holder.signal(Signal::SIGTERM);
     assert_eq!(holder.end().code, 0);
@@ -73,12 +75,12 @@ fn a_held_lock_is_exit_code_75_and_names_the_holder() {
     for (options, message) in [
         ("--no-wait", "to wait for it, use --wait 5m"),
         ("--wait 0s", "to wait for it, use --wait 5m"),
-        ("--wait 200ms", "`k` was not free within 200ms"),
+        ("--wait 3s", "`k` was not free within 3s"),
     ] {
         let refused = run(&server.url(), &format!("hold k {options}"));
         assert_eq!((refused.code, &*refused.output), (75, ""), "{options}");
-        assert!(refused.messages.contains(&name) && refused.messages.contains(message), "{}", refused.messages);
-        assert_eq!(refused.messages.lines().count(), 1, "{}", refused.messages);
+        let errors: Vec<_> = refused.messages.lines().filter(|line| !line.starts_with("hasp: waiting for")).collect();
+        assert!(matches!(errors[..], [error] if error.contains(&name) && error.contains(message)), "{refused:?}");
     }
 }
 
@@ -87,7 +89,7 @@ fn a_waiter_says_who_holds_the_lock_and_gets_it_next() {
     let server = RedisServer::start().unwrap();
     let (holder, input) = Running::hold(&server.url(), "k");
     let mut waiter = Running::start(&mut hasp(&server.url(), "hold k"));
-    let mut quiet = Running::start(&mut hasp(&server.url(), "hold k --quiet --wait 2s"));
+    let mut quiet = Running::start(&mut hasp(&server.url(), "hold k --quiet --wait 3s"));
     waiter.wait_for_message(&format!("waiting for `k`, held by hasp hold (pid {}", holder.pid()));
     assert_eq!(quiet.line(), "");
     let quiet = quiet.end();
@@ -122,13 +124,14 @@ fn a_waiter_that_ends_leaves_the_queue() {
 #[test]
 fn a_waiter_on_a_store_with_a_queue_leaves_it_and_the_next_one_gets_the_lock() {
     let etcd = EtcdCluster::start().unwrap();
-    let zookeeper = ZooKeeperEnsemble::start(1).unwrap();
-    for store in [etcd.urls()[0].replace("http:", "etcd:"), format!("zookeeper://{}", zookeeper.hosts())] {
+    let zookeeper = &*ZOOKEEPER;
+    for store in [etcd.urls()[0].replace("http:", "etcd:"), format!("zookeeper://{}?prefix=/queue", zookeeper.hosts())]
+    {
         let (holder, input) = Running::hold(&store, "k");
         let waits = |count: u64| block_until("it waits", || status(&store, "k")["waiters"] == count);
         let second = Running::start(&mut hasp(&store, "hold k"));
         waits(1);
-        let mut third = Running::start(&mut hasp(&store, "hold k"));
+        let mut third = Running::start(&mut hasp(&store, "hold k --ttl 9s"));
         waits(2);
         second.signal(Signal::SIGTERM);
         assert_eq!(second.end().code, 143);
@@ -150,7 +153,7 @@ fn a_waiter_on_a_store_with_a_queue_leaves_it_and_the_next_one_gets_the_lock() {
 #[test]
 fn a_lock_that_is_taken_away_is_exit_code_76() {
     let server = RedisServer::start().unwrap();
-    let (holder, _input) = Running::hold(&server.url(), "k --ttl 1s");
+    let (holder, _input) = Running::hold(&server.url(), "k --ttl 9s");
     assert_eq!(server.command::<u64>(&["DEL", "hasp:k"]).unwrap(), 1);
     let ended = holder.end();
     assert_eq!(ended.code, 76);
@@ -161,12 +164,13 @@ fn a_lock_that_is_taken_away_is_exit_code_76() {
 #[test]
 fn if_the_store_is_silent_it_ends_before_the_lease() {
     let server = RedisServer::start().unwrap();
-    let (holder, _input) = Running::hold(&server.url(), "k --ttl 6s");
+    let (holder, _input) = Running::hold(&server.url(), "k --ttl 9s");
     server.stop().unwrap();
     let ended = holder.end();
     server.cont().unwrap();
     assert_eq!(ended.code, 76);
-    assert!(ended.messages.contains("`k` cannot be renewed, and is lost in 1s"), "{}", ended.messages);
+    let rest = ended.duration_after("`k` cannot be renewed, and is lost in ");
+    assert!(!rest.is_zero() && rest <= Duration::from_secs(3), "{rest:?}");
     let remaining = server.command::<i64>(&["PTTL", "hasp:k"]).unwrap();
     assert!(remaining > 0, "the lock must stay held while the script ends: {remaining}");
 }
@@ -186,7 +190,7 @@ fn a_second_signal_ends_a_release_that_gets_no_answer() {
 #[test]
 fn after_max_hold_the_lock_is_free_for_others() {
     let server = RedisServer::start().unwrap();
-    let (holder, _input) = Running::hold(&server.url(), "k --max-hold 200ms");
+    let (holder, _input) = Running::hold(&server.url(), "k --max-hold 3s");
     let ended = holder.end();
     assert_eq!(ended.code, 76);
     assert!(ended.messages.contains("maximum time"), "{}", ended.messages);
@@ -196,7 +200,7 @@ fn after_max_hold_the_lock_is_free_for_others() {
 #[test]
 fn nothing_is_held_if_the_store_or_the_options_are_wrong() {
     let closed = WrongAddress::closed().unwrap();
-    let refused = run(&format!("redis://{}", closed.addr()), "hold k");
+    let refused = run(&format!("redis://{}", closed.addr()), "hold k --connect-limit 100ms");
     assert_eq!((refused.code, &*refused.output), (69, ""), "{}", refused.messages);
 
     let server = RedisServer::start().unwrap();

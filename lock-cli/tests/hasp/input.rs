@@ -3,10 +3,11 @@
 use std::fs;
 use std::process::Command;
 
-use lock_testkit::{EtcdCluster, PostgresServer, RedisNodes, RedisServer, TempFolder, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, PostgresServer, RedisNodes, RedisServer, TempFolder};
 use serde_json::json;
 
 use crate::program::{Outcome, Running, hasp, outcome, run};
+use crate::servers::ZOOKEEPER;
 
 fn succeeds(command: &mut Command) -> Outcome {
     let ended = outcome(command);
@@ -17,7 +18,7 @@ fn succeeds(command: &mut Command) -> Outcome {
 #[test]
 fn each_form_of_a_store_meets_the_lock_of_the_clean_one() {
     let (nodes, etcd) = (RedisNodes::start(3).unwrap(), EtcdCluster::start().unwrap());
-    let (zookeeper, postgres) = (ZooKeeperEnsemble::start(1).unwrap(), PostgresServer::start().unwrap());
+    let (zookeeper, postgres) = (&*ZOOKEEPER, PostgresServer::start().unwrap());
     let folder = TempFolder::new("hasp-input-").unwrap();
     let (redis, socket) = (nodes[0].addr(), postgres.unix_socket());
     let (socket, port) = (socket.parent().unwrap().display(), postgres.port());

@@ -16,7 +16,7 @@ fn store() -> (TempFolder, String) {
 #[test]
 fn a_stopped_holder_loses_its_lock_to_one_with_a_greater_token() {
     let (_folder, store) = store();
-    let (holder, _input) = Running::hold(&store, "job --ttl 2s");
+    let (holder, _input) = Running::hold(&store, "job --ttl 6s");
     let first = status(&store, "job")["fencing_token"].as_u64().unwrap();
     assert_eq!(run(&store, "run -n job -- true").code, 75);
     holder.signal(Signal::SIGSTOP);

@@ -1,18 +1,23 @@
 //! `hasp run` when the lock is lost: the command is gone before the lease ends, whatever happens to the store.
 
-use std::fs;
 use std::net::SocketAddr;
 use std::process::Stdio;
 use std::thread::sleep;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, mem};
 
 use crate::program::{Running, hasp, run, status};
+use crate::servers::{ZOOKEEPER, start_zookeeper};
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
 const TTL: Duration = Duration::from_secs(6);
+/// How long before the end of this lease `hasp` kills the command.
+const KILL_MARGIN: Duration = Duration::from_millis(300);
+/// The pause between two signs of life of the command.
+const BEAT: Duration = Duration::from_millis(50);
 const LOST: i32 = 76;
 
 /// A command that ignores SIGTERM, as does a process that it has moved out of its group. Both write the time into a
@@ -25,33 +30,39 @@ struct Stubborn {
 impl Stubborn {
     fn start(store: &str) -> Self {
         let folder = TempFolder::new("stubborn").unwrap();
-        let beat = |name| {
-            let file = folder.path().join(name);
-            format!("trap '' TERM; while :; do date +%s%N > {0}.new; mv {0}.new {0}; sleep 0.02; done", file.display())
-        };
-        let script = format!("setsid sh -c \"{}\" & {}", beat("outside"), beat("inside"));
+        let beat = format!("trap '' TERM; while :; do echo $EPOCHREALTIME >> $0; sleep {}; done", BEAT.as_secs_f64());
         let mut command = hasp(store, "run k --ttl 6s --grace 500ms -- sh -c");
-        let stubborn = Self { running: Running::start(command.arg(script)), folder };
-        block_until("both processes run", || stubborn.last_beat().is_some());
+        command.args([r#"setsid bash -c "$0" outside & exec bash -c "$0" inside"#, &beat]);
+        command.current_dir(folder.path()).env("LC_ALL", "C");
+        let stubborn = Self { running: Running::start(&mut command), folder };
+        block_until("both processes run", || stubborn.beats().iter().all(|beats| !beats.is_empty()));
         stubborn
     }
 
-    /// When the last of the two processes was alive.
-    fn last_beat(&self) -> Option<Duration> {
-        let beat = |name| {
-            let nanos = fs::read_to_string(self.folder.path().join(name)).ok()?.trim().parse().ok()?;
-            Some(Duration::from_nanos(nanos))
-        };
-        Some(beat("inside")?.max(beat("outside")?))
+    /// When each of the two processes was alive.
+    fn beats(&self) -> [Vec<Duration>; 2] {
+        ["inside", "outside"].map(|name| {
+            let beats = fs::read_to_string(self.folder.path().join(name)).unwrap_or_default();
+            beats.lines().map(|beat| Duration::from_secs_f64(beat.parse().unwrap())).collect()
+        })
     }
 
     /// Waits for the end. The store did not renew the lock after `fault`, so the lease ends a ttl later at the latest.
+    ///
+    /// The margin before that end is counted in beats, because a stall of the machine delays them as it delays `hasp`.
     fn ends_in_time(mut self, fault: Duration) {
         block_until("hasp ends", || !self.running.is_running());
-        let last_beat = self.last_beat().unwrap();
-        assert!(last_beat < fault + TTL, "the command was alive {:?} after the lease", last_beat - fault - TTL);
-        sleep(Duration::from_millis(100));
-        assert_eq!(self.last_beat().unwrap(), last_beat, "no process is left");
+        let (beats, kill_at) = (self.beats(), fault + TTL - KILL_MARGIN);
+        for beats in &beats {
+            let late: Vec<_> = beats.iter().filter_map(|beat| beat.checked_sub(kill_at)).collect();
+            let worked = BEAT * u32::try_from(late.len()).unwrap();
+            assert!(
+                worked <= KILL_MARGIN,
+                "the command outlived the lease; its beats after the kill was due: {late:?}"
+            );
+        }
+        sleep(BEAT * 3);
+        assert_eq!(self.beats(), beats, "no process is left");
         let ended = self.running.end();
         assert_eq!(ended.code, LOST, "{}", ended.messages);
         assert!(ended.messages.contains("stopping the command, because the lock `k`"), "{}", ended.messages);
@@ -79,7 +90,7 @@ fn redis_is_behind_a_black_hole() {
     proxy.black_hole();
     command.ends_in_time(now());
     // The lock was not released, and ends with its lease.
-    assert_eq!(run(&server.url(), "run k --wait 10s -- true").code, 0);
+    assert_eq!(run(&server.url(), "run k --wait 1m -- true").code, 0);
 }
 
 #[test]
@@ -120,7 +131,7 @@ fn etcd_is_frozen() {
 
 #[test]
 fn zookeeper_is_frozen() {
-    let ensemble = ZooKeeperEnsemble::start(1).unwrap();
+    let ensemble = start_zookeeper();
     let command = Stubborn::start(&format!("zookeeper://{}", ensemble.hosts()));
     ensemble.stop(0).unwrap();
     command.ends_in_time(now());
@@ -129,9 +140,9 @@ fn zookeeper_is_frozen() {
 
 #[test]
 fn zookeeper_is_behind_a_black_hole() {
-    let ensemble = ZooKeeperEnsemble::start(1).unwrap();
+    let ensemble = &*ZOOKEEPER;
     let proxy = Proxy::start_zookeeper(ensemble.addr(0)).unwrap();
-    let command = Stubborn::start(&format!("zookeeper://{}", proxy.addr()));
+    let command = Stubborn::start(&format!("zookeeper://{}?prefix=/loss", proxy.addr()));
     proxy.black_hole();
     command.ends_in_time(now());
 }
@@ -157,11 +168,18 @@ fn postgres_is_behind_a_black_hole() {
 #[test]
 fn a_restart_of_postgres_keeps_the_lock() {
     let server = PostgresServer::start().unwrap();
-    let mut running =
-        Running::start(hasp(&server.url(), "run k --ttl 3s --grace 1s -- sh -c").arg("echo runs; sleep 4"));
+    let mut running = Running::start(
+        hasp(&server.url(), "run k --ttl 15s --grace 1s -- sh -c").arg("echo runs; cat").stdin(Stdio::piped()),
+    );
     assert_eq!(running.line(), "runs");
     server.restart().unwrap();
-    assert_eq!(status(&server.url(), "k")["held"], true);
+    let remaining = || status(&server.url(), "k")["remaining_ms"].as_u64().expect("the lock is held");
+    let mut last = remaining();
+    block_until("the lease is renewed", || {
+        sleep(Duration::from_millis(500));
+        mem::replace(&mut last, remaining()) < last
+    });
+    drop(running.take_input());
     assert_eq!(running.end().code, 0);
 }
 
@@ -170,7 +188,7 @@ fn a_missing_right_to_renew_is_named() {
     let server = RedisServer::start().unwrap();
     server.command::<String>(&["ACL", "SETUSER", "app", "on", ">p", "~*", "&*", "+@all", "-pexpire"]).unwrap();
     let url = server.url().replace("redis://", "redis://app:p@");
-    let ended = run(&url, "run k --ttl 2s -- sleep 1000");
+    let ended = run(&url, "run k --ttl 5s --grace 500ms -- sleep 1000");
     assert_eq!(ended.code, LOST);
     assert!(ended.messages.contains("NOPERM"), "{}", ended.messages);
 }
@@ -191,13 +209,16 @@ fn a_short_outage_does_not_stop_the_command() {
 #[test]
 fn a_lost_lock_can_be_a_warning() {
     let server = RedisServer::start().unwrap();
-    let mut command = hasp(&server.url(), "run k --ttl 1s --on-lost warn -- sh -c");
-    let mut running = Running::start(command.arg("echo runs; sleep 3; echo completed"));
+    let mut command = hasp(&server.url(), "run k --ttl 4s --on-lost warn -- sh -c");
+    let mut running = Running::start(command.arg("echo runs; cat; echo completed").stdin(Stdio::piped()));
     assert_eq!(running.line(), "runs");
     server.command::<String>(&["FLUSHALL"]).unwrap();
+    running.wait_for_message("the command runs on without it");
+    // Longer than a command that is stopped after a loss has to end.
+    sleep(Duration::from_millis(1_500));
+    drop(running.take_input());
     let ended = running.end();
     assert_eq!((ended.code, &*ended.output), (LOST, "completed\n"));
-    assert!(ended.messages.contains("the command runs on without it"), "{}", ended.messages);
 }
 
 #[test]
@@ -215,7 +236,7 @@ fn a_lock_that_was_lost_unnoticed_is_reported_at_the_end() {
 fn a_leader_campaigns_again_after_a_loss() {
     let server = RedisServer::start().unwrap();
     let mut leader =
-        Running::start(hasp(&server.url(), "run k --ttl 1s --restart -- sh -c").arg("echo leads; sleep 1000"));
+        Running::start(hasp(&server.url(), "run k --ttl 4s --restart -- sh -c").arg("echo leads; sleep 1000"));
     assert_eq!(leader.line(), "leads");
     server.kill().unwrap();
     leader.wait_for_message("trying again");
@@ -230,15 +251,17 @@ fn a_leader_that_has_to_end_does_not_campaign_again() {
     let server = RedisServer::start().unwrap();
     for (sent, code) in [(Signal::SIGTERM, Some(143)), (Signal::SIGKILL, None)] {
         let script = "trap '' TERM; echo leads; while :; do sleep 0.1; done";
-        let mut leader = Running::start(hasp(&server.url(), "run k --ttl 1s --restart -- sh -c").arg(script));
+        let mut leader = Running::start(hasp(&server.url(), "run k --ttl 4s --restart -- sh -c").arg(script));
         assert_eq!(leader.line(), "leads");
-        server.command::<String>(&["FLUSHALL"]).unwrap();
+        // Another holder keeps the leader out until the signal has certainly arrived.
+        server.command::<String>(&["SET", "hasp:k", "another", "EX", "20"]).unwrap();
         leader.wait_for_message("stopping the command");
         leader.signal(sent);
         assert_eq!(leader.line(), "", "the command does not start again");
         if let Some(code) = code {
             assert_eq!(leader.end().code, code);
         }
+        server.command::<String>(&["FLUSHALL"]).unwrap();
     }
 }
 
@@ -268,11 +291,9 @@ fn a_standby_waits_through_an_outage() {
 #[test]
 fn the_maximum_time_ends_the_command() {
     let server = RedisServer::start().unwrap();
-    let started = Instant::now();
-    let ended = run(&server.url(), "run k --max-hold 1s -- sleep 1000");
+    let ended = Running::start(&mut hasp(&server.url(), "run k --ttl 1h --max-hold 3s -- sleep 1000")).end();
     assert_eq!(ended.code, LOST);
-    assert!(ended.messages.contains("--max-hold 1s"), "{}", ended.messages);
-    assert!(started.elapsed() < Duration::from_secs(30), "it did not wait for the ttl");
+    assert!(ended.messages.contains("--max-hold 3s"), "{}", ended.messages);
     assert_eq!(status(&server.url(), "k")["held"], false);
 }
 

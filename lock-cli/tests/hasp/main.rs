@@ -1,4 +1,7 @@
 //! The program `hasp`, with real processes, stores and terminals.
+//!
+//! The machine may stand still for two seconds. So a `--wait` that must find the lock busy is about 3 s. A lock that
+//! must stay held has a `--ttl` of about 9 s, because `hasp` gives it up when a renewal is late by a third of that.
 
 #![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
 
@@ -22,6 +25,7 @@ mod once;
 mod postgres;
 mod program;
 mod run;
+mod servers;
 mod status;
 mod stores;
 mod terminal;

@@ -3,9 +3,10 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use lock_testkit::{RedisServer, TempFolder, ZooKeeperEnsemble};
+use lock_testkit::{RedisServer, TempFolder};
 
 use crate::program::{HASP, hasp, outcome, program};
+use crate::servers::ZOOKEEPER;
 
 #[test]
 fn a_password_in_the_wrong_place_is_not_shown() {
@@ -64,12 +65,12 @@ fn a_script_that_cannot_start_is_explained() {
 
 #[test]
 fn too_few_open_files_are_an_error_and_no_panic() {
-    let (redis, zookeeper) = (RedisServer::start().unwrap(), ZooKeeperEnsemble::start(1).unwrap());
+    let (redis, zookeeper) = (RedisServer::start().unwrap(), &*ZOOKEEPER);
     let zookeeper = format!("zookeeper://{}", zookeeper.hosts());
     for (store, arguments) in [(redis.url(), "run job -- true"), (redis.url(), "status job"), (zookeeper, "status job")]
     {
         let is_enough = |files| {
-            let script = format!(r#"ulimit -n {files}; exec "$0" {arguments}"#);
+            let script = format!(r#"ulimit -n {files}; HASP_CONNECT_LIMIT=3s exec "$0" {arguments}"#);
             let ended = outcome(program("bash").args(["-c", &script, HASP]).env("HASP_STORE", &store));
             assert!(!ended.messages.contains("panicked"), "{store}: {script}: {}", ended.messages);
             assert!(ended.code == 0 || ended.messages.contains("open files"), "{store}: {script}: {ended:?}");

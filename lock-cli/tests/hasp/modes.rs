@@ -1,14 +1,15 @@
 //! `--shared` and `--permits`.
 
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, PgBouncer, PostgresServer, RedisNodes, RedisServer, TempFolder, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, PgBouncer, PostgresServer, RedisNodes, RedisServer, TempFolder};
 
 use crate::program::{HASP, Running, hasp, run, status};
+use crate::servers::ZOOKEEPER;
 
 #[test]
 fn readers_hold_together_and_a_writer_follows_the_last() {
     let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
-    let (etcd, zookeeper) = (EtcdCluster::start().unwrap(), ZooKeeperEnsemble::builder(1).start().unwrap());
+    let (etcd, zookeeper) = (EtcdCluster::start().unwrap(), &*ZOOKEEPER);
     let (etcd, zookeeper) = (etcd.urls()[0].replace("http:", "etcd:"), format!("zk://{}", zookeeper.hosts()));
     for store in [redis.url() + "?strategy=fair", postgres.url(), etcd, zookeeper] {
         let readers = [Running::hold(&store, "-s config"), Running::hold(&store, "config --shared")];
@@ -36,12 +37,12 @@ fn permits_limit_the_commands_and_unlock_ends_them_all() {
     let pooler = PgBouncer::start(&postgres).unwrap();
     let pooled = pooler.url() + "?pooler=true";
     for store in [&redis.url(), &pooled] {
-        let [first, second] = [(); 2].map(|()| Running::hold(store, "--permits 2 --ttl 6s mail"));
+        let [first, second] = [(); 2].map(|()| Running::hold(store, "--permits 2 --ttl 9s mail"));
         assert_eq!(run(store, "run -n --permits 2 mail -- true").code, 75, "{store}");
         assert_eq!(run(store, "run -n --permits 3 mail -- true").code, 0, "{store}");
         assert!(run(store, "status --all").output.contains("a group of 2"), "{store}");
-        let mut third = Running::start(hasp(store, "run --permits 2 --ttl 6s mail -c").arg("echo in; sleep 60"));
-        drop(first);
+        let mut third = Running::start(hasp(store, "run --permits 2 --ttl 9s mail -c").arg("echo in; sleep 60"));
+        drop(first.1);
         assert_eq!(third.line(), "in", "{store}");
         assert_eq!(run(store, "unlock --force --yes mail").code, 0, "{store}");
         assert_eq!((second.0.end().code, third.end().code), (76, 76), "{store}");

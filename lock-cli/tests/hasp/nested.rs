@@ -9,7 +9,7 @@ const OWN: &str = "an enclosing `hasp run` holds `job` already";
 #[test]
 fn waiting_for_the_lock_of_an_enclosing_run_is_reported() {
     let server = RedisServer::start().unwrap();
-    for strategy in ["token", "fair", "reentrant"] {
+    for (strategy, limit) in [("token", "--wait 3s"), ("fair", "-n"), ("reentrant", "-n")] {
         let store = format!("{}?strategy={strategy}", server.url());
         // Another spelling of the store, and another lock in between.
         let same = store.replace("redis:", "valkey:");
@@ -18,14 +18,9 @@ fn waiting_for_the_lock_of_an_enclosing_run_is_reported() {
         waiting.wait_for_message(OWN);
         drop(waiting);
 
-        for limit in ["-n", "--wait 100ms"] {
-            let ended = run(&store, &format!("run job -- {HASP} run {limit} job -- true"));
-            assert!(
-                ended.code == 75 && ended.messages.contains(OWN) && !ended.messages.contains("--wait"),
-                "{ended:?}"
-            );
-            assert_eq!(ended.messages.matches(OWN).count(), 1, "{ended:?}");
-        }
+        let ended = run(&store, &format!("run job -- {HASP} run {limit} job -- true"));
+        assert!(ended.code == 75 && ended.messages.contains(OWN) && !ended.messages.contains("--wait"), "{ended:?}");
+        assert_eq!(ended.messages.matches(OWN).count(), 1, "{ended:?}");
     }
 }
 

@@ -7,10 +7,11 @@ use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
 use crate::program::{Running, hasp, outcome, run, status};
+use crate::servers::ZOOKEEPER;
 
 const MODES: [&str; 2] = ["--at-most-once", "--at-least-once"];
 
@@ -81,7 +82,7 @@ fn a_waiter_repeats_a_command_that_has_failed_was_stopped_or_has_lost_its_lock()
     let server = RedisServer::start().unwrap();
     let store = server.url();
     for fault in ["fails", "terminated", "killed", "lost"] {
-        let options = format!("--ttl 6s --at-least-once {fault}");
+        let options = format!("--ttl 9s --at-least-once {fault}");
         let mut first = started(&store, &options);
         let input = first.take_input();
         let waiter = Running::start(&mut hasp(&store, &format!("run {options} --keep 10m job -- echo ran")));
@@ -165,7 +166,7 @@ fn a_success_that_cannot_be_recorded_is_a_success_with_a_warning() {
 
 #[test]
 fn what_cannot_work_is_refused_before_the_command() {
-    let (server, zookeeper) = (RedisServer::start().unwrap(), ZooKeeperEnsemble::start(1).unwrap());
+    let (server, zookeeper) = (RedisServer::start().unwrap(), &*ZOOKEEPER);
     let (redis, zookeeper) = (server.url(), format!("zookeeper://{}", zookeeper.hosts()));
     let long = format!("MODE {} --keep 1h", "x".repeat(500));
     for (store, options, says) in [

@@ -7,8 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::program::{HASP, Outcome, Running, hasp, outcome, program, run, status};
+use crate::servers::ZOOKEEPER;
+use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, RedisServer, TempFolder, ZooKeeperEnsemble};
+use lock_testkit::tier::quick_or_full;
+use lock_testkit::{EtcdCluster, RedisServer, TempFolder};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -48,18 +51,18 @@ fn the_exit_code_says_what_happened() {
     let text = folder.path().join("text");
     fs::write(&text, "text").unwrap();
     let (holder, _input) = Running::hold(&url, "held");
+    let closed = WrongAddress::closed().unwrap();
     for (arguments, code, message) in [
         ("run k -- no-such-program".to_owned(), 127, "`no-such-program` does not exist; check"),
         (format!("run k -- {}", text.display()), 126, "is it an executable file?"),
         ("run held --no-wait -- true".to_owned(), 75, "to wait for it, use --wait 5m"),
-        ("run held --wait 100ms -- true".to_owned(), 75, "use a longer --wait"),
         ("run k true".to_owned(), 64, "`--`"),
         ("run k --".to_owned(), 64, "COMMAND"),
         ("run -- true".to_owned(), 64, "KEY"),
         ("run k --ttl 30 -- true".to_owned(), 64, "write 30s"),
         ("run k --ttl 10ms -- true".to_owned(), 64, "minimum"),
         ("run k --store ftp://host -- true".to_owned(), 64, "redis://"),
-        ("run k --store redis://127.0.0.1:1 -- true".to_owned(), 69, "check that the server is up"),
+        (format!("run k --store redis://{closed} --connect-limit 2s -- true"), 69, "check that the server is up"),
         ("run k --shell -- a b".to_owned(), 64, "in quotes"),
     ] {
         let ended = run(&url, &arguments);
@@ -75,8 +78,8 @@ fn every_process_can_write_its_messages_as_json() {
     let server = RedisServer::start().unwrap();
     for arguments in ["run k --json-log -- no-such-program", "run k --json-log --max-hold 100ms -- sleep 1000"] {
         let messages = run(&server.url(), arguments).messages;
-        let message: serde_json::Value = serde_json::from_str(&messages).unwrap();
-        assert_eq!(message["level"], "ERROR", "{messages}");
+        let parsed: Vec<serde_json::Value> = messages.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert_eq!(parsed.iter().filter(|message| message["level"] == "ERROR").count(), 1, "{messages}");
     }
 }
 
@@ -227,12 +230,12 @@ fn family(running: &mut Running) -> [u32; 2] {
 #[test]
 fn a_killed_hasp_takes_the_command_with_it() {
     let server = RedisServer::start().unwrap();
-    let mut running = Running::start(&mut script(&server.url(), FAMILY));
+    let mut running = Running::start(hasp(&server.url(), "run k --ttl 1h -c").arg(FAMILY));
     let processes = family(&mut running);
     running.signal(Signal::SIGKILL);
     block_until("all processes have ended", || !processes.into_iter().any(exists));
     // Before the lease ends.
-    assert_eq!(run(&server.url(), "run k --wait 10s -- true").code, 0);
+    assert_eq!(run(&server.url(), "run k --wait 1m -- true").code, 0);
 
     // The process that holds the lock.
     let mut running = Running::start(&mut script(&server.url(), "echo $$; exec sleep 1000"));
@@ -246,7 +249,7 @@ fn a_killed_hasp_takes_the_command_with_it() {
 fn a_hasp_that_is_killed_while_it_starts_leaves_nothing_behind() {
     let server = RedisServer::start().unwrap();
     for delay in 0..30 {
-        let mut running = Running::start(&mut script(&server.url(), "sleep 1; echo wrong"));
+        let mut running = Running::start(&mut script(&server.url(), "sleep 20; echo wrong"));
         thread::sleep(Duration::from_millis(delay));
         running.signal(Signal::SIGKILL);
         assert_eq!(running.line(), "", "killed after {delay} ms");
@@ -257,7 +260,7 @@ fn a_hasp_that_is_killed_while_it_starts_leaves_nothing_behind() {
 fn a_killed_hasp_takes_the_command_with_it_even_if_sigterm_is_ignored() {
     let server = RedisServer::start().unwrap();
     let mut shell = program("sh");
-    shell.args(["-c", "trap '' TERM; exec \"$0\" run k -- sh -c 'echo runs; sleep 1; echo wrong'", HASP]);
+    shell.args(["-c", "trap '' TERM; exec \"$0\" run k -- sh -c 'echo runs; sleep 20; echo wrong'", HASP]);
     let mut running = Running::start(shell.env("HASP_STORE", server.url()));
     assert_eq!(running.line(), "runs");
     running.signal(Signal::SIGKILL);
@@ -288,15 +291,16 @@ fn a_process_that_outlives_the_command_is_reported() {
 }
 
 #[test]
-fn fifty_commands_run_one_after_the_other() {
+fn many_commands_run_one_after_the_other() {
     let server = RedisServer::start().unwrap();
     let folder = TempFolder::new("journal").unwrap();
     let journal = folder.path().join("journal");
     File::create(&journal).unwrap();
     // A killed command writes no end. So the next one writes a begin after a begin, and nothing is in between.
     let command = format!("echo begin $$ >> {0}; sleep 0.02; echo end $$ >> {0}", journal.display());
-    let mut running: Vec<_> = (0..50).map(|_| Running::start(&mut script(&server.url(), &command))).collect();
-    let killed: Vec<_> = (0..10).map(|index| index * 5).collect();
+    let count = quick_or_full(15, 50);
+    let mut running: Vec<_> = (0..count).map(|_| Running::start(&mut script(&server.url(), &command))).collect();
+    let killed: Vec<_> = (0..count).step_by(5).collect();
     for index in &killed {
         running[*index].signal(Signal::SIGKILL);
     }
@@ -310,7 +314,7 @@ fn fifty_commands_run_one_after_the_other() {
     let journal = fs::read_to_string(journal).unwrap();
     let lines: Vec<_> = journal.lines().map(|line| line.split_once(' ').unwrap()).collect();
     let ends = lines.iter().filter(|(what, _)| *what == "end").count();
-    assert!((completed..=50).contains(&ends), "{ends} ends");
+    assert!((completed..=count).contains(&ends), "{ends} ends");
     for pair in lines.windows(2) {
         if let [("begin", first), ("end", second)] = pair {
             assert_eq!(first, second, "{journal}");
@@ -323,24 +327,27 @@ fn fifty_commands_run_one_after_the_other() {
 fn a_short_job_keeps_its_lock_for_the_minimum_time() {
     let redis = RedisServer::start().unwrap();
     let etcd = EtcdCluster::start().unwrap();
-    let zookeeper = ZooKeeperEnsemble::start(1).unwrap();
-    let stores =
-        [redis.url(), format!("etcd://{}", etcd.member(0).addr()), format!("zookeeper://{}", zookeeper.hosts())];
-    for store in stores {
+    for store in [redis.url(), format!("etcd://{}", etcd.member(0).addr())] {
+        // The program ends, and the lock stays.
+        assert_eq!(Running::start(&mut hasp(&store, "run long --min-hold 1h -- true")).end().code, 0, "{store}");
+        assert_eq!(run(&store, "run long --no-wait -- true").code, 75, "{store}");
+
         let started = Instant::now();
         // Shorter than the ttl, so the store has to free the lock earlier than planned.
-        assert_eq!(run(&store, "run k --no-wait --min-hold 4s -- true").code, 0, "{store}");
-        let has_ended = started.elapsed() < Duration::from_secs(4);
-        assert_eq!(has_ended, !store.starts_with("zookeeper"), "{store}");
-        if has_ended {
-            assert_eq!(run(&store, "run k --no-wait -- true").code, 75, "{store}");
-        }
-        assert_eq!(run(&store, "run k --wait 20s -- true").code, 0, "{store}");
-        let elapsed = started.elapsed();
-        assert!(elapsed >= Duration::from_secs(4) && elapsed < Duration::from_secs(20), "{store}: {elapsed:?}");
+        assert_eq!(run(&store, "run k --ttl 1h --min-hold 2s -- true").code, 0, "{store}");
+        assert_eq!(run(&store, "run k --wait 1m -- true").code, 0, "{store}");
+        assert!(started.elapsed() >= Duration::from_secs(2), "{store}");
     }
-    // A signal releases a lock that hasp has to keep itself.
-    let store = format!("zookeeper://{}", zookeeper.hosts());
+}
+
+#[test]
+fn on_zookeeper_hasp_itself_keeps_the_lock_for_the_minimum_time_or_until_a_signal() {
+    let store = format!("zookeeper://{}?prefix=/min-hold", ZOOKEEPER.hosts());
+    let started = Instant::now();
+    assert_eq!(run(&store, "run k --min-hold 2s -- true").code, 0);
+    assert!(started.elapsed() >= Duration::from_secs(2));
+    assert_eq!(status(&store, "k")["held"], false);
+
     let waiting = Running::start(&mut hasp(&store, "run k --min-hold 1h -- true"));
     waiting.wait_for_message("keeping the lock for another");
     waiting.signal(Signal::SIGTERM);

@@ -4,6 +4,7 @@ use std::process::Stdio;
 
 use crate::program::terminal::Terminal;
 use crate::program::{Running, hasp, run, status};
+use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::block_until;
 use lock_testkit::{PostgresServer, RedisServer};
 use nix::sys::signal::Signal;
@@ -36,12 +37,12 @@ fn a_table_shows_the_holder_and_the_waiters() {
 fn locks_in_postgres_are_shown_and_unlocked() {
     let server = PostgresServer::start().unwrap();
     let store = server.url();
-    let (holder, _input) = Running::hold(&store, "orders/42 --ttl 2s");
+    let (holder, _input) = Running::hold(&store, "orders/42 --ttl 9s");
     let waiter = Running::start(&mut hasp(&store, "hold orders/42"));
     block_until("it waits", || status(&store, "orders/42")["waiters"] == 1);
     let state = status(&store, "orders/42");
     assert!(state["label"].as_str().unwrap().starts_with(&format!("hasp hold (pid {}", holder.pid())), "{state}");
-    assert!(state["fencing_token"].as_u64() > Some(0) && state["remaining_ms"].as_u64() <= Some(2_000), "{state}");
+    assert!(state["fencing_token"].as_u64() > Some(0) && state["remaining_ms"].as_u64() <= Some(9_000), "{state}");
     let listed = run(&store, "status --all --json");
     assert_eq!(listed.output.lines().count(), 1, "{listed:?}");
 
@@ -130,8 +131,8 @@ fn a_script_can_ask_whether_a_lock_is_held() {
     ] {
         assert_eq!(run(&server.url(), &format!("status {arguments}")).code, code, "{arguments}");
     }
-    drop(server);
-    assert_eq!(run("redis://127.0.0.1:1", "status --exit-code held").code, 69);
+    let closed = WrongAddress::closed().unwrap();
+    assert_eq!(run(&format!("redis://{closed}"), "status --connect-limit 100ms --exit-code held").code, 69);
 }
 
 #[test]

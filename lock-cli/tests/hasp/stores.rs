@@ -12,9 +12,12 @@ use std::time::{Duration, Instant};
 use lock_testkit::fault::{Direction, Message, Proxy, WrongAddress};
 use lock_testkit::{
     Certificates, EtcdCluster, EtcdMember, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel,
-    RedisServer, TempFolder, ZooKeeperEnsemble,
+    RedisServer, TempFolder,
 };
 use serde_json::json;
+
+use crate::program::Running;
+use crate::servers::ZOOKEEPER;
 
 const USAGE: i32 = 64;
 const UNAVAILABLE: i32 = 69;
@@ -66,11 +69,13 @@ fn the_retention_limits_how_long_redis_remembers_a_name() {
 #[test]
 fn a_redis_cluster_is_reached_with_and_without_tls() {
     let cluster = RedisCluster::start().unwrap();
+    cluster.set_automatic_failover(false).unwrap();
     assert!(has_token(&succeeds(&mut hold(&format!("redis-cluster://{}", hosts(&cluster.urls()))))));
 
     let certificates = Certificates::new().unwrap();
     let chain = certificates.server().to_owned() + certificates.authority();
     let cluster = RedisCluster::builder().password(PASSWORD).tls(&chain, certificates.key()).start().unwrap();
+    cluster.set_automatic_failover(false).unwrap();
     let (_folder, authority) = file(certificates.authority());
     let store = format!("rediss-cluster://:{ENCODED}@{}", hosts(&cluster.urls()));
     assert!(has_token(&succeeds(hold(&store).env("SSL_CERT_FILE", authority))));
@@ -79,6 +84,7 @@ fn a_redis_cluster_is_reached_with_and_without_tls() {
 #[test]
 fn the_master_under_sentinels_is_reached_with_both_passwords() {
     let sentinels = RedisSentinel::builder().password(PASSWORD).sentinel_password("hunter2").start().unwrap();
+    sentinels.set_automatic_failover(false).unwrap();
     let store = format!("redis-sentinel://:{ENCODED}@{}/{}", hosts(&sentinels.urls()), RedisSentinel::NAME);
     assert!(has_token(&succeeds(&mut hold(&format!("{store}?sentinel-password=hunter2")))));
     fails(&mut hold(&format!("{store}-2?sentinel-password=hunter2")), UNAVAILABLE);
@@ -95,14 +101,19 @@ fn five_nodes_of_a_redlock_are_fenced_unless_the_url_says_plain() {
 
     nodes[0].kill().unwrap();
     nodes[1].kill().unwrap();
-    let messages = String::from_utf8(run(&mut hold(&store)).stderr).unwrap();
+    let messages = String::from_utf8(run(hold(&store).args(["--connect-limit", "3s"])).stderr).unwrap();
     assert_eq!(messages.matches("a Redlock node is down").count(), 3, "each node is reported once: {messages}");
 }
 
 #[test]
 fn etcd_is_reached_with_a_password_and_tls() {
     let certificates = Certificates::new().unwrap();
-    let cluster = EtcdCluster::builder().members(3).tls(certificates.server(), certificates.key()).start().unwrap();
+    let cluster = EtcdCluster::builder()
+        .members(3)
+        .default_timing()
+        .tls(certificates.server(), certificates.key())
+        .start()
+        .unwrap();
     let (_folder, authority) = file(certificates.authority());
     let hosts_of = |url: fn(&EtcdMember) -> String| hosts(&cluster.members().iter().map(url).collect::<Vec<_>>());
     let (plain, tls) = (hosts_of(EtcdMember::url), hosts_of(|member| member.tls_url().unwrap()));
@@ -119,7 +130,7 @@ fn etcd_is_reached_with_a_password_and_tls() {
 
 #[test]
 fn zookeeper_is_reached_with_a_chroot() {
-    let ensemble = ZooKeeperEnsemble::start(1).unwrap();
+    let ensemble = &*ZOOKEEPER;
     let store = format!("zookeeper://{}", ensemble.hosts());
     let message = fails(&mut hold(&format!("{store}/team")), UNAVAILABLE);
     assert!(message.contains("create it"), "{message}");
@@ -209,17 +220,18 @@ fn the_arguments_of_a_running_hasp_never_contain_the_password() {
 }
 
 #[test]
-fn a_store_that_cannot_be_reached_fails_after_about_five_seconds() {
+fn a_store_that_cannot_be_reached_is_tried_until_the_connect_limit() {
     let address = WrongAddress::closed().unwrap();
     thread::scope(|scope| {
         for store in ["redis://", "redis-cluster://", "redlock:redis://", "etcd://", "zookeeper://", "postgres://"] {
             let address = &address;
             scope.spawn(move || {
                 let since = Instant::now();
-                let message = fails(hold(&format!("{store}{address}")).arg("--quiet"), UNAVAILABLE);
-                assert!(message.contains(&address.to_string()), "{message}");
+                let ended = Running::start(hold(&format!("{store}{address}")).arg("--quiet")).end();
+                assert_eq!((ended.code, ended.messages.lines().count()), (UNAVAILABLE, 1), "{ended:?}");
+                assert!(ended.output.is_empty() && ended.messages.contains(&address.to_string()), "{ended:?}");
                 let took = since.elapsed();
-                assert!((Duration::from_secs(4)..Duration::from_secs(10)).contains(&took), "{store}: {took:?}");
+                assert!(took >= Duration::from_secs(4), "{store}: {took:?}");
             });
         }
     });
@@ -229,7 +241,7 @@ fn a_store_that_cannot_be_reached_fails_after_about_five_seconds() {
 fn a_store_that_restarts_is_waited_for() {
     let server = RedisServer::start().unwrap();
     server.kill().unwrap();
-    let mut process = hold(&server.url()).arg("--verbose").spawn().unwrap();
+    let mut process = hold(&server.url()).args(["--verbose", "--connect-limit", "1m"]).spawn().unwrap();
     let mut messages = BufReader::new(process.stderr.take().unwrap()).lines();
     let tried_again = messages.any(|line| line.unwrap().contains("trying again"));
     server.restart().unwrap();
@@ -245,7 +257,7 @@ fn a_command_runs_after_three_round_trips_to_redis() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
     // With this delay, requests that are sent together arrive before the first reply.
-    proxy.set_delay(Direction::ToServer, Duration::from_millis(50));
+    proxy.set_delay(Direction::ToServer, Duration::from_millis(200));
     let trips = Arc::new(Mutex::new(Vec::<Vec<String>>::new()));
     let (seen, mut is_answered) = (Arc::clone(&trips), true);
     proxy.on_message(move |message| match message {

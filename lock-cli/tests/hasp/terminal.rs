@@ -98,14 +98,15 @@ fn copy(output: OwnedFd, (screen, changed): &(Mutex<String>, Condvar)) {
 #[test]
 fn a_suspended_command_keeps_its_lock_and_continues() {
     let mut shell = Shell::start();
-    shell.enter("hasp run --ttl 1s k -- bash -c 'echo asks; read word; echo got-$word; read word; echo then-$word'");
+    let script = "echo asks; read word; echo got-$word; read word; echo then-$word";
+    shell.enter(&format!("hasp run --ttl 5s --grace 500ms k -- bash -c '{script}'"));
     shell.await_text("asks");
     shell.enter("one");
     shell.await_text("got-one");
     shell.press(CTRL_Z);
     shell.await_text("Stopped");
     // Longer than the ttl.
-    shell.enter("sleep 2; hasp run --no-wait k -- echo wrong; echo code-$?");
+    shell.enter("sleep 5.5; hasp run --no-wait k -- echo wrong; echo code-$?");
     assert!(!shell.await_text("code-75").contains("wrong"));
     shell.enter("fg");
     shell.enter("two");
@@ -154,7 +155,8 @@ fn ctrl_c_ends_the_command_and_the_script_around_it() {
     assert!(!shell.await_text("code-130").contains("script-goes-on"));
 
     // While it waits for the lock.
-    shell.enter("hasp run k -- sleep 1000 & sleep 0.5; bash -c 'hasp run k -- echo wrong; echo script-goes-on'");
+    shell.enter("hasp run k -- sleep 1000 & until hasp status --exit-code k; do sleep 0.1; done");
+    shell.enter("bash -c 'hasp run k -- echo wrong; echo script-goes-on'");
     shell.await_text("waiting for");
     shell.press(CTRL_C);
     shell.enter("echo code-$?");

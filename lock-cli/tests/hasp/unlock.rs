@@ -1,6 +1,7 @@
 //! `hasp unlock`, with real processes and a real Redis.
 
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use crate::program::terminal::Terminal;
 use crate::program::{Outcome, Running, hasp, run, status};
@@ -9,7 +10,7 @@ use lock_testkit::RedisServer;
 #[test]
 fn a_script_needs_force_and_yes() {
     let server = RedisServer::start().unwrap();
-    let (holder, _input) = Running::hold(&server.url(), "k --ttl 2s");
+    let (holder, _input) = Running::hold(&server.url(), "k --ttl 9s");
     for (options, message) in [
         ("", "the holder may still work"),
         ("--yes", "the holder may still work"),
@@ -24,7 +25,8 @@ fn a_script_needs_force_and_yes() {
     assert_eq!(unlocked.code, 0);
     let message = format!("`k` is free; hasp hold (pid {}", holder.pid());
     assert!(unlocked.messages.contains(&message), "{}", unlocked.messages);
-    assert!(unlocked.messages.contains("may work on until its next renewal, for at most 1s"), "{}", unlocked.messages);
+    let most = unlocked.duration_after("may work on until its next renewal, for at most ");
+    assert!(!most.is_zero() && most <= Duration::from_secs(9), "{most:?}");
     assert_eq!(holder.end().code, 76);
 
     let again = run(&server.url(), "unlock k --force --yes");

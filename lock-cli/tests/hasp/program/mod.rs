@@ -6,6 +6,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use lock_testkit::support::block_until;
 use nix::sys::signal::{Signal, kill};
@@ -20,6 +21,14 @@ pub(crate) struct Outcome {
     pub(crate) code: i32,
     pub(crate) output: String,
     pub(crate) messages: String,
+}
+
+impl Outcome {
+    /// The duration that follows `text` in the messages.
+    pub(crate) fn duration_after(&self, text: &str) -> Duration {
+        let (_, rest) = self.messages.split_once(text).expect(&self.messages);
+        humantime::parse_duration(rest.split([';', '\n']).next().unwrap()).expect(&self.messages)
+    }
 }
 
 /// A program that gets every signal. The tests may run in the background or under `nohup`, where some are ignored, and

@@ -1,0 +1,15 @@
+//! Servers for the tests.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use lock_testkit::ZooKeeperEnsemble;
+
+/// One ZooKeeper for all tests that do not stop it, because its start is expensive. Each test needs its own keys or
+/// prefix. The server ends with this process.
+pub(crate) static ZOOKEEPER: LazyLock<ZooKeeperEnsemble> = LazyLock::new(start_zookeeper);
+
+/// Its sessions allow a lease of 9 s, which survives a stall of the machine.
+pub(crate) fn start_zookeeper() -> ZooKeeperEnsemble {
+    ZooKeeperEnsemble::builder(1).tick(Duration::from_millis(900)).start().unwrap()
+}
