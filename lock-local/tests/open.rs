@@ -46,7 +46,7 @@ async fn an_invalid_option_is_refused_by_its_name() {
 #[tokio::test]
 async fn clients_with_different_prefixes_share_no_locks() {
     let temporary = tempfile::tempdir().unwrap();
-    let open = async |prefix| Local::open_with(temporary.path(), Options::new().with_prefix(prefix)).await.unwrap();
+    let open = async |prefix| Local::open_with(temporary.path(), with_long_limit().with_prefix(prefix)).await.unwrap();
     let (short, long) = (open("a").await, open("a/").await);
     for (client, key) in [(&short, "/b"), (&long, "b"), (&short, "b")] {
         acquire(client, &fixed_claim(key, TEST_LIMIT)).await;
@@ -62,7 +62,7 @@ fn a_request_that_cannot_run_fails_at_its_limit_and_may_still_land() {
     runtime.block_on(async {
         let options = Options::new().with_request_limit(Duration::from_millis(20));
         let impatient = Local::open_with(temporary.path(), options).await.unwrap();
-        let local = Local::open(temporary.path()).await.unwrap();
+        let local = Local::open_with(temporary.path(), with_long_limit()).await.unwrap();
         let (finish, busy) = mpsc::channel::<()>();
         tokio::task::spawn_blocking(move || busy.recv());
 
@@ -75,4 +75,8 @@ fn a_request_that_cannot_run_fails_at_its_limit_and_may_still_land() {
         assert_eq!(local.abandon(&claim).await.unwrap(), Undone::MayStillLand);
         assert!(!local.inspect(&claim.key).await.unwrap().held);
     });
+}
+
+fn with_long_limit() -> Options {
+    Options::new().with_request_limit(TEST_LIMIT)
 }

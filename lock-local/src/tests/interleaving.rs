@@ -5,6 +5,8 @@ use std::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 
+use lock_testkit::tier;
+
 use self::Act::*;
 use super::*;
 
@@ -168,8 +170,13 @@ fn play_all(meanwhile: &[Option<[Act; 2]>]) -> usize {
 
 #[test]
 fn a_request_that_is_stopped_before_any_step_harms_no_lease_and_no_token() {
-    let pairs: Vec<_> = MEANWHILE.into_iter().flat_map(|first| MEANWHILE.map(|second| Some([first, second]))).collect();
-    assert!(play_all(&pairs) > 10_000);
+    let pairs = MEANWHILE.into_iter().flat_map(|first| MEANWHILE.map(|second| [first, second]));
+    // The quick tier has each act after the end of the lease and before a rival, and the ways for A to stay or return.
+    let is_quick = |pair: &[Act; 2]| {
+        matches!(pair, [LeaseEnds, _] | [_, Other] | [Extend, LeaseEnds] | [Free | Force | CleanUp, Acquire])
+    };
+    let pairs: Vec<_> = pairs.filter(|pair| tier::is_full() || is_quick(pair)).map(Some).collect();
+    assert!(play_all(&pairs) > 150 * pairs.len());
 }
 
 #[test]

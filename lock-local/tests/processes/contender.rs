@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use lock_core::ErrorKind;
 use lock_core::backend::{Backend, Renew};
-use lock_local::{Local, Options};
-use lock_testkit::support::{TEST_LIMIT, fixed_claim};
+use lock_testkit::support::fixed_claim;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
@@ -69,8 +68,7 @@ impl Contender {
 /// The program of the process. It ends with the thread of the test, even if it is stopped then.
 pub(crate) async fn contend(folder: &Path) {
     set_pdeathsig(Signal::SIGKILL).expect("Linux has this call");
-    let options = Options::new().with_request_limit(TEST_LIMIT);
-    let local = Local::open_with(folder, options).await.expect("the folder can keep locks");
+    let local = crate::open(folder).await.expect("the folder can keep locks");
     let ttl = u64::try_from(TTL.as_nanos()).expect("the ttl is short");
     loop {
         let key = fastrand::u64(..KEYS);

@@ -50,9 +50,8 @@ impl History {
         self.0.range((key, 0, 0)..(key + 1, 0, 0)).next_back().is_some_and(|(_, lease)| lease.asked > time)
     }
 
-    /// Checks that each lease of a key begins after all those with smaller tokens have ended. Returns how many leases
-    /// were not released before their deadlines.
-    pub(crate) fn check(&self) -> usize {
+    /// Checks that each lease of a key begins after all those with smaller tokens have ended.
+    pub(crate) fn check(&self) {
         let leases: Vec<_> = self.0.values().collect();
         for of_key in leases.chunk_by(|one, next| one.key == next.key) {
             let (mut token, mut asked, mut ended) = (0, 0, 0);
@@ -64,7 +63,12 @@ impl History {
                 ended = ended.max(lease.deadline.min(lease.released));
             }
         }
-        leases.iter().filter(|lease| lease.released > lease.deadline).count()
+    }
+
+    /// How many leases have passed their deadlines without a release.
+    pub(crate) fn expired(&self) -> usize {
+        let now = uptime();
+        self.0.values().filter(|lease| lease.released.min(now) > lease.deadline).count()
     }
 }
 

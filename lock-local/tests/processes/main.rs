@@ -13,8 +13,9 @@ use std::{env, thread};
 use libtest_mimic::{Arguments, Trial};
 use lock_core::Locks;
 use lock_core::backend::Backend;
-use lock_local::Local;
+use lock_local::{Local, Options};
 use lock_testkit::support::{TEST_LIMIT, acquire, block_until, fixed_claim};
+use lock_testkit::tier::quick_or_full;
 use nix::sys::signal::{Signal, raise};
 
 use self::contender::{Contender, KEYS};
@@ -32,7 +33,7 @@ fn main() {
 
 fn trials() -> Vec<Trial> {
     let tests: [(&str, fn()); 3] = [
-        ("eight_processes_that_are_stopped_and_killed_exclude_each_other", stops_and_kills),
+        ("scale::eight_processes_that_are_stopped_and_killed_exclude_each_other", stops_and_kills),
         ("a_lock_that_is_released_with_a_delay_outlives_its_process", delayed_release),
         ("the_default_folder_does_not_depend_on_the_environment", default_folder),
     ];
@@ -45,16 +46,18 @@ fn trials() -> Vec<Trial> {
     tests.into_iter().map(trial).collect()
 }
 
-/// `HASP_GRANTS` sets the number of grants.
+/// `HASP_GRANTS` sets the least number of grants.
 fn stops_and_kills() {
-    let grants = env::var("HASP_GRANTS").map_or(20_000, |grants| grants.parse().expect("HASP_GRANTS is a number"));
+    let grants = quick_or_full(3_000, 20_000);
+    let grants = env::var("HASP_GRANTS").map_or(grants, |grants| grants.parse().expect("HASP_GRANTS is a number"));
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
-    let local = block_on(Local::open(folder.path())).expect("the folder can keep locks");
+    let local = block_on(open(folder.path())).expect("the folder can keep locks");
     let history = Arc::new(Mutex::new(History::default()));
     let seen = || history.lock().expect("no thread panics with the history");
     let mut contenders: Vec<_> = (0..8).map(|_| Contender::start(folder.path(), &history)).collect();
     let (mut stops, mut kills) = (0, 0);
-    while seen().grants() < grants {
+    // How many faults fit into these grants depends on the machine, so they have minimums of their own.
+    while seen().grants() < grants || stops < 20 || kills < 5 || seen().expired() == 0 {
         let victim = &mut contenders[fastrand::usize(..8)];
         thread::sleep(Duration::from_micros(fastrand::u64(..2_000)));
         if fastrand::u8(..5) == 0 {
@@ -74,16 +77,16 @@ fn stops_and_kills() {
         stops += 1;
     }
     contenders.iter_mut().for_each(Contender::kill);
-    let expired = seen().check();
+    seen().check();
+    let expired = seen().expired();
     println!("{} grants, {stops} stops, {kills} kills, {expired} leases that ended by their ttl", seen().grants());
-    assert!(stops > 0 && kills > 0 && expired > 0, "the run was too short to show anything");
 }
 
 fn delayed_release() {
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let status = this_program().arg("--release-later").arg(folder.path()).status().expect("the process starts");
     assert_eq!(status.signal(), Some(Signal::SIGKILL as i32));
-    let inspect = async { Local::open(folder.path()).await?.inspect(&"job".parse()?).await };
+    let inspect = async { open(folder.path()).await?.inspect(&"job".parse()?).await };
     let seen = block_on(inspect).expect("the lock can be inspected");
     assert!(seen.remaining > Some(TEST_LIMIT * 30), "{seen:?}");
     assert_eq!(seen.label.as_deref(), Some("the nightly job"));
@@ -92,7 +95,7 @@ fn delayed_release() {
 async fn release_later(folder: &str) {
     let hold = async {
         let options = lock_core::Options::new().with_label("the nightly job");
-        let locks = Locks::with_options(Local::open(folder).await?, options);
+        let locks = Locks::with_options(open(Path::new(folder)).await?, options);
         locks.lock("job")?.acquire().await?.release_after(TEST_LIMIT * 60).await
     };
     hold.await.expect("the lock is free");
@@ -106,6 +109,10 @@ fn default_folder() {
         let printed = output.expect("the process starts").stdout;
         assert_eq!(String::from_utf8_lossy(&printed), format!("{:?}", Local::default_folder()));
     }
+}
+
+async fn open(folder: &Path) -> lock_core::Result<Local> {
+    Local::open_with(folder, Options::new().with_request_limit(TEST_LIMIT)).await
 }
 
 fn this_program() -> Command {
