@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::Moment;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::contender::prove;
@@ -16,9 +17,9 @@ use crate::progress::Progress;
 use crate::scenario::{Expected, Outcome, Scenario};
 use crate::strategy::Strategy;
 
-/// How many scenarios run in parallel: one for each core of a small machine. With more, the contenders would be too
-/// slow for short leases.
-const WORKERS: usize = 2;
+/// How many scenarios run in parallel at most. They mostly wait, but each needs servers, and blocks a thread of the
+/// runtime while one starts. So no more run than the runtime has threads.
+const MOST_WORKERS: usize = 4;
 
 /// One scenario with one strategy.
 #[derive(Debug)]
@@ -76,7 +77,7 @@ pub(crate) async fn play(
     let todo = Arc::new(Mutex::new(todo));
     let (done, mut finished) = tokio::sync::mpsc::unbounded_channel();
     let mut workers = JoinSet::new();
-    for _ in 0..WORKERS {
+    for _ in 0..Handle::current().metrics().num_workers().clamp(2, MOST_WORKERS) {
         let (todo, done, program) = (Arc::clone(&todo), done.clone(), program.to_owned());
         let existing = existing.clone();
         workers.spawn(async move {
@@ -115,6 +116,11 @@ pub(crate) async fn play(
     }
     while let Some(worker) = workers.join_next().await {
         worker??;
+    }
+    let repeated: usize = cells[earlier..].iter().map(|cell| cell.outcome.repeated).sum();
+    if repeated > 0 {
+        progress
+            .warn(format_args!("attempts that could not be finished, showed no damage, and were repeated: {repeated}"));
     }
     Ok(())
 }

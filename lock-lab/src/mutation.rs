@@ -11,6 +11,7 @@ use crate::figure::Figure;
 use crate::matrix::{self, Cell};
 use crate::mutant::{Mutant, catalogue as mutants, hidden, swept};
 use crate::progress::Progress;
+use crate::repetition;
 use crate::scenario::{Expected, Observed, catalogue as scenarios};
 use crate::sweep::Subject;
 
@@ -112,7 +113,10 @@ pub async fn run(program: &Path, progress: &mut Progress) -> Result<Vec<MutantRu
 pub async fn sweep() -> Result<Vec<(Mutant, Option<Outcome>)>, Failure> {
     let sweeps = swept::all().map(async |(mutant, sweep)| {
         // On a busy machine, the one run that shows a flaw may take another course.
-        for _ in 0..3 {
+        for attempt in 0..3 {
+            if attempt > 0 {
+                repetition::report(format_args!("the sweep of {}", mutant.name), "it did not show the flaw");
+            }
             let report = sweep.run(Subject::of(mutant.strategy())[0].start().await?).await?;
             if let Some(failure) = report.failures.into_iter().next() {
                 return Ok((mutant, (report.runs[0] > 0).then_some(failure)));

@@ -34,6 +34,7 @@ use crate::figure::Figure;
 use crate::lab::Lab;
 use crate::recorder::Play;
 use crate::recording::Recording;
+use crate::repetition;
 use crate::strategy::Strategy;
 use crate::strategy::kind::{Group, Kind};
 use crate::transcript::Transcript;
@@ -104,7 +105,7 @@ pub enum Observed {
     Holds,
     /// The run showed another anomaly, which must not occur in this scenario.
     BreaksOtherwise,
-    /// The scenario could not be finished, for this reason. This says nothing about the lock.
+    /// The scenario could not be finished, for this reason, and showed no damage until then.
     Inconclusive(String),
     /// The scenario does not apply to the strategy.
     NotPlayed,
@@ -141,6 +142,8 @@ pub struct Outcome {
     pub figures: Vec<Figure>,
     /// What happened. None if the scenario was not played.
     pub recording: Option<Recording>,
+    /// How many inconclusive attempts came before this one.
+    pub repeated: usize,
 }
 
 /// What a broken lock can cause.
@@ -178,7 +181,7 @@ impl Outcome {
 
     pub(crate) fn not_played(expected: Expected) -> Self {
         let (seen, figures) = Default::default();
-        Self { expected, observed: Observed::NotPlayed, seen, tolerated: &[], figures, recording: None }
+        Self { expected, observed: Observed::NotPlayed, seen, tolerated: &[], figures, recording: None, repeated: 0 }
     }
 
     /// Whether the observed effect is the documented one. A scenario that was left out contradicts nothing.
@@ -207,23 +210,21 @@ impl Scenario {
     }
 
     /// Plays the scenario, and repeats it up to twice if it is inconclusive: a busy machine may be too slow for short
-    /// leases.
+    /// leases. An attempt whose history shows damage is never inconclusive.
     pub(crate) async fn run(&self, lab: &Lab, strategy: &Strategy) -> Outcome {
-        const TRIES: usize = 3;
+        const REPETITIONS: usize = 2;
 
-        let expected = self.expect(strategy.kind());
-        let mut outcome = Outcome::not_played(expected);
-        for _ in 0..TRIES {
-            outcome = self.play_once(lab, strategy).await;
-            if !matches!(outcome.observed, Observed::Inconclusive(_)) {
-                break;
-            }
+        let mut outcome = self.play_once(lab, strategy).await;
+        for repeated in 1..=REPETITIONS {
+            let Observed::Inconclusive(why) = &outcome.observed else { break };
+            repetition::report(format_args!("{} with {}", self.id, strategy.name()), why);
+            outcome = Outcome { repeated, ..self.play_once(lab, strategy).await };
         }
         outcome
     }
 
     /// Plays the scenario once, and records it.
-    pub(crate) async fn play_once(&self, lab: &Lab, strategy: &Strategy) -> Outcome {
+    async fn play_once(&self, lab: &Lab, strategy: &Strategy) -> Outcome {
         /// Far more than a scenario takes.
         const LIMIT: Duration = Duration::from_secs(60);
 
@@ -234,19 +235,20 @@ impl Scenario {
         let case = Case::new(lab, *strategy, key, History::with_clock(lab.now()), Some(transcript.clone()));
         let playing = transcript.with_actions((self.play)(&case));
         let (observed, seen) = match tokio::time::timeout(LIMIT, playing).await {
-            Ok(Ok(())) => self.judge(&case.history, &case.figures()),
+            Ok(Ok(())) => self.judge(violations(&case.history), &case.figures()),
             Ok(Err(error)) => match error.downcast_ref() {
                 Some(NotPlayable(reason)) => (Observed::LeftOut(reason), Vec::new()),
                 // Whoever has own servers need not have their program, with which the scenario would start others.
                 None if lab.existing().contains(case.store()) && is_missing_program(&error) => {
                     (Observed::LeftOut(NotPlayable::NO_CONTROL.0), Vec::new())
                 }
-                None => (Observed::Inconclusive(error.to_string()), Vec::new()),
+                None => self.judge_unfinished(&case.history, &case.figures(), error.to_string()),
             },
-            Err(_) => (Observed::Inconclusive(format!("not finished within {LIMIT:?}")), Vec::new()),
+            Err(_) => self.judge_unfinished(&case.history, &case.figures(), format!("not finished within {LIMIT:?}")),
         };
         let (expected, figures) = (self.expect(strategy.kind()), case.figures());
-        let outcome = Outcome { expected, observed, seen, tolerated: self.tolerated, figures, recording: None };
+        let outcome =
+            Outcome { expected, observed, seen, tolerated: self.tolerated, figures, recording: None, repeated: 0 };
         let (events, log) = (case.history.events(), transcript.finish().await);
         let (store, harm, figures) = (case.store(), outcome.harm(), &outcome.figures[..]);
         let play = Play { store, key: &case.key, events: &events, harm, figures, log: &log };
@@ -255,9 +257,24 @@ impl Scenario {
         Outcome { recording, ..outcome }
     }
 
-    fn judge(&self, history: &History, figures: &[Figure]) -> (Observed, Vec<Violation>) {
-        let events = history.events();
-        let seen: Vec<_> = Anomaly::ALL.into_iter().flat_map(|anomaly| anomaly.find(&events)).collect();
+    /// Judges an attempt that ended early. Two things do not count there: a wait, which may only have been cut short, and
+    /// what a slow holder causes with every lock, unless the scenario is about just that.
+    fn judge_unfinished(&self, history: &History, figures: &[Figure], why: String) -> (Observed, Vec<Violation>) {
+        use Anomaly::{LostUpdate, LostWakeup, RawOverlap, StaleWriteAccepted, Stuck};
+
+        let mut seen = violations(history);
+        seen.retain(|seen| match seen.anomaly {
+            Stuck | LostWakeup => false,
+            RawOverlap | LostUpdate | StaleWriteAccepted => self.breaks_by.contains(&seen.anomaly),
+            _ => true,
+        });
+        match self.judge(seen, figures) {
+            (Observed::Holds, seen) => (Observed::Inconclusive(why), seen),
+            damage => damage,
+        }
+    }
+
+    fn judge(&self, seen: Vec<Violation>, figures: &[Figure]) -> (Observed, Vec<Violation>) {
         let is_seen = |anomalies: &[Anomaly]| seen.iter().any(|seen| anomalies.contains(&seen.anomaly));
         let others: Vec<_> = Anomaly::ALL
             .into_iter()
@@ -272,6 +289,11 @@ impl Scenario {
         };
         (observed, seen)
     }
+}
+
+fn violations(history: &History) -> Vec<Violation> {
+    let events = history.events();
+    Anomaly::ALL.into_iter().flat_map(|anomaly| anomaly.find(&events)).collect()
 }
 
 #[cfg(test)]
@@ -321,10 +343,22 @@ mod tests {
     }
 
     #[test]
+    fn an_unfinished_attempt_is_inconclusive_only_without_damage() {
+        let (scenario, history) = (catalogue::find("S53").unwrap(), History::new());
+        let judge = || scenario.judge_unfinished(&history, &[], "too slow".to_owned()).0;
+        let now = lock_core::Moment::now();
+        let hold = |actor: &str, ttl| history.actor(actor).acquiring("k").granted(None, now.saturating_add(ttl));
+        let _expired = hold("slow", Duration::ZERO);
+        let _first = hold("a", Duration::from_secs(3_600));
+        assert_eq!(judge(), Observed::Inconclusive("too slow".to_owned()));
+        let _second = hold("b", Duration::from_secs(3_600));
+        assert_eq!(judge(), Observed::BreaksOtherwise);
+    }
+
+    #[test]
     fn a_figure_above_its_limit_means_that_the_lock_broke() {
-        let judge = |value, at_most| {
-            catalogue::find("S53").unwrap().judge(&History::new(), &[Figure { of: "", value, at_most }]).0
-        };
+        let judge =
+            |value, at_most| catalogue::find("S53").unwrap().judge(Vec::new(), &[Figure { of: "", value, at_most }]).0;
         assert_eq!(judge(10.0, Some(10.0)), Observed::Holds);
         assert_eq!(judge(11.0, Some(10.0)), Observed::Breaks);
         assert_eq!(judge(11.0, None), Observed::Holds);

@@ -30,6 +30,7 @@ use self::schedule::{PlannedFault, Schedule};
 use self::shrink::{Trial, shrink};
 use crate::contender::prove;
 use crate::failure::Failure;
+use crate::repetition;
 use crate::strategy::Strategy;
 
 /// The options of a soak.
@@ -97,6 +98,7 @@ pub async fn soak(program: &Path, options: &SoakOptions, out: &mut (dyn Write + 
                 if failed_rounds == MAX_FAILED_ROUNDS {
                     return Err(format!("{MAX_FAILED_ROUNDS} rounds in succession could not be played: {error}").into());
                 }
+                repetition::report(format_args!("a round of the soak of {}", strategy.name()), error);
             }
         }
         out.flush()?;

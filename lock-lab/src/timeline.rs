@@ -66,7 +66,7 @@ pub async fn timeline(
     }
     text.push('\n');
     let lab = prove::start_lab(program).await?;
-    let outcome = scenario.play_once(&lab, strategy).await;
+    let outcome = scenario.run(&lab, strategy).await;
     let anomalies = outcome.anomalies();
     let mut lines = outcome.recording.iter().flat_map(|recording| lines(recording, style.colours)).collect();
     if style.fits_screen {

@@ -13,7 +13,7 @@ use lock_lab::recording::EventKind;
 use lock_lab::scenario::catalogue;
 use lock_lab::strategy::ours;
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 6)]
 async fn every_scenario_has_the_documented_effect_on_every_strategy() {
     let (program, scenarios) = (Path::new(env!("CARGO_BIN_EXE_lock-lab")), catalogue::all().collect::<Vec<_>>());
     let mut cells = Vec::new();

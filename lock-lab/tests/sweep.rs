@@ -1,4 +1,4 @@
-//! A fixed part of the sweep finds nothing in the sound strategies, and the sweep finds the flaws of others.
+//! The aimed sweep finds nothing in the sound strategies, and the sweep finds the flaws of others.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use lock_core::backend::{Claim, Grant, async_trait};
 use lock_core::{Mode, Release, Result};
 use lock_lab::mutation;
 use lock_lab::named;
+use lock_lab::repetition;
 use lock_lab::sweep::{self, Subject};
 use lock_naive::{BlindDelete, NaiveOptions};
 use lock_stores::endpoint::Endpoint;
@@ -29,7 +30,10 @@ async fn no_sound_strategy_has_a_violation() {
         if let Some(failure) = report.failures.first() {
             panic!("{failure}To repeat it: {}", subject.command(&failure.case));
         }
-        assert!(report.runs[0] > 0, "{subject}: {report:?}");
+        assert!(report.runs[0] > report.unreached, "{subject}: {report:?}");
+        for _ in 0..report.repeated {
+            repetition::report(format_args!("an undisturbed plot of {subject}"), "a call failed");
+        }
     }
 }
 
@@ -206,6 +210,7 @@ async fn detects(flaw: GroupFlaw, case: &str, text: &str) {
             return;
         }
         assert!(tries > 0, "{flaw:?} goes undetected: {outcome}");
+        repetition::report(format_args!("{case} with {flaw:?}"), "it did not show the flaw");
     }
 }
 
@@ -216,18 +221,19 @@ async fn start(strategy: &str, way: &str) -> (Subject, Arc<dyn Target>) {
     (subject, target)
 }
 
-/// Plays cases that the fixed part need not select.
+/// Plays cases that the aimed sweep lacks.
 async fn passes(strategy: &str, way: &str, cases: &[&str]) {
     let (subject, target) = start(strategy, way).await;
     join_all(cases.iter().map(async |case| {
         // On a busy machine, a run may take a course that lacks the message.
         for _ in 0..5 {
-            let case = case.parse().expect("the case is valid");
-            let outcome = Sweep::repeat(Arc::clone(&target), case).await.expect("the clients connect");
+            let parsed = case.parse().expect("the case is valid");
+            let outcome = Sweep::repeat(Arc::clone(&target), parsed).await.expect("the clients connect");
             assert!(outcome.violations.is_empty(), "{subject}: {outcome}");
             if outcome.is_reached {
                 return;
             }
+            repetition::report(format_args!("{case} with {subject}"), "its message was not sent");
         }
         panic!("{subject} does not reach {case}");
     }))

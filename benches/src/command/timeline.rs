@@ -64,22 +64,12 @@ impl Timeline {
 
 /// Draws every time line that the pages in the folder show.
 async fn draw_all(folder: &Path) -> Result<u8, Failure> {
-    /// A busy machine may be too slow for a play.
-    const TRIES: usize = 3;
-
     let (program, images) = (std::env::current_exe()?, folder.join("images"));
     fs::create_dir_all(&images).map_err(|error| format!("cannot create {}: {error}", images.display()))?;
     for image in pages::images(folder)? {
         let Some((scenario, strategy)) = pages::play(&image) else { continue };
         let strategy = named::one(strategy)?;
-        let mut tries = 0;
-        let played = loop {
-            let played = timeline(&program, scenario, &strategy, Style { colours: false, fits_screen: false }).await?;
-            tries += 1;
-            if played.as_documented || tries == TRIES {
-                break played;
-            }
-        };
+        let played = timeline(&program, scenario, &strategy, Style { colours: false, fits_screen: false }).await?;
         if !played.as_documented {
             print!("{}", played.text);
             return Ok(1);

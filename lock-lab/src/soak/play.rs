@@ -43,6 +43,31 @@ pub(super) struct RoundResult {
 }
 
 impl RoundResult {
+    /// Checks the history of a round. If the round ended early, its error is returned unless the history shows damage.
+    fn judge(events: Vec<Event>, played: Result<Vec<LogEntry>, Failure>) -> Result<Self, Failure> {
+        let (mut found, mut not_judged) = (Vec::new(), Vec::new());
+        for anomaly in Anomaly::ALL {
+            // With every lock, a late write to the resource that checks no tokens is possible.
+            let (judged, others): (Vec<_>, Vec<_>) = anomaly.find(&events).into_iter().partition(|violation| {
+                JUDGED.contains(&anomaly)
+                    && (played.is_ok() || anomaly.is_unsafe())
+                    && (anomaly != Anomaly::StaleWriteAccepted || violation.events[0].key.ends_with("+f"))
+            });
+            found.extend(judged);
+            if !others.is_empty() {
+                not_judged.push((anomaly, others.len()));
+            }
+        }
+        let log = match played {
+            Ok(log) => log,
+            Err(error) if found.is_empty() => return Err(error),
+            Err(error) => {
+                vec![LogEntry { t_ns: events[0].t_ns, text: format!("this round ends early: {error}"), fault: None }]
+            }
+        };
+        Ok(Self { found, not_judged, log, events })
+    }
+
     /// The anomalies that count for the verdict, each once.
     pub(super) fn anomalies(&self) -> Vec<Anomaly> {
         JUDGED.into_iter().filter(|judged| self.found.iter().any(|found| found.anomaly == *judged)).collect()
@@ -85,27 +110,13 @@ impl Runner {
     ///
     /// # Errors
     ///
-    /// If the schedule could not be played. That says nothing about the lock.
+    /// If the schedule could not be played to its end, and showed no damage until then.
     pub(super) async fn play(&self, schedule: &Schedule) -> Result<RoundResult, Failure> {
         let key = format!("soak-{:x}", fastrand::u64(..));
         let case = Case::new(&self.lab, self.strategy, key, History::with_clock(self.lab.now()), None);
-        let log = tokio::time::timeout(LIMIT, self.play_case(&case, schedule))
-            .await
-            .map_err(|_elapsed| format!("a schedule was not over within {LIMIT:?}"))??;
-        let events = case.history.events();
-        let (mut found, mut not_judged) = (Vec::new(), Vec::new());
-        for anomaly in Anomaly::ALL {
-            // With every lock, a late write to the resource that checks no tokens is possible.
-            let (judged, others): (Vec<_>, Vec<_>) = anomaly.find(&events).into_iter().partition(|violation| {
-                JUDGED.contains(&anomaly)
-                    && (anomaly != Anomaly::StaleWriteAccepted || violation.events[0].key.ends_with("+f"))
-            });
-            found.extend(judged);
-            if !others.is_empty() {
-                not_judged.push((anomaly, others.len()));
-            }
-        }
-        Ok(RoundResult { found, not_judged, log, events })
+        let played = tokio::time::timeout(LIMIT, self.play_case(&case, schedule)).await;
+        let played = played.unwrap_or_else(|_elapsed| Err(format!("a schedule was not over within {LIMIT:?}").into()));
+        RoundResult::judge(case.history.events(), played)
     }
 
     async fn play_case(&self, case: &Case<'_>, schedule: &Schedule) -> Result<Vec<LogEntry>, Failure> {
@@ -210,4 +221,19 @@ async fn write(hold: &RemoteHold, resources: &Resources) -> Result<(), Failure> 
         hold.write(fenced).await?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_counts_in_a_round_that_ends_early() {
+        let (history, deadline) = (History::new(), lock_core::Moment::now().saturating_add(LIMIT * 100));
+        let judge = || RoundResult::judge(history.events(), Err("too slow".into()));
+        let _first = history.actor("a").acquiring("k").granted(None, deadline);
+        assert!(judge().is_err());
+        let _second = history.actor("b").acquiring("k").granted(None, deadline);
+        assert_eq!(judge().unwrap().anomalies(), [Anomaly::InLeaseOverlap]);
+    }
 }

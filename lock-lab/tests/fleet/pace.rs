@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_lab::repetition;
 use lock_stores::Failure;
 
 use crate::block_on;
@@ -31,7 +32,8 @@ pub(crate) fn judged<T>(
         });
         match (result, slowest?) {
             (Err(error), slowest) if slowest > too_slow => {
-                println!("played again, because a probe took {slowest:.1?}: {error}");
+                let what = format!("a play with {}", servers.client().strategy);
+                repetition::report(what, format_args!("a probe took {slowest:.1?}, and {error}"));
                 excused.push(format!("{error} (a probe took {slowest:.1?})"));
             }
             (result, _) => return result,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use lock_core::Lease;
+use lock_core::{Lease, Moment};
 use lock_testkit::fault::Request;
 use lock_testkit::history::Anomaly;
 use lock_testkit::{EtcdCluster, EtcdMember};
@@ -155,7 +155,10 @@ async fn revokes(case: &Case<'_>) -> Result<(), Failure> {
         held.extend(TTL).await?;
         case.pass(TTL * 11 / 20).await?;
     }
-    held.extend(TTL).await?;
+    let deadline = Moment::now().saturating_add(TTL - TTL / 50);
+    if !matches!(held.extend(TTL).await?, Answer::Renewed { .. }) {
+        return Err("this machine is too slow: the lease ended before A could extend it".into());
+    }
     old.cont()?;
     let next = match b.acquiring(case.long(), REVOKED)?.outcome().await? {
         Ok(next) => next,
@@ -173,6 +176,9 @@ async fn revokes(case: &Case<'_>) -> Result<(), Failure> {
     // A client that does not notice the loss continues and writes.
     drop(timeout(NOTICED, held.lost()).await);
     held.write(&counter).await?;
+    if Moment::now() >= deadline {
+        return Err("this machine is too slow: A's deadline passed before it could write".into());
+    }
     Ok(())
 }
 
