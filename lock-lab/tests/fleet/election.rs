@@ -8,6 +8,7 @@ use lock_core::{Lazy, Lease, Locks, Options};
 use lock_stores::Failure;
 use lock_testkit::fault::Proxy;
 use lock_testkit::history::{Anomaly, Event, History, Hold, Op, Phase};
+use lock_testkit::tier::quick_or_full;
 use lock_testkit::{Process, TempFolder};
 use nix::time::ClockId;
 use serde::{Deserialize, Serialize};
@@ -59,7 +60,7 @@ struct Election {
 
 /// `HASP_ROUNDS` sets how often each fault is played.
 pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
-    let rounds = env::var("HASP_ROUNDS").map_or(Ok(2), |rounds| rounds.parse())?;
+    let rounds = env::var("HASP_ROUNDS").map_or(Ok(quick_or_full(1, 2)), |rounds| rounds.parse())?;
     let folder = TempFolder::new("hasp-fleet-")?;
     let resign = folder.path().join("resign");
     let mut election = Election { fleet: Fleet::new(ROLE)?, setups: vec![], processes: vec![], proxies: vec![] };

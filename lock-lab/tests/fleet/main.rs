@@ -54,7 +54,7 @@ fn trials() -> Vec<Trial> {
         ("at_least_once_misses_no_run_although_workers_die", THREE, |at| cron::test(at, Method::AtLeastOnce)),
         ("transfers_with_keys_in_any_order_lose_nothing_and_never_stall", THREE, transfers::test),
         ("at_most_once_repeats_no_run_although_workers_die", THREE, |at| cron::test(at, Method::AtMostOnce)),
-        ("the_largest_set_is_acquired_and_released", all, sets::largest),
+        ("a_large_set_is_acquired_and_released", all, sets::large),
         ("a_set_beyond_the_connections_fails_and_holds_nothing", &[Kind::PostgresAdvisory], sets::too_large),
         ("a_free_set_costs_one_request_for_each_key", &[Kind::Token, Kind::Reentrant, Kind::Fair], sets::requests),
         ("one_of_five_simultaneous_clients_runs_and_its_record_outlives_it", WITH_RECORDS, records::race),

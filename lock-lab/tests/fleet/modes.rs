@@ -61,7 +61,7 @@ pub(crate) fn trials() -> Vec<Trial> {
         ("four_writers_in_a_loop_do_not_starve_a_reader", WITH_READERS, Beside(crowds::busy_writers)),
         ("readers_of_one_process_precede_a_later_writer", WITH_READERS, Beside(crowds::readers_of_one_process)),
         ("each_permit_applies_its_own_size", ALL, Beside(crowds::sizes)),
-        ("a_writer_follows_a_thousand_readers", ALL, Beside(crowds::thousand)),
+        ("a_writer_follows_a_crowd_of_readers", ALL, Beside(crowds::many_readers)),
     ];
     let mut trials = Vec::new();
     let common: Vec<_> = ALL.iter().map(|stage| (stage, Arc::new(OnceLock::new()))).collect();

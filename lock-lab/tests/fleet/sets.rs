@@ -6,12 +6,17 @@ use lock_core::{ErrorKind, Lease, LockKey, LockSet, Locks, Options, Release, Res
 use lock_stores::Failure;
 use lock_stores::kind::Kind;
 use lock_testkit::support::{TEST_LIMIT, eventually, soon};
+use lock_testkit::tier::quick_or_full;
 
 use crate::block_on;
 use crate::store::{CONNECTIONS, Client, Servers, patient};
 
-pub(crate) fn largest(servers: &Servers) -> Result<(), Failure> {
-    let size = if servers.kind == Kind::PostgresAdvisory { CONNECTIONS - 10 } else { LockSet::MAX_KEYS };
+pub(crate) fn large(servers: &Servers) -> Result<(), Failure> {
+    let size = match servers.kind {
+        Kind::PostgresAdvisory => CONNECTIONS - 10,
+        Kind::Token => LockSet::MAX_KEYS,
+        _ => quick_or_full(150, LockSet::MAX_KEYS),
+    };
     let client = servers.client();
     block_on(async {
         let (locks, observer) = (client.connect(patient()).await?, client.connect(patient()).await?);

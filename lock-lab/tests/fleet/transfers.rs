@@ -9,6 +9,7 @@ use futures_util::future::try_join_all;
 use lock_core::{Locks, Moment};
 use lock_stores::Failure;
 use lock_testkit::TempFolder;
+use lock_testkit::tier::quick_or_full;
 use serde::{Deserialize, Serialize};
 
 use crate::store::{Client, Servers, patient};
@@ -34,7 +35,7 @@ pub(crate) struct Setup {
 
 /// `HASP_TRANSFERS` sets the number of transfers.
 pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
-    let wanted: usize = env::var("HASP_TRANSFERS").map_or(Ok(400), |count| count.parse())?;
+    let wanted: usize = env::var("HASP_TRANSFERS").map_or(Ok(quick_or_full(200, 2_000)), |count| count.parse())?;
     let (folder, transfers) = (TempFolder::new("hasp-fleet-")?, wanted.div_ceil(PROCESSES * TASKS));
     let setup = Setup { client: servers.client(), balances: folder.path().join("balances"), transfers };
     fs::write(&setup.balances, [0; ACCOUNTS * size_of::<i64>()])?;

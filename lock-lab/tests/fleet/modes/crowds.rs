@@ -10,6 +10,7 @@ use lock_core::{LockGuard, LockKey, Locks, Mode, Moment, Release, Result};
 use lock_stores::Failure;
 use lock_testkit::history::{Attempt, History, Hold};
 use lock_testkit::support::{TEST_LIMIT, eventually};
+use lock_testkit::tier::quick_or_full;
 use tokio::time::{sleep, timeout};
 
 use super::{POSTGRES, Stage, assert_safe, permit};
@@ -97,15 +98,16 @@ pub(super) fn sizes(_: Stage, servers: &Servers) -> Result<(), Failure> {
     })
 }
 
-pub(super) fn thousand(stage: Stage, servers: &Servers) -> Result<(), Failure> {
+pub(super) fn many_readers(stage: Stage, servers: &Servers) -> Result<(), Failure> {
     const CLIENTS: usize = 4;
 
+    let count = quick_or_full(150, 1_000);
     Crowd::play(servers, CLIENTS + 1, async |crowd| {
         let started = Moment::now();
-        let mut all = try_join_all((0..1_000).map(|number| crowd.acquire(number % CLIENTS, stage.reader()))).await?;
+        let mut all = try_join_all((0..count).map(|number| crowd.acquire(number % CLIENTS, stage.reader()))).await?;
         let entered = Moment::now().saturating_duration_since(started);
-        assert_eq!(crowd.inspect().await?.holders, Some(1_000));
-        assert!(crowd.try_acquire(CLIENTS, permit(1_000)).await?.is_none(), "a permit too many");
+        assert_eq!(crowd.inspect().await?.holders, Some(count as u64));
+        assert!(crowd.try_acquire(CLIENTS, permit(count)).await?.is_none(), "a permit too many");
 
         let readers = async {
             crowd.until_waiters(u64::from(stage.has_queue())).await;
@@ -116,7 +118,7 @@ pub(super) fn thousand(stage: Stage, servers: &Servers) -> Result<(), Failure> {
         };
         try_join(crowd.acquire(CLIENTS, Mode::Exclusive), readers).await?.0.release().await?;
         let ended = Moment::now().saturating_duration_since(started);
-        println!("{}: 1,000 readers hold after {entered:.2?}, and the writer after {ended:.2?}", stage.name());
+        println!("{}: {count} readers hold after {entered:.2?}, and the writer after {ended:.2?}", stage.name());
         Ok(())
     })
 }
