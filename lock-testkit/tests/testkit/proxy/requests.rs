@@ -6,7 +6,7 @@ use std::thread;
 use lock_testkit::fault::Request;
 use lock_testkit::support::block_until;
 
-use crate::fixture::{A_WHILE, Client, pair, stored, until_seen};
+use super::fixture::{A_WHILE, Client, pair, stored, until_seen};
 
 #[test]
 fn a_held_request_reaches_the_server_only_when_released() {

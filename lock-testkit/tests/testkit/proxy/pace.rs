@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use lock_core::Moment;
 use lock_testkit::fault::{Direction, Segments};
+use lock_testkit::support::{TEST_LIMIT, block_until};
 
-use crate::fixture::{Client, pair};
+use super::fixture::{Client, pair};
 
 #[test]
 fn segments_are_small_and_lose_nothing() {
@@ -16,19 +17,19 @@ fn segments_are_small_and_lose_nothing() {
     proxy.set_segments(Direction::ToClient, Some(Segments::of(7).with_pause(Duration::from_millis(1))));
     let text = "abcdefghijklmnopqrstuvwxyz".repeat(20);
     client.send(&format!("ECHO {text}"));
-    let (mut received, mut reads) = (Vec::new(), 0);
-    while received.len() < text.len() + "$520\r\n\r\n".len() {
-        let mut chunk = [0; 4_096];
-        let length = client.0.read(&mut chunk).unwrap();
-        received.extend_from_slice(&chunk[..length]);
-        reads += 1;
-    }
+    let mut received = vec![0; text.len() + "$520\r\n\r\n".len()];
+    client.0.read_exact(&mut received).unwrap();
     assert_eq!(received, format!("$520\r\n{text}\r\n").as_bytes());
-    assert!(reads > 10, "528 bytes came in {reads} reads");
 
     proxy.set_segments(Direction::ToServer, Some(Segments::of(1)));
     proxy.set_segments(Direction::ToClient, None);
     assert_eq!(client.ask("SET a 1").unwrap(), "+OK");
+
+    // With such a pause, only the first segment arrives.
+    proxy.set_segments(Direction::ToClient, Some(Segments::of(7).with_pause(Duration::from_secs(3_600))));
+    client.send(&format!("ECHO {text}"));
+    assert!((1..=7).contains(&client.0.read(&mut received).unwrap()));
+    client.assert_silent();
 }
 
 #[test]
@@ -47,24 +48,20 @@ fn a_delay_adds_latency_and_keeps_the_throughput() {
         client.ask("INCR a").unwrap();
         assert!(Moment::now().saturating_duration_since(sent) >= least);
     }
-    // If the delays added up, fifty delayed requests would take 15 s.
-    let sent = Moment::now();
-    for _ in 0..50 {
-        client.send("INCR a");
+    // If the delays added up, these requests would take twice as long as the test may.
+    for direction in [Direction::ToServer, Direction::ToClient] {
+        proxy.set_delay(direction, TEST_LIMIT / 50);
+    }
+    for _ in 0..100 {
+        client.send("INCR b");
         thread::sleep(Duration::from_millis(1));
     }
-    for _ in 0..50 {
-        client.line().unwrap();
-    }
-    assert!(Moment::now().saturating_duration_since(sent) < Duration::from_secs(5));
+    block_until("the last reply arrives", || client.line().unwrap() == ":100");
+    // The same if a delay stayed.
     for direction in [Direction::ToServer, Direction::ToClient] {
         proxy.set_delay(direction, Duration::ZERO);
     }
-    let sent = Moment::now();
-    for _ in 0..10 {
-        client.ask("INCR a").unwrap();
-    }
-    assert!(Moment::now().saturating_duration_since(sent) < 10 * DELAY);
+    block_until("the last reply arrives", || client.ask("INCR c").unwrap() == ":100");
 }
 
 #[test]

@@ -6,13 +6,10 @@ use std::time::Duration;
 
 use lock_testkit::RedisServer;
 use lock_testkit::fault::{Armed, Proxy};
-use lock_testkit::support::block_until;
+use lock_testkit::support::{TEST_LIMIT, block_until};
 
 /// Longer than a message needs to arrive if it is not held.
 pub(crate) const A_WHILE: Duration = Duration::from_millis(100);
-
-/// How long any step may take.
-pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
 /// A client that reads byte by byte.
 pub(crate) struct Client(pub(crate) TcpStream);
@@ -20,7 +17,7 @@ pub(crate) struct Client(pub(crate) TcpStream);
 impl Client {
     pub(crate) fn connect(addr: SocketAddr) -> Self {
         let stream = TcpStream::connect(addr).unwrap();
-        stream.set_read_timeout(Some(LIMIT)).unwrap();
+        stream.set_read_timeout(Some(TEST_LIMIT)).unwrap();
         stream.set_nodelay(true).unwrap();
         Self(stream)
     }
@@ -52,7 +49,7 @@ impl Client {
         self.0.set_read_timeout(Some(A_WHILE)).unwrap();
         let read = self.0.read(&mut [0]);
         assert!(read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock), "{read:?}");
-        self.0.set_read_timeout(Some(LIMIT)).unwrap();
+        self.0.set_read_timeout(Some(TEST_LIMIT)).unwrap();
     }
 
     #[track_caller]

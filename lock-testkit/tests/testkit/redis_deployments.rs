@@ -1,7 +1,5 @@
 //! Tests of the private Redis deployments with several servers, with the real programs.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 use lock_testkit::support::block_until;
 use lock_testkit::{RedisCluster, RedisSentinel};
 

@@ -1,15 +1,12 @@
 //! Faults of the proxy in front of a real etcd. A fault affects one of many calls on a connection.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 use std::time::Duration;
 
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn, TxnOp, WatchStream};
 use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Armed, Direction, Proxy, Request, Segments};
-
-/// How long any step may take.
-const LIMIT: Duration = Duration::from_secs(30);
+use lock_testkit::support::soon;
+use lock_testkit::tier::quick_or_full;
 
 /// Longer than a message needs to arrive if it is not held.
 const A_WHILE: Duration = Duration::from_millis(200);
@@ -48,16 +45,12 @@ async fn holds(client: &mut Client, key: &str) -> bool {
     client.get(key, None).await.unwrap().count() == 1
 }
 
-async fn within<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(LIMIT, what).await.expect("the step ends within 30 s")
-}
-
 async fn seen(armed: &Armed) {
-    within(armed.seen()).await;
+    soon(armed.seen()).await;
 }
 
 async fn event(watch: &mut WatchStream) -> Vec<u8> {
-    let response = within(watch.message()).await.unwrap().unwrap();
+    let response = soon(watch.message()).await.unwrap().unwrap();
     response.events()[0].kv().unwrap().key().to_vec()
 }
 
@@ -73,16 +66,16 @@ async fn one_call_is_held_by_its_key_and_the_others_on_its_connection_go_on() {
     let first = tokio::spawn(async move { other.txn(take("lock/a", lease)).await });
     seen(&held).await;
     // The first key is a prefix of this one.
-    assert!(within(client.txn(take("lock/ab", lease))).await.unwrap().succeeded());
+    assert!(soon(client.txn(take("lock/ab", lease))).await.unwrap().succeeded());
     for _ in 0..3 {
-        within(keeper.keep_alive()).await.unwrap();
-        assert_eq!(within(kept.message()).await.unwrap().unwrap().id(), lease);
+        soon(keeper.keep_alive()).await.unwrap();
+        assert_eq!(soon(kept.message()).await.unwrap().unwrap().id(), lease);
     }
     assert!(!holds(&mut client, "lock/a").await);
     assert!(!first.is_finished());
 
     held.release();
-    assert!(within(first).await.unwrap().unwrap().succeeded());
+    assert!(soon(first).await.unwrap().unwrap().succeeded());
     assert!(holds(&mut client, "lock/a").await);
     assert_eq!(fixture.proxy.connections(), 1);
     let count = |command| fixture.proxy.count(command);
@@ -100,7 +93,7 @@ async fn a_held_reply_comes_late_but_its_call_was_applied() {
     assert!(holds(&mut client, "a").await, "the other calls are forwarded");
     assert!(!first.is_finished());
     held.release();
-    assert!(within(first).await.unwrap().unwrap().succeeded());
+    assert!(soon(first).await.unwrap().unwrap().succeeded());
 }
 
 #[tokio::test]
@@ -108,11 +101,11 @@ async fn a_lost_reply_cuts_the_connection_but_its_call_was_applied() {
     let fixture = Fixture::start();
     let mut client = fixture.client().await;
     let lost = fixture.proxy.when(Request::command("Txn").with_argument("a")).lose_reply();
-    within(client.txn(take("a", 0))).await.unwrap_err();
+    soon(client.txn(take("a", 0))).await.unwrap_err();
     assert_eq!(lost.times_seen(), 1);
     assert!(holds(&mut fixture.direct().await, "a").await);
     // The client connects again by itself.
-    assert!(!within(client.txn(take("a", 0))).await.unwrap().succeeded());
+    assert!(!soon(client.txn(take("a", 0))).await.unwrap().succeeded());
     assert_eq!(fixture.proxy.connections(), 2);
 }
 
@@ -127,7 +120,7 @@ async fn the_status_of_a_refused_call_is_its_reply() {
     assert!(!holds(&mut client, "a").await);
     assert!(!revoke.is_finished());
     held.release();
-    let error = within(revoke).await.unwrap().unwrap_err();
+    let error = soon(revoke).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("lease not found"), "{error}");
 }
 
@@ -137,12 +130,12 @@ async fn a_cut_call_is_not_applied() {
     let mut client = fixture.client().await;
     let cut = fixture.proxy.when(Request::command("Put").with_argument("a")).every_time().cut();
     for times in 1..=2 {
-        within(client.put("a", "1", None)).await.unwrap_err();
+        soon(client.put("a", "1", None)).await.unwrap_err();
         assert_eq!(cut.times_seen(), times);
     }
     assert!(!holds(&mut client, "a").await);
     cut.release();
-    within(client.put("a", "1", None)).await.unwrap();
+    soon(client.put("a", "1", None)).await.unwrap();
 }
 
 #[tokio::test]
@@ -150,7 +143,7 @@ async fn a_held_call_is_applied_although_its_client_has_cancelled_it_or_disconne
     let fixture = Fixture::start();
     let (mut client, mut direct) = (fixture.client().await, fixture.direct().await);
     for (key, is_disconnected) in [("cancelled", false), ("disconnected", true)] {
-        for round in 0..10 {
+        for round in 0..quick_or_full(3, 10) {
             let key = format!("{key} {round}");
             let mut client = if is_disconnected { fixture.client().await } else { client.clone() };
             let held = fixture.proxy.when(Request::command("Put").with_argument(&key)).hold_request();
@@ -162,7 +155,7 @@ async fn a_held_call_is_applied_although_its_client_has_cancelled_it_or_disconne
             tokio::time::sleep(Duration::from_millis(20)).await;
             assert!(!holds(&mut direct, &key).await);
             held.release();
-            within(async {
+            soon(async {
                 while !holds(&mut direct, &key).await {
                     tokio::time::sleep(Duration::from_millis(2)).await;
                 }
@@ -170,7 +163,7 @@ async fn a_held_call_is_applied_although_its_client_has_cancelled_it_or_disconne
             .await;
         }
     }
-    assert!(within(client.put("a", "1", None)).await.is_ok(), "the connection is still open");
+    assert!(soon(client.put("a", "1", None)).await.is_ok(), "the connection is still open");
 }
 
 #[tokio::test]
@@ -178,7 +171,7 @@ async fn an_event_of_a_watch_is_a_push_that_can_be_held_discarded_and_lost() {
     let fixture = Fixture::start();
     let mut client = fixture.client().await;
     let mut watch = client.watch("a", None).await.unwrap();
-    assert!(within(watch.message()).await.unwrap().unwrap().created());
+    assert!(soon(watch.message()).await.unwrap().unwrap().created());
     client.put("a", "1", None).await.unwrap();
     assert_eq!(event(&mut watch).await, b"a");
 
@@ -194,13 +187,13 @@ async fn an_event_of_a_watch_is_a_push_that_can_be_held_discarded_and_lost() {
     client.put("a", "4", None).await.unwrap();
     seen(&discarded).await;
     client.put("a", "5", None).await.unwrap();
-    let after = within(watch.message()).await.unwrap().unwrap();
+    let after = soon(watch.message()).await.unwrap().unwrap();
     assert_eq!(after.events()[0].kv().unwrap().value(), b"5");
 
     let lost = fixture.proxy.when_pushed(Request::any()).lose();
     client.put("a", "6", None).await.ok();
     seen(&lost).await;
-    assert!(within(watch.message()).await.is_err(), "its connection is cut");
+    assert!(soon(watch.message()).await.is_err(), "its connection is cut");
 }
 
 #[tokio::test]
@@ -215,14 +208,14 @@ async fn a_stream_takes_many_requests_and_each_can_be_held() {
         seen(&held).await;
         assert!(tokio::time::timeout(A_WHILE, kept.message()).await.is_err());
         held.release();
-        within(kept.message()).await.unwrap().unwrap();
+        soon(kept.message()).await.unwrap().unwrap();
 
         let held = fixture.proxy.when(Request::command("LeaseKeepAlive")).hold_reply();
         keeper.keep_alive().await.unwrap();
         seen(&held).await;
         assert!(tokio::time::timeout(A_WHILE, kept.message()).await.is_err());
         held.release();
-        within(kept.message()).await.unwrap().unwrap();
+        soon(kept.message()).await.unwrap().unwrap();
     }
 
     // The watch was requested, but the client has no confirmation yet.
@@ -232,15 +225,15 @@ async fn a_stream_takes_many_requests_and_each_can_be_held() {
     client.put("b", "1", None).await.unwrap();
     assert!(tokio::time::timeout(A_WHILE, watch.message()).await.is_err());
     held.release();
-    assert!(within(watch.message()).await.unwrap().unwrap().created());
+    assert!(soon(watch.message()).await.unwrap().unwrap().created());
     assert_eq!(event(&mut watch).await, b"b");
 }
 
 #[tokio::test]
 async fn locks_work_through_the_proxy_also_with_small_segments() {
     const CONTENDERS: usize = 4;
-    const ROUNDS: usize = 50;
 
+    let rounds = quick_or_full(5, 50);
     let fixture = Fixture::start();
     for direction in [Direction::ToServer, Direction::ToClient] {
         fixture.proxy.set_segments(direction, Some(Segments::of(5)));
@@ -252,7 +245,7 @@ async fn locks_work_through_the_proxy_also_with_small_segments() {
             tokio::spawn(async move {
                 let lease = client.lease_grant(60, None).await.unwrap().id();
                 let (mut keeper, mut kept) = client.lease_keep_alive(lease).await.unwrap();
-                for _ in 0..ROUNDS {
+                for _ in 0..rounds {
                     loop {
                         let mut watch = client.watch("lock", None).await.unwrap();
                         assert!(watch.message().await.unwrap().unwrap().created());
@@ -270,10 +263,10 @@ async fn locks_work_through_the_proxy_also_with_small_segments() {
         })
         .collect();
     for contender in contenders {
-        within(contender).await.unwrap();
+        soon(contender).await.unwrap();
     }
     assert_eq!(fixture.proxy.connections(), 1);
-    let deletes = u64::try_from(CONTENDERS * ROUNDS).unwrap();
+    let deletes = u64::try_from(CONTENDERS * rounds).unwrap();
     assert_eq!(fixture.proxy.count("DeleteRange"), deletes);
     assert_eq!(fixture.proxy.count("Watch"), fixture.proxy.count("Txn"));
 }
@@ -283,8 +276,8 @@ async fn large_values_are_forwarded_completely_in_both_directions() {
     let fixture = Fixture::start();
     let mut client = fixture.client().await;
     let value: Vec<u8> = (0..1_000_000_u32).map(|n| n.to_le_bytes()[0]).collect();
-    within(client.put("large", value.clone(), None)).await.unwrap();
-    let answer = within(client.get("large", None)).await.unwrap();
+    soon(client.put("large", value.clone(), None)).await.unwrap();
+    let answer = soon(client.get("large", None)).await.unwrap();
     assert!(answer.kvs()[0].value() == value);
     let longest = fixture.proxy.recent().into_iter().flatten().map(|argument| argument.len()).max();
     assert!(longest > Some(value.len()), "the tap has the whole message");
@@ -302,11 +295,11 @@ async fn the_faults_of_whole_connections_work_too() {
     tokio::time::sleep(A_WHILE).await;
     assert!(!put.is_finished());
     fixture.proxy.heal();
-    within(put).await.unwrap().unwrap();
+    soon(put).await.unwrap().unwrap();
 
     fixture.proxy.set_delay(Direction::ToClient, A_WHILE);
     let sent = lock_core::Moment::now();
-    within(client.put("a", "3", None)).await.unwrap();
+    soon(client.put("a", "3", None)).await.unwrap();
     assert!(lock_core::Moment::now().saturating_duration_since(sent) >= A_WHILE);
     fixture.proxy.set_delay(Direction::ToClient, Duration::ZERO);
 
@@ -316,9 +309,9 @@ async fn the_faults_of_whole_connections_work_too() {
     seen(&held).await;
     fixture.proxy.refuse_connections();
     fixture.proxy.cut_connections();
-    within(put).await.unwrap().unwrap_err();
-    within(client.put("a", "5", None)).await.unwrap_err();
+    soon(put).await.unwrap().unwrap_err();
+    soon(client.put("a", "5", None)).await.unwrap_err();
     fixture.proxy.accept_connections().unwrap();
-    within(client.put("a", "6", None)).await.unwrap();
+    soon(client.put("a", "6", None)).await.unwrap();
     assert_eq!(client.get("a", None).await.unwrap().kvs()[0].value(), b"6");
 }

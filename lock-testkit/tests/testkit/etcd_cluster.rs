@@ -1,7 +1,5 @@
 //! Tests of the private etcd cluster, with the real program.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 use std::collections::HashSet;
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -51,10 +49,12 @@ fn two_of_three_members_elect_a_new_leader_and_stay_available() {
     cluster.member(leader).kill().unwrap();
     let next = cluster.leader().unwrap();
     assert_ne!(next, leader);
-    put(&cluster).unwrap();
+    // On a busy machine, further elections may follow.
+    block_until("the others accept a write", || put(&cluster).is_ok());
     cluster.member(leader).restart().unwrap();
-    assert_eq!(count(&cluster), "1");
-    assert!(cluster.member(leader).call("/v3/kv/range", &json!({ "key": "YQ==" })).is_ok());
+    block_until("the former leader has the write", || {
+        cluster.member(leader).call("/v3/kv/range", &json!({ "key": "YQ==" })).is_ok_and(|read| read["count"] == "1")
+    });
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_cluster_ends_when_its_owner_is_killed() {
         return;
     }
     let mut owner = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "a_cluster_ends_when_its_owner_is_killed", "--nocapture"])
+        .args(["--exact", "etcd_cluster::a_cluster_ends_when_its_owner_is_killed", "--nocapture"])
         .env(OWNER, "1")
         .stdout(Stdio::piped())
         .spawn()

@@ -3,7 +3,7 @@
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Request;
 
-use crate::fixture::{Client, pair, stored, until_refused, until_seen};
+use super::fixture::{Client, pair, stored, until_refused, until_seen};
 
 #[test]
 fn a_black_hole_forwards_nothing_until_it_heals() {

@@ -1,7 +1,5 @@
 //! Tests each check on handwritten histories, with and without violations.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 mod busy;
 mod count;
 mod modes;

@@ -1,7 +1,5 @@
 //! Tests of every fault of the proxy in front of a real Redis, with one file for each kind.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 mod armed;
 mod fixture;
 mod outages;

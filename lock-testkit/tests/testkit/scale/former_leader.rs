@@ -8,7 +8,7 @@
 //! proves that the key exists. It proves nothing about the keep-alive before it, unless no other member can have been
 //! the leader in between.
 //!
-//! `HASP_SEED=7 cargo test -p lock-testkit --test former_leader -- --nocapture` prints the trace of one seed.
+//! `HASP_SEED=7 cargo test -p lock-testkit --test testkit former_leader -- --nocapture` prints the trace of one seed.
 
 use fastrand::Rng;
 use lock_testkit::simulation::{Hold, MILLI, Nanos, Report, Simulation, show};

@@ -53,19 +53,24 @@ fn a_deadline_is_on_the_clock_of_the_events() {
     drop(history.actor("a").acquiring("k").granted(None, deadline));
     let events = history.events();
     let remaining = Duration::from_nanos(events[1].deadline_ns.unwrap() - events[1].t_ns);
-    assert!(remaining > Duration::from_secs(20) && remaining <= Duration::from_secs(30), "{remaining:?}");
+    assert!(
+        remaining + Duration::from_secs(1) > deadline.remaining() && remaining <= Duration::from_secs(30),
+        "{remaining:?}"
+    );
 }
 
 #[test]
 fn the_clocks_of_two_histories_agree() {
+    let began = Moment::now();
     let (first, second) = (History::new(), History::new());
     for _ in 0..3 {
         first.ended("a");
         second.ended("b");
     }
-    let merged: Vec<_> = first.events().into_iter().zip(second.events()).collect();
+    let merged = first.events().into_iter().zip(second.events());
+    let took = Moment::now().saturating_duration_since(began);
     for (a, b) in merged {
-        assert!(a.t_ns.abs_diff(b.t_ns) < Duration::from_secs(5).as_nanos().try_into().unwrap());
+        assert!(Duration::from_nanos(a.t_ns.abs_diff(b.t_ns)) <= took + Duration::from_millis(100));
     }
 }
 

@@ -1,7 +1,5 @@
 //! A killed process leaves no temporary folder behind.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
@@ -10,7 +8,8 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use lock_core::Moment;
+use lock_testkit::support::block_until;
+use lock_testkit::tier::quick_or_full;
 use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder, ZooKeeperEnsemble};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -48,12 +47,16 @@ fn the_folders_of_all_servers_are_removed_when_their_owner_is_killed() {
         return;
     }
     let temporary = TempFolder::new("hasp-killed-").unwrap();
-    for signal in [Signal::SIGKILL, Signal::SIGINT] {
+    for signal in quick_or_full(vec![Signal::SIGKILL], vec![Signal::SIGKILL, Signal::SIGINT]) {
         // A shell makes its background jobs ignore SIGINT, and this test may run in one.
         let mut owner = Command::new("env")
             .arg("--default-signal=INT")
             .arg(std::env::current_exe().unwrap())
-            .args(["--exact", "the_folders_of_all_servers_are_removed_when_their_owner_is_killed", "--nocapture"])
+            .args([
+                "--exact",
+                "temp_folder::the_folders_of_all_servers_are_removed_when_their_owner_is_killed",
+                "--nocapture",
+            ])
             .env(OWNER, "1")
             .env("TMPDIR", temporary.path())
             .stdout(Stdio::piped())
@@ -73,14 +76,6 @@ fn the_folders_of_all_servers_are_removed_when_their_owner_is_killed() {
 
         killpg(Pid::from_raw(owner.id().try_into().unwrap()), signal).unwrap();
         owner.wait().unwrap();
-        let limit = Moment::now().saturating_add(Duration::from_secs(30));
-        while !entries(temporary.path()).is_empty() {
-            assert!(
-                !limit.remaining().is_zero(),
-                "the folders still exist after 30 s: {:?}",
-                entries(temporary.path())
-            );
-            thread::sleep(Duration::from_millis(5));
-        }
+        block_until("the folders are removed", || entries(temporary.path()).is_empty());
     }
 }

@@ -3,7 +3,7 @@
 use lock_testkit::fault::Request;
 use lock_testkit::support::block_until;
 
-use crate::fixture::{Client, pair, until_seen};
+use super::fixture::{Client, pair, until_seen};
 
 #[test]
 fn in_resp3_pushes_and_confirmations_are_not_treated_as_replies() {

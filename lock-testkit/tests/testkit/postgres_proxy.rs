@@ -1,7 +1,5 @@
 //! Faults of the proxy in front of a real `PostgreSQL`.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 use std::io::Write;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -9,25 +7,35 @@ use std::time::Duration;
 use lock_testkit::PostgresServer;
 use lock_testkit::fault::{Armed, Direction, Proxy, Request, Segments};
 use lock_testkit::support::{eventually, soon};
+use lock_testkit::tier::quick_or_full;
 use sqlx::postgres::PgListener;
 use sqlx::{Connection, Executor, PgConnection, Row};
+
+use crate::postgres_server::SERVER;
 
 /// Longer than a message needs to arrive if it is not held.
 const A_WHILE: Duration = Duration::from_millis(200);
 
 const INSERT: &str = "/* add */ INSERT INTO a VALUES ($1) RETURNING b";
 
+/// A user with its own schema on the shared server, behind a proxy.
 struct Fixture {
-    server: PostgresServer,
+    user: String,
     proxy: Proxy,
 }
 
 impl Fixture {
     fn start() -> Self {
-        let server = PostgresServer::start().unwrap();
-        server.query("CREATE TABLE a (b text)").unwrap();
-        let proxy = Proxy::start_postgres(server.addr()).unwrap();
-        Self { server, proxy }
+        let user = format!("user{}", fastrand::u64(..));
+        SERVER
+            .query(&format!("CREATE ROLE {user} LOGIN; CREATE SCHEMA AUTHORIZATION {user} CREATE TABLE a (b text)"))
+            .unwrap();
+        Self { user, proxy: Proxy::start_postgres(SERVER.addr()).unwrap() }
+    }
+
+    /// Runs SQL as the user, without the proxy.
+    fn query(&self, sql: &str) -> std::io::Result<Vec<Vec<Option<String>>>> {
+        SERVER.query(&format!("SET ROLE {}; {sql}", self.user))
     }
 
     /// A client whose connection goes through the proxy.
@@ -36,11 +44,11 @@ impl Fixture {
     }
 
     fn url(&self) -> String {
-        self.server.url_at(self.proxy.addr())
+        format!("postgres://{}@{}/hasp", self.user, self.proxy.addr())
     }
 
     fn has(&self, value: &str) -> bool {
-        !self.server.query(&format!("SELECT 1 FROM a WHERE b = '{value}'")).unwrap().is_empty()
+        !self.query(&format!("SELECT 1 FROM a WHERE b = '{value}'")).unwrap().is_empty()
     }
 }
 
@@ -114,7 +122,7 @@ async fn a_notification_is_a_push_that_can_be_held_or_discarded() {
     let fixture = Fixture::start();
     let mut listener = soon(PgListener::connect(&fixture.url())).await.unwrap();
     listener.listen("free").await.unwrap();
-    let notify = |text: &str| fixture.server.query(&format!("NOTIFY free, '{text}'")).unwrap();
+    let notify = |text: &str| fixture.query(&format!("NOTIFY free, '{text}'")).unwrap();
 
     let held = fixture.proxy.when_pushed(Request::command("notification").with_argument("a")).hold();
     notify("a");
@@ -149,10 +157,10 @@ async fn requests_are_counted_by_their_commands() {
 #[tokio::test]
 async fn transactions_and_large_replies_work_through_the_proxy_also_with_small_segments() {
     const CLIENTS: usize = 4;
-    const ROUNDS: usize = 50;
 
+    let rounds = quick_or_full(5, 50);
     let fixture = Fixture::start();
-    fixture.server.query("CREATE TABLE n AS SELECT 0 AS n").unwrap();
+    fixture.query("CREATE TABLE n AS SELECT 0 AS n").unwrap();
     for direction in [Direction::ToServer, Direction::ToClient] {
         fixture.proxy.set_segments(direction, Some(Segments::of(5)));
     }
@@ -160,7 +168,7 @@ async fn transactions_and_large_replies_work_through_the_proxy_also_with_small_s
     for _ in 0..CLIENTS {
         let mut client = fixture.client().await;
         clients.push(tokio::spawn(async move {
-            for _ in 0..ROUNDS {
+            for _ in 0..rounds {
                 let mut transaction = client.begin().await.unwrap();
                 let n: i32 =
                     sqlx::query("SELECT n FROM n FOR UPDATE").fetch_one(&mut *transaction).await.unwrap().get(0);
@@ -172,7 +180,7 @@ async fn transactions_and_large_replies_work_through_the_proxy_also_with_small_s
     for client in clients {
         soon(client).await.unwrap();
     }
-    assert_eq!(fixture.server.query("SELECT n FROM n").unwrap(), [[Some((CLIENTS * ROUNDS).to_string())]]);
+    assert_eq!(fixture.query("SELECT n FROM n").unwrap(), [[Some((CLIENTS * rounds).to_string())]]);
 
     for direction in [Direction::ToServer, Direction::ToClient] {
         fixture.proxy.set_segments(direction, None);

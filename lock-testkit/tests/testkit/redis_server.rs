@@ -1,7 +1,5 @@
 //! Tests of the private Redis server, with the real program.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
@@ -80,7 +78,7 @@ fn a_server_ends_when_its_owner_is_killed() {
         return;
     }
     let mut owner = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "a_server_ends_when_its_owner_is_killed", "--nocapture"])
+        .args(["--exact", "redis_server::a_server_ends_when_its_owner_is_killed", "--nocapture"])
         .env(OWNER, "1")
         .stdout(Stdio::piped())
         .spawn()

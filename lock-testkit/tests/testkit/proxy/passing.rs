@@ -6,8 +6,9 @@ use std::net::Shutdown;
 use bytes::Bytes;
 use lock_testkit::RedisServer;
 use lock_testkit::fault::{Message, Proxy, Request};
+use lock_testkit::support::TEST_LIMIT;
 
-use crate::fixture::{Client, LIMIT, pair, stored};
+use super::fixture::{Client, pair, stored};
 
 #[test]
 fn requests_are_forwarded_and_counted() {
@@ -89,7 +90,7 @@ fn a_listener_gets_each_fault_after_its_message() {
     });
     let assert_reported = |words: &[&str]| {
         for word in words {
-            assert_eq!(words_sent.recv_timeout(LIMIT).unwrap(), *word);
+            assert_eq!(words_sent.recv_timeout(TEST_LIMIT).unwrap(), *word);
         }
     };
     let mut client = Client::connect(proxy.addr());

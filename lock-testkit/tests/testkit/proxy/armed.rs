@@ -2,7 +2,7 @@
 
 use lock_testkit::fault::Request;
 
-use crate::fixture::{Client, pair, until_seen};
+use super::fixture::{Client, pair, until_seen};
 
 #[test]
 fn a_fault_may_apply_to_every_request_until_it_is_released() {

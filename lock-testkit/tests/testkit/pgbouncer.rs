@@ -1,11 +1,11 @@
 //! Tests of the private `PgBouncer`, with the real program.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{eventually, soon};
 use lock_testkit::{PgBouncer, PostgresServer};
 use sqlx::{Connection, Executor, PgConnection, Row};
+
+use crate::postgres_server::SERVER;
 
 async fn connect(pooler: &PgBouncer) -> PgConnection {
     soon(PgConnection::connect(&pooler.url())).await.unwrap()
@@ -18,8 +18,7 @@ async fn backend(client: &mut PgConnection) -> i32 {
 
 #[tokio::test]
 async fn in_transaction_mode_clients_share_a_connection_between_transactions() {
-    let server = PostgresServer::start().unwrap();
-    let pooler = PgBouncer::builder(&server).pool_size(1).start().unwrap();
+    let pooler = PgBouncer::builder(&SERVER).pool_size(1).start().unwrap();
     let (mut a, mut b) = (connect(&pooler).await, connect(&pooler).await);
     assert_eq!(backend(&mut a).await, backend(&mut b).await);
 
@@ -37,8 +36,7 @@ async fn in_transaction_mode_clients_share_a_connection_between_transactions() {
 
 #[tokio::test]
 async fn in_session_mode_each_client_has_its_own_connection() {
-    let server = PostgresServer::start().unwrap();
-    let pooler = PgBouncer::builder(&server).session_mode().start().unwrap();
+    let pooler = PgBouncer::builder(&SERVER).session_mode().start().unwrap();
     let (mut a, mut b) = (connect(&pooler).await, connect(&pooler).await);
     let backends = (backend(&mut a).await, backend(&mut b).await);
     assert_ne!(backends.0, backends.1);
@@ -63,7 +61,6 @@ async fn a_restarted_pooler_has_the_same_port_and_logs_in_with_the_password_of_i
 
 #[test]
 fn an_invalid_configuration_is_an_error_with_the_poolers_log() {
-    let server = PostgresServer::start().unwrap();
-    let error = PgBouncer::builder(&server).config("pool_mode", "none").start().unwrap_err();
+    let error = PgBouncer::builder(&SERVER).config("pool_mode", "none").start().unwrap_err();
     assert!(error.to_string().contains("invalid value \"none\" for parameter pool_mode"), "{error}");
 }

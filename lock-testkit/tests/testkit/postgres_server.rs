@@ -1,16 +1,19 @@
 //! Tests of the private `PostgreSQL` server, with the real program.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
 use lock_testkit::PostgresServer;
 use lock_testkit::support::block_until;
+use lock_testkit::tier::quick_or_full;
+
+/// The server of the tests that neither stop nor configure it.
+pub(crate) static SERVER: LazyLock<PostgresServer> = LazyLock::new(|| PostgresServer::start().unwrap());
 
 /// The first value of the reply.
 fn value(server: &PostgresServer, sql: &str) -> String {
@@ -47,9 +50,10 @@ fn a_server_answers_on_its_port_and_its_socket() {
 
 #[test]
 fn a_reply_has_the_rows_or_the_error_of_the_server() {
-    let server = PostgresServer::start().unwrap();
-    let rows =
-        server.query("CREATE TABLE a (b text); SELECT 1; SELECT * FROM (VALUES ('é', NULL), ('', 'x')) v").unwrap();
+    let server = &*SERVER;
+    let rows = server
+        .query("CREATE TEMP TABLE a (b text); SELECT 1; SELECT * FROM (VALUES ('é', NULL), ('', 'x')) v")
+        .unwrap();
     assert_eq!(rows, [[Some("é".to_owned()), None], [Some(String::new()), Some("x".to_owned())]]);
     let error = server.query("SELECT * FROM c").unwrap_err();
     assert_eq!(error.to_string(), "ERROR 42P01: relation \"c\" does not exist");
@@ -58,7 +62,8 @@ fn a_reply_has_the_rows_or_the_error_of_the_server() {
 #[test]
 fn many_servers_start_at_once_and_are_independent() {
     let servers: Vec<_> = thread::scope(|scope| {
-        let starts: Vec<_> = (0..4).map(|_| scope.spawn(|| PostgresServer::start().unwrap())).collect();
+        let starts: Vec<_> =
+            (0..quick_or_full(2, 4)).map(|_| scope.spawn(|| PostgresServer::start().unwrap())).collect();
         starts.into_iter().map(|start| start.join().unwrap()).collect()
     });
     for (number, server) in servers.iter().enumerate() {
@@ -92,7 +97,7 @@ fn a_server_ends_when_its_owner_is_killed() {
         return;
     }
     let mut owner = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "a_server_ends_when_its_owner_is_killed", "--nocapture"])
+        .args(["--exact", "postgres_server::a_server_ends_when_its_owner_is_killed", "--nocapture"])
         .env(OWNER, "1")
         .stdout(Stdio::piped())
         .spawn()
@@ -190,7 +195,7 @@ fn a_password_is_required_over_tcp() {
 
 #[test]
 fn a_user_has_only_the_rights_that_it_is_given() {
-    let server = PostgresServer::start().unwrap();
+    let server = &*SERVER;
     server.query("CREATE TABLE a (b int); CREATE ROLE app LOGIN; GRANT SELECT ON a TO app").unwrap();
     let run = |sql| Command::new("psql").args(["-c", sql, &server.url_as("app")]).output().unwrap();
     assert!(run("SELECT * FROM a").status.success());

@@ -5,7 +5,7 @@ use std::thread;
 use lock_testkit::fault::Request;
 use lock_testkit::support::block_until;
 
-use crate::fixture::{A_WHILE, Client, pair, stored, until_seen};
+use super::fixture::{A_WHILE, Client, pair, stored, until_seen};
 
 #[test]
 fn a_held_reply_arrives_late_but_its_request_was_applied() {
@@ -44,9 +44,13 @@ fn a_lost_reply_also_loses_the_later_replies_and_cuts_the_connection() {
     let (server, proxy) = pair();
     let mut client = Client::connect(proxy.addr());
     let lost = proxy.when(Request::command("INCR")).lose_reply();
+    // The cut must not come before the last request is written.
+    server.stop().unwrap();
     client.send("SET a 6");
     client.send("INCR a");
     client.send("ECHO behind");
+    block_until("the proxy has all requests", || proxy.count("ECHO") == 1);
+    server.cont().unwrap();
     assert_eq!(client.line().unwrap(), "+OK", "earlier replies are delivered");
     client.assert_cut();
     until_seen(&lost);

@@ -1,0 +1,3 @@
+//! Tests that keep a core busy.
+
+mod former_leader;
