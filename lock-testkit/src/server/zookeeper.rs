@@ -203,8 +203,13 @@ impl ZooKeeperEnsemble {
     /// Waits until a member serves clients, alone or as part of a majority.
     fn await_service(&self, member: usize) -> io::Result<()> {
         let limit = Moment::now().saturating_add(START_LIMIT);
+        let mut answer_limit = EARLY_ANSWER_LIMIT;
         loop {
-            let mode = self.ports[member].mode(EARLY_ANSWER_LIMIT);
+            let mode = self.ports[member].mode(answer_limit);
+            // On a busy machine, every answer may take longer than the first limit.
+            if mode.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+                answer_limit = ANSWER_LIMIT.min(answer_limit * 2);
+            }
             if matches!(mode, Ok(Some(_))) {
                 return Ok(());
             }

@@ -162,6 +162,10 @@ fn run(program: &Program, folder: &Path) -> io::Result<Process> {
         "-XX:+UseSerialGC",
         "-XX:TieredStopAtLevel=1",
         "-XX:-UsePerfData",
+        // Classes load faster without verification, and then run the same code. A later Java may lack the option.
+        "-XX:+IgnoreUnrecognizedVMOptions",
+        "-XX:+UnlockDiagnosticVMOptions",
+        "-XX:-BytecodeVerificationRemote",
         "-Dzookeeper.forceSync=no",
         "-cp",
     ];
