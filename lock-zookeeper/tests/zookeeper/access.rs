@@ -8,22 +8,22 @@ use lock_testkit::support::acquire;
 use lock_zookeeper::{ZooKeeper, ZooKeeperOptions};
 use zookeeper_client::Acls;
 
-use crate::fixture::{Fixture, claim, connector};
+use crate::fixture::{Fixture, claim, connector, patient};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_with_creator_all_need_the_password() {
-    let fixture = Fixture::new();
-    let private = ZooKeeperOptions::new().with_prefix("/private").with_acls(&Acls::creator_all());
+    let fixture = Fixture::new().await;
+    let private = patient().with_prefix("/private").with_acls(&Acls::creator_all());
     let with = async |user: &str, config: &ZooKeeperOptions| {
         let connector = connector().with_auth("digest", user.as_bytes());
-        let made = ZooKeeper::connect_with(&fixture.ensemble.hosts(), config.clone().with_connector(connector)).await;
+        let made = ZooKeeper::connect_with(&fixture.hosts(), config.clone().with_connector(connector)).await;
         Arc::new(made.unwrap()) as Arc<dyn Backend>
     };
     let (ours, also_ours) = (with("app:secret", &private).await, with("app:secret", &private).await);
     let held = acquire(&ours, &claim("door")).await;
     assert!(also_ours.try_acquire(&claim("door")).await.unwrap().is_none());
 
-    let theirs = with("app:wrong", &ZooKeeperOptions::new().with_prefix("/private")).await;
+    let theirs = with("app:wrong", &patient().with_prefix("/private")).await;
     let error = theirs.try_acquire(&claim("door")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected);
     assert!(error.to_string().contains("Connector::with_auth"), "{error}");
@@ -36,9 +36,9 @@ async fn locks_with_creator_all_need_the_password() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_error_for_creator_all_without_credentials_says_what_to_do() {
-    let fixture = Fixture::new();
-    let config = ZooKeeperOptions::new().with_prefix("/no-credentials").with_acls(&Acls::creator_all());
-    let ours = crate::fixture::open(&fixture.ensemble.hosts(), config).await;
+    let fixture = Fixture::new().await;
+    let config = patient().with_prefix("/no-credentials").with_acls(&Acls::creator_all());
+    let ours = crate::fixture::open(&fixture.hosts(), config).await;
     let error = ours.try_acquire(&claim("door")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected);
     assert!(error.to_string().contains("needs a session with credentials"), "{error}");

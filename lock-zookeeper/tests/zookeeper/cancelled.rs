@@ -10,7 +10,7 @@ use crate::fixture::{Fixture, claim, locks, make_path, millis, nodes};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_acquisition_dropped_at_any_moment_leaves_no_node() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.direct().await, fixture.admin().await);
     let locks = locks(&ours);
     for round in 0..100 {
@@ -24,7 +24,7 @@ async fn an_acquisition_dropped_at_any_moment_leaves_no_node() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_that_is_dropped_or_times_out_leaves_no_node() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, theirs, admin) = (fixture.direct().await, fixture.direct().await, fixture.admin().await);
     let held = acquire(&theirs, &claim("busy")).await;
     let locks = locks(&ours);
@@ -49,7 +49,7 @@ async fn a_wait_that_is_dropped_or_times_out_leaves_no_node() {
 /// The node is created, the caller is dropped before the reply arrives, and the connection breaks.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dropped_acquisition_whose_reply_is_lost_leaves_no_node() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.proxied().await, fixture.admin().await);
     make_path(&ours, "gone").await;
     let locks = locks(&ours);

@@ -5,16 +5,16 @@
 use std::time::Duration;
 
 use lock_core::backend::{Backend, Renew};
-use lock_core::{Effect, Error, ErrorKind, Moment};
+use lock_core::{Effect, Error, ErrorKind};
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::acquire;
+use lock_testkit::support::{acquire_with_retries, soon};
 use lock_testkit::{EtcdCluster, RedisServer};
-use lock_zookeeper::{ZooKeeper, ZooKeeperOptions};
+use lock_zookeeper::ZooKeeper;
 
-use crate::fixture::{Fixture, claim, connector, millis, open};
+use crate::fixture::{Fixture, claim, millis, open, patient};
 
-/// The reason is looked for only after half of this time, and a busy machine needs time for that.
-const LIMIT: Duration = millis(4_000);
+/// The search for the reason gets a quarter of this time, which must outlast a stall of a busy machine.
+const LIMIT: Duration = millis(12_000);
 
 /// Checks the kind and the words that the message must contain. No message may contain its prefix or its advice twice.
 fn check(error: &Error, kind: ErrorKind, words: &[&str]) {
@@ -29,10 +29,8 @@ fn check(error: &Error, kind: ErrorKind, words: &[&str]) {
 }
 
 async fn failure(hosts: &str) -> Error {
-    let began = Moment::now();
-    let config = ZooKeeperOptions::new().with_connect_limit(LIMIT);
-    let error = ZooKeeper::connect_with(hosts, config.with_connector(connector())).await.unwrap_err();
-    assert!(Moment::now().saturating_duration_since(began) < LIMIT * 2, "{error}");
+    let config = patient().with_connect_limit(LIMIT);
+    let error = soon(ZooKeeper::connect_with(hosts, config)).await.unwrap_err();
     assert_eq!(error.effect(), Effect::None, "{error}");
     error
 }
@@ -49,7 +47,8 @@ async fn an_error_of_connect_says_what_is_wrong_at_each_server() {
     let refused = ends.each_ref().map(|end| format!("{end} refused the connection"));
     let table = [
         (format!("{},{}", ends[0], ends[1]), vec![refused[0].clone(), refused[1].clone()]),
-        ("no.such.host.invalid".to_owned(), vec!["no.such.host.invalid:2181 has a host name that cannot".to_owned()]),
+        // The resolver refuses an empty label without waiting for a name server.
+        ("no-host..invalid".to_owned(), vec!["no-host..invalid:2181 has a host name that cannot".to_owned()]),
         (silent.to_string(), vec![format!("{silent} did not answer within")]),
         (redis.addr().to_string(), vec![format!("{} is a Redis server and not ZooKeeper", redis.addr())]),
         (etcd.to_string(), vec![etcd.to_string()]),
@@ -66,23 +65,24 @@ async fn an_error_of_connect_says_what_is_wrong_at_each_server() {
 
 #[tokio::test]
 async fn a_connect_string_that_cannot_be_read_is_refused_at_once() {
+    let closed = WrongAddress::closed().unwrap();
     for (hosts, message) in [
-        ("zk1:2181,:", "server 2 of 2 in the connect string has no host"),
-        ("http://127.0.0.1:2181", "is a URL"),
-        ("app:hunter2@127.0.0.1:2181", "Connector::with_auth"),
-        ("127.0.0.1:2181/a//b", "the connect string is wrong"),
+        (format!("{closed},:"), "server 2 of 2 in the connect string has no host"),
+        (format!("http://{closed}"), "is a URL"),
+        (format!("app:hunter2@{closed}"), "Connector::with_auth"),
+        (format!("{closed}/a//b"), "the connect string is wrong"),
     ] {
-        check(&failure(hosts).await, ErrorKind::InvalidInput, &[message, "host:port,host:port/path"]);
+        check(&failure(&hosts).await, ErrorKind::InvalidInput, &[message, "host:port,host:port/path"]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_request_that_fails_with_its_connection_names_the_servers() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let addr = fixture.proxy.addr().to_string();
-    let config = ZooKeeperOptions::new().with_request_limit(millis(1_000)).with_connect_limit(LIMIT);
-    let ours = open(&addr, config).await;
-    let grant = acquire(&ours, &claim("a")).await;
+    let config = patient().with_request_limit(millis(1_000)).with_connect_limit(LIMIT);
+    let ours = open(&fixture.proxy_hosts(), config).await;
+    let grant = acquire_with_retries(&ours, &claim("a")).await;
     fixture.proxy.black_hole();
     for error in every_operation(&*ours, &grant).await {
         check(&error, ErrorKind::Unavailable, &[&addr, "1s"]);

@@ -6,18 +6,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::ErrorKind;
 use lock_testkit::support::eventually;
-use lock_zookeeper::ZooKeeperOptions;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::fixture::{Fixture, claim, make_path, millis, open};
+use crate::fixture::{Fixture, SHORT_LIMIT, claim, make_path, millis, open, patient};
 
 /// `SYSTEMERROR` of `KeeperException.Code`.
 const SYSTEM_ERROR: i32 = -1;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn later_claims_leave_a_server_that_keeps_failing() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (listener, server) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), fixture.ensemble.addr(0));
     let (hosts, fails) = (listener.local_addr().unwrap().to_string(), Arc::new(AtomicBool::new(false)));
     // Only the first connection can fail. The later ones stand for other servers.
@@ -27,9 +26,10 @@ async fn later_claims_leave_a_server_that_keeps_failing() {
             tokio::spawn(relay(client, TcpStream::connect(server).await.unwrap(), first.take().unwrap_or_default()));
         }
     });
-    let ours = open(&hosts, ZooKeeperOptions::new().with_request_limit(millis(2_000))).await;
+    let ours = open(&(hosts + &fixture.root), patient().with_request_limit(SHORT_LIMIT)).await;
     fails.store(true, Ordering::Relaxed);
     eventually("another server answers", async || {
+        tokio::time::sleep(millis(50)).await;
         let seen = ours.inspect(&claim("a").key).await;
         seen.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}")).is_ok()
     })

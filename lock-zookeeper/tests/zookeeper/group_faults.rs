@@ -21,7 +21,7 @@ fn watching() -> Request {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_whose_node_is_gone_is_not_granted() {
-    let fixture = Fixture::with_requests();
+    let fixture = Fixture::new().await;
     let (theirs, ours, admin) = (fixture.direct().await, fixture.proxied().await, fixture.admin().await);
     for (holding, waiting) in waits() {
         for deletes_path in [false, true] {
@@ -43,7 +43,7 @@ async fn a_waiter_whose_node_is_gone_is_not_granted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_is_noticed_before_the_watch_and_without_its_event() {
-    let fixture = Fixture::with_requests();
+    let fixture = Fixture::new().await;
     let (theirs, ours) = (fixture.direct().await, fixture.proxied().await);
     for (holding, waiting) in waits() {
         for is_before_the_watch in [true, false] {
@@ -66,8 +66,8 @@ async fn a_release_is_noticed_before_the_watch_and_without_its_event() {
 /// A replaced leader answers reads and `sync`, but no write. Its answers may show a node whose session has ended.
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_alone_grant_nothing() {
-    let fixture = Fixture::with_requests();
-    let (theirs, ours) = (fixture.direct().await, fixture.proxied().await);
+    let fixture = Fixture::new().await;
+    let (theirs, ours) = (fixture.direct().await, fixture.expiring().await);
     for (holding, waiting) in waits() {
         for is_answered in [true, false] {
             let mut waiting = claim_in("proof", waiting);
@@ -99,7 +99,7 @@ async fn reads_alone_grant_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_create_with_a_lost_reply_takes_one_place_or_none() {
-    let fixture = Fixture::with_requests();
+    let fixture = Fixture::new().await;
     let (ours, theirs, admin) = (fixture.proxied().await, fixture.direct().await, fixture.admin().await);
     let lose_the_create = || fixture.proxy.when(Request::command("create2")).lose_reply();
     for (name, mode) in [("read", Mode::Shared), ("permit", permit(2))] {

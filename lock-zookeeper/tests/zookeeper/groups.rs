@@ -6,10 +6,10 @@ use lock_core::backend::{Backend, ClaimId, Grant};
 use lock_core::{ErrorKind, Mode, Release};
 use lock_testkit::fault::Request;
 use lock_testkit::support::{Waiter, acquire, eventually, soon};
-use lock_zookeeper::{Naming, ZooKeeperOptions};
+use lock_zookeeper::Naming;
 use zookeeper_client::{Acl, Acls, AuthId, CreateMode, Permission};
 
-use crate::fixture::{Fixture, claim, claim_in, make_uncontended, metric, nodes, open, permit, queue};
+use crate::fixture::{Fixture, claim, claim_in, make_uncontended, nodes, open, patient, permit, queue};
 
 async fn release(backend: &dyn Backend, grant: &Grant) {
     assert_eq!(backend.release(grant).await.expect("the server runs"), Release::Released);
@@ -24,7 +24,7 @@ async fn counts(backend: &dyn Backend, name: &str) -> (Option<u64>, Option<u64>)
 /// Earlier releases, Curator and kazoo wait for every node whose name ends in their word and a number.
 #[tokio::test(flavor = "multi_thread")]
 async fn holds_have_the_documented_names_and_wait_for_foreign_nodes() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let admin = fixture.admin().await;
     // These rights are all that an exclusive lock needs.
     let rights = [Acl::new(Permission::CREATE | Permission::READ | Permission::DELETE, AuthId::anyone())];
@@ -34,8 +34,8 @@ async fn holds_have_the_documented_names_and_wait_for_foreign_nodes() {
         (Naming::Curator, "x-~0-lock-", [0, 1_000].map(|size| format!("_c_{uuid}-~{size}-lock-"))),
         (Naming::Kazoo, "x~0__lock__", [0, 1_000].map(|size| format!("{hex}~{size}__lock__"))),
     ] {
-        let options = ZooKeeperOptions::new().with_naming(naming).with_acls(&Acls::new(&rights));
-        let ours = open(&fixture.ensemble.hosts(), options).await;
+        let options = patient().with_naming(naming).with_acls(&Acls::new(&rights));
+        let ours = open(&fixture.hosts(), options).await;
         for (mode, stem) in [Mode::Shared, permit(1_000)].into_iter().zip(names) {
             let name = format!("{naming:?}-{}", mode.stored_size().unwrap());
             let mut named = claim_in(&name, mode).with_label("host 7");
@@ -62,7 +62,7 @@ async fn holds_have_the_documented_names_and_wait_for_foreign_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn claims_of_all_modes_are_served_in_the_order_of_the_queue() {
-    let fixture = Fixture::with_requests();
+    let fixture = Fixture::new().await;
     a_writer_follows_the_last_hold_in_any_order(&fixture).await;
     a_reader_waits_for_each_earlier_writer_and_no_later_one(&fixture).await;
     the_end_of_any_hold_wakes_a_permit(&fixture).await;
@@ -112,9 +112,8 @@ async fn a_reader_waits_for_each_earlier_writer_and_no_later_one(fixture: &Fixtu
     assert!(first.fencing_token < hold.fencing_token && hold.fencing_token < last.fencing_token);
 }
 
-/// The server counts the events, because a waiter that misses one would still find the room by itself.
+/// The proxy must see the event, because a waiter that misses one would still find the room by itself.
 async fn the_end_of_any_hold_wakes_a_permit(fixture: &Fixture) {
-    let counted = |name| metric(&fixture.ensemble, name);
     for ending in 0..3 {
         let (holders, waiting) = (fixture.direct().await, fixture.proxied().await);
         let claim = || claim_in(&format!("room-{ending}"), permit(3));
@@ -126,11 +125,12 @@ async fn the_end_of_any_hold_wakes_a_permit(fixture: &Fixture) {
         let watched = fixture.proxy.when(watching).hold_reply();
         let waiter = Waiter::start(waiting, claim()).await;
         soon(watched.seen()).await;
-        let events = counted("zk_sum_node_children_watch_count");
+        let event = fixture.proxy.when_pushed(Request::any().with_part(format!("room-{ending}"))).hold();
         release(&holders, &holds[ending]).await;
-        assert_eq!(counted("zk_sum_node_children_watch_count"), events + 1);
         // The list in this reply is out of date, and the event follows it.
         watched.release();
+        soon(event.seen()).await;
+        event.release();
         waiter.granted().await;
     }
 }
@@ -150,7 +150,7 @@ async fn nobody_overtakes_a_permit_with_a_smaller_size(fixture: &Fixture) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn holds_send_no_needless_request() {
-    let fixture = Fixture::with_requests();
+    let fixture = Fixture::new().await;
     let (ours, theirs) = (fixture.proxied().await, fixture.direct().await);
     let sent = || ["create2", "delete", "getChildren", "getData", "exists", "multi"].map(|op| fixture.proxy.count(op));
     let sent_since = |before: [u64; 6]| -> Vec<_> { sent().iter().zip(before).map(|(now, then)| now - then).collect() };
@@ -196,7 +196,7 @@ async fn holds_send_no_needless_request() {
 async fn a_forced_release_ends_a_large_group_and_no_waiter() {
     const HOLDS: u64 = 300;
 
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let ours = fixture.direct().await;
     for _ in 0..HOLDS {
         acquire(&ours, &claim_in("large", Mode::Shared)).await;

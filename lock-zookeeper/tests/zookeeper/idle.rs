@@ -3,71 +3,52 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::Stop;
-use lock_core::backend::wait::MAX_FLOOR;
+use lock_core::backend::wait::{FLOOR, MAX_FLOOR, PROOF_INTERVAL};
 use lock_core::{Moment, Release};
-use lock_testkit::ZooKeeperEnsemble;
-use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{TEST_LIMIT, acquire, eventually};
-use lock_zookeeper::ZooKeeperOptions;
-use tokio::time::timeout;
+use lock_testkit::fault::Request;
+use lock_testkit::support::{Waiter, acquire, eventually, soon};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{Fixture, SESSION, claim, metric, open};
+use crate::fixture::{Fixture, SHORT_LIMIT, claim, open, patient};
 
-/// After this time the floor is at least 6.4 s: 0.8 + 1.6 + 3.2 s have passed.
-const SETTLED: Duration = Duration::from_secs(6);
-
-/// In this time a waiter with a grown floor checks its predecessor once or twice.
-const WINDOW: Duration = Duration::from_secs(12);
-
+/// The requests have a lower bound on their time, so a slow machine cannot fail the test.
 #[tokio::test(flavor = "multi_thread")]
-async fn fifty_idle_waiters_send_few_requests() {
-    const WAITERS: u64 = 50;
-
-    let fixture = Fixture::new();
-    let backend = fixture.direct().await;
+async fn idle_waiters_send_few_requests() {
+    let (count, checks) = quick_or_full((10, 3), (50, 5));
+    let (fixture, began) = (Fixture::new().await, Moment::now());
+    // In the full tier, a proof with this limit expires unless another one follows.
+    let backend = open(&fixture.proxy_hosts(), patient().with_request_limit(SHORT_LIMIT * 2)).await;
     let _held = acquire(&backend, &claim("idle")).await;
-    let mut waits = Vec::new();
-    for _ in 0..WAITERS {
-        let (backend, stop) = (Arc::clone(&backend), Stop::new());
-        let waiting = stop.clone();
-        waits.push((stop, tokio::spawn(async move { backend.acquire(&claim("idle"), &waiting).await })));
+    let mut waiters = Vec::new();
+    for _ in 0..count {
+        waiters.push(Waiter::start(Arc::clone(&backend), claim("idle")).await);
     }
-    eventually("each has its watch", async || metric(&fixture.ensemble, "zk_watch_count") == WAITERS).await;
-    tokio::time::sleep(SETTLED).await;
-    let received = || metric(&fixture.ensemble, "zk_packets_received");
-    let before = received();
-    tokio::time::sleep(WINDOW).await;
-    let packets = received() - before;
-    println!("{packets} packets of {WAITERS} waiters in {WINDOW:?}");
-    // The session's heartbeats, and those of the client library.
-    let beats = (WINDOW.as_millis() / (SESSION / 8).as_millis()) as u64 * 2 + 2;
-    let checks = WAITERS * 12 / 5;
-    assert!((WAITERS..checks + beats).contains(&packets), "{packets} packets in {WINDOW:?}");
-    for (stop, wait) in waits {
-        stop.fire();
-        assert!(timeout(TEST_LIMIT, wait).await.unwrap().unwrap().unwrap().is_none());
+    let before = fixture.requests();
+    // A waiter's first `exists` sets its watch.
+    eventually("the waiters have checked", async || fixture.proxy.count("exists") >= count * (1 + checks)).await;
+    let (requests, heartbeats) = (fixture.requests() - before, fixture.proxy.count("sync"));
+    let time = Moment::now().saturating_duration_since(began);
+    let least: Duration = (0..checks).map(|check| MAX_FLOOR.min(FLOOR * (1 << check)) * 3 / 4).sum();
+    assert!(time >= least, "{checks} checks of each waiter in {time:?}");
+    assert!(requests <= fixture.proxy.count("exists"), "they do more than check: {:?}", fixture.proxy.counts());
+    assert!(heartbeats <= time.as_secs() / PROOF_INTERVAL.as_secs() + 2, "{heartbeats} heartbeats in {time:?}");
+    for waiter in waiters {
+        waiter.stop();
+        assert!(waiter.ended().await.unwrap().is_none());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_event_delays_a_waiter_by_eight_seconds_at_most() {
-    let ensemble = ZooKeeperEnsemble::start(1).unwrap();
-    let proxy = Proxy::start_zookeeper(ensemble.addr(0)).unwrap();
-    let holder = open(&ensemble.hosts(), ZooKeeperOptions::new()).await;
-    let waiting = open(&proxy.addr().to_string(), ZooKeeperOptions::new()).await;
+async fn a_regular_check_finds_a_release_whose_event_was_lost() {
+    let fixture = Fixture::new().await;
+    let holder = fixture.direct().await;
     let held = acquire(&holder, &claim("lost")).await;
-    let swallowed = proxy.when_pushed(Request::command("notification").with_part("/hasp/lost/")).discard();
-    let wait = tokio::spawn({
-        let waiting = Arc::clone(&waiting);
-        async move { waiting.acquire(&claim("lost"), &Stop::new()).await }
-    });
-    eventually("the waiter watches", async || metric(&ensemble, "zk_watch_count") == 1).await;
-    let released = Moment::now();
+    let lost = fixture.proxy.when_pushed(Request::command("notification").with_part("/hasp/lost/")).discard();
+    let watch = fixture.proxy.when(Request::command("exists")).hold_reply();
+    let waiter = Waiter::start(fixture.proxied().await, claim("lost")).await;
+    soon(watch.seen()).await;
+    watch.release();
     assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
-    timeout(TEST_LIMIT, swallowed.seen()).await.unwrap();
-    let grant = timeout(TEST_LIMIT, wait).await.unwrap().unwrap().unwrap().unwrap();
-    let waited = Moment::now().saturating_duration_since(released);
-    assert!(waited < MAX_FLOOR, "{waited:?}");
-    assert_eq!(waiting.release(&grant).await.unwrap(), Release::Released);
+    soon(lost.seen()).await;
+    waiter.granted().await;
 }

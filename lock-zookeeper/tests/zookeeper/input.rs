@@ -2,22 +2,24 @@
 
 use lock_core::{Effect, ErrorKind, Release};
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::acquire;
+use lock_testkit::support::{acquire, soon};
 use lock_zookeeper::{ZooKeeper, ZooKeeperOptions};
 use zookeeper_client::{Acls, CreateMode};
 
-use crate::fixture::{Fixture, claim, connector, millis, open};
+use crate::fixture::{Fixture, claim, millis, open, patient};
 
 #[tokio::test]
 async fn the_error_for_an_unreadable_connect_string_or_prefix_says_what_to_write() {
+    let closed = WrongAddress::closed().unwrap();
+    let closed = closed.to_string();
     for (hosts, prefix, message) in [
         ("localhost:port", "/hasp", "host:port"),
         ("", "/hasp", "host:port"),
-        ("localhost:2181", "hasp", "must begin with `/`"),
-        ("localhost:2181", "/hasp/", "write it as `/a/b`"),
+        (&closed, "hasp", "must begin with `/`"),
+        (&closed, "/hasp/", "write it as `/a/b`"),
     ] {
-        let config = ZooKeeperOptions::new().with_prefix(prefix);
-        let error = ZooKeeper::connect_with(hosts, config.with_connector(connector())).await.unwrap_err();
+        let config = patient().with_prefix(prefix);
+        let error = ZooKeeper::connect_with(hosts, config).await.unwrap_err();
         assert_eq!(
             (error.kind(), error.effect()),
             (ErrorKind::InvalidInput, Effect::None),
@@ -29,12 +31,12 @@ async fn the_error_for_an_unreadable_connect_string_or_prefix_says_what_to_write
 
 #[tokio::test]
 async fn a_limit_of_zero_is_refused() {
-    let options = ZooKeeperOptions::new;
+    let (options, closed) = (ZooKeeperOptions::new, WrongAddress::closed().unwrap());
     for (options, message) in [
         (options().with_request_limit(millis(0)), "`request_limit` is zero"),
         (options().with_connect_limit(millis(0)), "`connect_limit` is zero"),
     ] {
-        let error = ZooKeeper::connect_with("localhost:2181", options).await.unwrap_err();
+        let error = ZooKeeper::connect_with(&closed.to_string(), options).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
         assert!(error.to_string().contains(message), "{error}");
     }
@@ -43,18 +45,17 @@ async fn a_limit_of_zero_is_refused() {
 #[tokio::test]
 async fn a_server_that_refuses_or_is_silent_is_unavailable_within_the_limit() {
     for wrong in [WrongAddress::closed().unwrap(), WrongAddress::silent().unwrap()] {
-        let config = ZooKeeperOptions::new().with_connect_limit(millis(300));
-        let began = lock_core::Moment::now();
-        let error = ZooKeeper::connect_with(&wrong.to_string(), config.with_connector(connector())).await.unwrap_err();
+        let config = patient().with_connect_limit(millis(300));
+        // Without the limit, the client would try for its whole session timeout.
+        let error = soon(ZooKeeper::connect_with(&wrong.to_string(), config)).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
-        assert!(lock_core::Moment::now().saturating_duration_since(began) < millis(3_000));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_chroot_is_an_error_until_it_is_created() {
-    let fixture = Fixture::new();
-    let ours = open(&format!("{}/team/a", fixture.ensemble.hosts()), ZooKeeperOptions::new()).await;
+    let fixture = Fixture::new().await;
+    let ours = open(&format!("{}/team/a", fixture.hosts()), patient()).await;
     let error = ours.try_acquire(&claim("rooted")).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None));
     assert!(error.to_string().contains("create it"), "{error}");
@@ -68,7 +69,7 @@ async fn a_missing_chroot_is_an_error_until_it_is_created() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grant_of_another_backend_is_refused() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let ours = fixture.direct().await;
     let foreign = lock_core::backend::Grant::new(claim("foreign"), lock_core::Moment::now(), millis(1_000));
     assert_eq!(ours.release(&foreign).await.unwrap_err().kind(), ErrorKind::Backend);

@@ -2,29 +2,20 @@
 //! that sets the watches again after a reconnect.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew, Stop};
-use lock_core::{Error, ErrorKind, Moment, Release};
-use lock_testkit::ZooKeeperEnsemble;
-use lock_testkit::fault::Proxy;
-use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually};
-use lock_zookeeper::{ZooKeeper, ZooKeeperOptions};
+use lock_core::{Error, ErrorKind, Release};
+use lock_testkit::fault::Request;
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use zookeeper_client::Client;
 
-use crate::fixture::{Fixture, claim, locks, make_uncontended, metric, millis, nodes, open};
+use crate::fixture::{Fixture, builder, claim, locks, make_uncontended, metric, nodes, open, patient};
 
 /// A key with the longest possible path: 1,536 bytes, the prefix and the node's name.
 fn long(at: usize) -> String {
     format!("{}{at:04}", "/".repeat(508))
-}
-
-/// The default options with a long request limit, because many requests at once may take long on a busy machine.
-fn slow_machine_options() -> ZooKeeperOptions {
-    ZooKeeperOptions::new().with_request_limit(TEST_LIMIT)
 }
 
 /// The end of a session is one transaction with the paths of all its nodes. A server that cannot read this transaction
@@ -32,14 +23,13 @@ fn slow_machine_options() -> ZooKeeperOptions {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_can_restart_after_the_end_of_a_client_with_many_locks() {
     // The server reads twice this size. That is more than half a megabyte, and less than the paths of these locks.
-    let ensemble = ZooKeeperEnsemble::builder(1).property("jute.maxbuffer", "300000").start().unwrap();
-    let ours = open(&ensemble.hosts(), slow_machine_options()).await;
-    // These locks need new sessions, which a busy machine may not open in time.
-    join_all((0..450).map(async |at| acquire_with_retries(&ours, &claim(&long(at))).await)).await;
+    let ensemble = builder(1).property("jute.maxbuffer", "300000").start().unwrap();
+    let ours = open(&ensemble.hosts(), patient()).await;
+    join_all((0..450).map(async |at| acquire(&ours, &claim(&long(at))).await)).await;
     drop(ours);
     eventually("its sessions end", async || metric(&ensemble, "zk_ephemerals_count") == 0).await;
     ensemble.restart(0).unwrap();
-    acquire(&open(&ensemble.hosts(), ZooKeeperOptions::new()).await, &claim("after")).await;
+    acquire(&open(&ensemble.hosts(), patient()).await, &claim("after")).await;
 }
 
 /// The client library sets all watches of a session again after a reconnect. The session does not survive this if the
@@ -48,17 +38,11 @@ async fn a_server_can_restart_after_the_end_of_a_client_with_many_locks() {
 async fn a_cut_connection_loses_no_lock_and_no_waiter_with_many_watched_paths() {
     // More than 128 KiB of paths, which the client library could not watch again.
     const WAITERS: usize = 90;
-    const SESSION: Duration = Duration::from_secs(10);
 
-    let ensemble = ZooKeeperEnsemble::builder(1).tick(SESSION / 20).start().unwrap();
-    let proxy = Proxy::start_opaque(ensemble.addr(0)).unwrap();
-    let connector = Client::connector().with_session_timeout(SESSION);
-    let ours = ZooKeeper::connect_with(&proxy.addr().to_string(), slow_machine_options().with_connector(connector))
-        .await
-        .unwrap();
-    let (ours, theirs): (Arc<dyn Backend>, _) = (Arc::new(ours), open(&ensemble.hosts(), slow_machine_options()).await);
+    let fixture = Fixture::private(1);
+    let (ours, theirs) = (fixture.proxied().await, fixture.direct().await);
     let locks = locks(&ours);
-    let mine = locks.lock("mine").unwrap().acquire().await.unwrap();
+    let mine = acquire(&ours, &claim("mine")).await;
     join_all((WAITERS..2 * WAITERS).map(async |at| make_uncontended(&ours, &long(at)).await)).await;
     let held = join_all((0..WAITERS).map(async |at| acquire(&theirs, &claim(&long(at))).await)).await;
     let mut waiters = JoinSet::new();
@@ -66,13 +50,15 @@ async fn a_cut_connection_loses_no_lock_and_no_waiter_with_many_watched_paths() 
         let lock = locks.lock(long(at)).unwrap();
         waiters.spawn(async move { lock.acquire().await });
     }
-    let watches = || metric(&ensemble, "zk_watch_count");
-    eventually("the waiters watch", async || watches() >= WAITERS as u64).await;
+    let watches = || metric(&fixture.ensemble, "zk_watch_count");
+    eventually("the waiters watch", async || {
+        fixture.proxy.count("exists") >= WAITERS as u64 && watches() >= WAITERS as u64
+    })
+    .await;
 
-    assert!(mine.is_held());
-    proxy.cut_connections();
-    let cut = Moment::now();
-    eventually("the lock is renewed", async || mine.deadline() > cut.saturating_add(SESSION / 2)).await;
+    fixture.proxy.cut_connections();
+    let is_renewed = async || ours.renew(&[Renew::new(&mine, mine.ttl)]).await[0].is_ok();
+    eventually("the lock is renewed", is_renewed).await;
     eventually("the waiters watch again", async || watches() >= WAITERS as u64).await;
     for grant in &held {
         assert_eq!(theirs.release(grant).await.unwrap(), Release::Released);
@@ -80,7 +66,7 @@ async fn a_cut_connection_loses_no_lock_and_no_waiter_with_many_watched_paths() 
     while let Some(next) = timeout(TEST_LIMIT, waiters.join_next()).await.expect("each waiter gets its lock") {
         drop(next.unwrap().expect("each waiter gets its lock"));
     }
-    assert!(mine.is_held());
+    assert!(is_renewed().await);
 }
 
 /// With a check for each node, the last answers would come too late, and the driver would repeat those renewals behind
@@ -89,36 +75,27 @@ async fn a_cut_connection_loses_no_lock_and_no_waiter_with_many_watched_paths() 
 async fn many_locks_are_renewed_by_one_list_that_shows_the_lost_one() {
     const LOCKS: usize = 300;
 
-    let fixture = Fixture::new();
-    let proxy = Proxy::start_zookeeper(fixture.ensemble.addr(0)).unwrap();
-    let ours = open(&proxy.addr().to_string(), slow_machine_options()).await;
+    let fixture = Fixture::new().await;
+    let options = patient().with_prefix(format!("{}/hasp", fixture.root));
+    let ours = open(&fixture.proxy.addr().to_string(), options).await;
     let grants = join_all((0..LOCKS).map(async |at| acquire(&ours, &claim(&format!("many/{at}"))).await)).await;
     assert_eq!(fixture.direct().await.force_release(&grants[7].claim.key).await.unwrap(), Release::Released);
     let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, grant.ttl)).collect();
-    let before = proxy.count("EXISTS");
+    // Not every `exists`, because the client also checks the paths that it has created.
+    let checks = fixture.proxy.when(Request::command("exists").with_part("-lock-")).cut();
     let renewals = ours.renew(&batch).await;
-    assert!(proxy.count("EXISTS") - before < 10);
+    assert_eq!(checks.times_seen(), 0);
     for (at, renewal) in renewals.iter().enumerate() {
         assert_eq!(renewal.as_ref().err().map(Error::kind), (at == 7).then_some(ErrorKind::Lost), "lock {at}");
     }
 }
 
-/// The first attempt fails while the client has no connection. Before the second attempt, the client gets another
+/// The first attempt fails together with its connection. Before the second attempt, the client gets another
 /// session. The second attempt must continue in the first session, which has the claim's node.
 #[tokio::test]
 async fn a_waiter_keeps_its_queue_entry_when_its_client_gets_another_session() {
-    // Long enough to outlive the time without a connection.
-    const SESSION: Duration = Duration::from_secs(20);
-
-    let ensemble = ZooKeeperEnsemble::builder(1).tick(SESSION / 20).start().unwrap();
-    let proxy = Proxy::start_opaque(ensemble.addr(0)).unwrap();
-    let connector = Client::connector().with_session_timeout(SESSION);
-    let config = ZooKeeperOptions::new().with_request_limit(millis(1_000));
-    let ours =
-        ZooKeeper::connect_with(&proxy.addr().to_string(), config.with_connector(connector.clone())).await.unwrap();
-    let (ours, theirs): (Arc<dyn Backend>, _) =
-        (Arc::new(ours), open(&ensemble.hosts(), ZooKeeperOptions::new()).await);
-    let admin = connector.connect(&ensemble.hosts()).await.unwrap();
+    let fixture = Fixture::new().await;
+    let (ours, theirs, admin) = (fixture.proxied().await, fixture.direct().await, fixture.admin().await);
     let _held = acquire(&theirs, &claim("wanted")).await;
     let wanted = claim("wanted");
     let wait = || {
@@ -133,16 +110,16 @@ async fn a_waiter_keeps_its_queue_entry_when_its_client_gets_another_session() {
         queue
     };
     let before = queue().await;
-    proxy.refuse_connections();
-    proxy.cut_connections();
-    timeout(TEST_LIMIT, waiting).await.unwrap().unwrap().expect_err("there is no connection");
-    proxy.accept_connections().unwrap();
+    let _cut = fixture.proxy.when(Request::command("exists")).cut();
+    timeout(TEST_LIMIT, waiting).await.unwrap().unwrap().expect_err("its check is cut");
     eventually("it is connected again", async || ours.inspect(&wanted.key).await.is_ok()).await;
     // More locks than one session carries.
     let mut held = Vec::new();
     for some in 0..10 {
         held.extend(join_all((0..34).map(async |at| acquire(&ours, &claim(&long(some * 34 + at))).await)).await);
     }
+    // The first session needs room for the second attempt.
+    assert_eq!(ours.release(&held[0]).await.unwrap(), Release::Released);
     let (stop, waiting) = wait();
     eventually("the claim waits", async || stop.is_waiting()).await;
     assert_eq!(queue().await, before);

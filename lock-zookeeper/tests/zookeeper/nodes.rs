@@ -2,21 +2,21 @@
 
 use lock_core::backend::Backend as _;
 use lock_core::{ErrorKind, Release};
-use lock_testkit::ZooKeeperEnsemble;
-use lock_testkit::support::{acquire, eventually};
-use lock_zookeeper::{Naming, ZooKeeper, ZooKeeperOptions};
+use lock_testkit::support::{acquire, eventually, renewed_claim};
+use lock_testkit::tier::quick_or_full;
+use lock_zookeeper::Naming;
 use zookeeper_client::{Acls, CreateMode};
 
-use crate::fixture::{Fixture, claim, connector, locks, millis, nodes, open};
+use crate::fixture::{Fixture, LONG_SESSION, builder, claim, connector, locks, millis, nodes, open, patient};
 use crate::hostile::hostile_keys;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_have_the_documented_names_and_data() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let admin = fixture.admin().await;
     for (naming, before, between) in [(Naming::Curator, "_c_", "-lock-"), (Naming::Kazoo, "", "__lock__")] {
-        let config = ZooKeeperOptions::new().with_prefix("/a/b").with_naming(naming);
-        let ours = open(&fixture.ensemble.hosts(), config).await;
+        let config = patient().with_prefix("/a/b").with_naming(naming);
+        let ours = open(&fixture.hosts(), config).await;
         let name = format!("orders/{naming:?} 1");
         let path = format!("/a/b/orders%2F{naming:?}%201");
         let grant = ours.try_acquire(&claim(&name).with_label("host 7")).await.unwrap().unwrap();
@@ -35,7 +35,7 @@ async fn nodes_have_the_documented_names_and_data() {
 /// The sequence starts again with a new parent, but the token must not.
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_grow_although_the_parent_was_deleted_between_two_holds() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.direct().await, fixture.admin().await);
     let mut tokens = Vec::new();
     for _ in 0..3 {
@@ -53,20 +53,21 @@ async fn tokens_grow_although_the_parent_was_deleted_between_two_holds() {
 /// The server removes empty containers all the time, so some removals coincide with an acquisition.
 #[tokio::test(flavor = "multi_thread")]
 async fn removals_of_empty_parents_do_not_disturb_new_contenders() {
-    let builder = ZooKeeperEnsemble::builder(1).property("znode.container.checkIntervalMs", "2");
+    let builder = builder(1).property("znode.container.checkIntervalMs", "2");
     let ensemble = builder.start().unwrap();
     let (ours, admin) =
-        (open(&ensemble.hosts(), ZooKeeperOptions::new()).await, connector().connect(&ensemble.hosts()).await.unwrap());
-    let mut recreated = 0;
-    for round in 0..300 {
+        (open(&ensemble.hosts(), patient()).await, connector().connect(&ensemble.hosts()).await.unwrap());
+    // The test shows nothing unless the server has removed the parent several times.
+    let (mut round, mut recreated) = (0, 0);
+    eventually("the parent was removed", async || {
         let grant = acquire(&ours, &claim("reaped")).await;
         recreated += u32::from(nodes(&admin, "/hasp/reaped").await[0].ends_with("0000000000"));
         assert_eq!(ours.release(&grant).await.unwrap(), Release::Released);
-        if round % 3 == 0 {
-            tokio::time::sleep(millis(round % 10)).await;
-        }
-    }
-    assert!(recreated > 3, "the server has removed the parent only {recreated} times, so the test shows nothing");
+        tokio::time::sleep(millis(round % 5)).await;
+        round += 1;
+        round >= quick_or_full(60, 300) && recreated > 3
+    })
+    .await;
     eventually("no path is left", async || admin.check_stat("/hasp").await.unwrap().is_none()).await;
 }
 
@@ -74,9 +75,9 @@ async fn removals_of_empty_parents_do_not_disturb_new_contenders() {
 /// instead.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_contender_of_the_other_naming_is_an_error_and_keeps_its_lock() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (curator, admin) = (fixture.direct().await, fixture.admin().await);
-    let kazoo = open(&fixture.ensemble.hosts(), ZooKeeperOptions::new().with_naming(Naming::Kazoo)).await;
+    let kazoo = open(&fixture.hosts(), patient().with_naming(Naming::Kazoo)).await;
     for (holder, other) in [(&curator, &kazoo), (&kazoo, &curator)] {
         let held = acquire(holder, &claim("naming")).await;
         let tried = other.try_acquire(&claim("naming")).await.unwrap_err();
@@ -95,7 +96,7 @@ async fn a_contender_of_the_other_naming_is_an_error_and_keeps_its_lock() {
 /// A child that is a contender of neither naming is not in the queue.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_children_are_ignored() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.direct().await, fixture.admin().await);
     let free = CreateMode::Persistent.with_acls(Acls::anyone_all());
     admin.mkdir("/hasp/strangers", &free).await.unwrap();
@@ -112,9 +113,8 @@ async fn other_children_are_ignored() {
 /// On a real server, all keys are separate locks at the same time, and the list returns each of them.
 #[tokio::test(flavor = "multi_thread")]
 async fn hostile_keys_are_separate_locks() {
-    for prefix in ["/hasp", ""] {
-        let fixture = Fixture::new();
-        let ours = open(&fixture.ensemble.hosts(), ZooKeeperOptions::new().with_prefix(prefix)).await;
+    for (prefix, fixture) in [("/hasp", Fixture::new().await), ("", Fixture::private(1))] {
+        let ours = open(&fixture.hosts(), patient().with_prefix(prefix)).await;
         // Directly below the root, `zookeeper` is the server's own path.
         let mut expected = hostile_keys();
         expected.retain(|key| !prefix.is_empty() || key.as_str() != "zookeeper");
@@ -134,7 +134,7 @@ async fn hostile_keys_are_separate_locks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shutdown_releases_all_locks() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.direct().await, fixture.admin().await);
     let locks = locks(&ours);
     let guards =
@@ -142,7 +142,8 @@ async fn a_shutdown_releases_all_locks() {
     locks.shutdown().await.unwrap();
     assert!(guards.iter().all(|guard| !guard.is_held()));
     assert!(nodes(&admin, "/hasp/one").await.is_empty() && nodes(&admin, "/hasp/two").await.is_empty());
-    // The default options ask for a longer session than this server grants. The server grants its longest one.
-    let others = ZooKeeper::connect(&fixture.ensemble.hosts()).await.unwrap();
-    assert_eq!(others.try_acquire(&claim("one")).await.unwrap().unwrap().ttl, crate::fixture::SESSION / 2);
+    // These options ask for a longer session than the server grants. The server grants its longest one.
+    let others =
+        open(&fixture.hosts(), patient().with_connector(connector().with_session_timeout(LONG_SESSION * 2))).await;
+    assert_eq!(acquire(&others, &renewed_claim("one", LONG_SESSION)).await.ttl, LONG_SESSION / 2);
 }

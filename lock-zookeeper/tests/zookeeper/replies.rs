@@ -22,7 +22,7 @@ async fn lose_the_reply(fixture: &Fixture, name: &str, acquiring: impl Future) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_found_again_after_a_lost_reply() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.proxied().await, fixture.admin().await);
     make_path(&ours, "lost").await;
     make_uncontended(&ours, "lost-uncontended").await;
@@ -48,7 +48,7 @@ async fn a_node_is_found_again_after_a_lost_reply() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_driver_hides_a_lost_reply() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.proxied().await, fixture.admin().await);
     make_path(&ours, "hidden").await;
     let lock = locks(&ours).lock("hidden").unwrap();
@@ -64,7 +64,7 @@ async fn the_driver_hides_a_lost_reply() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_abandon_after_a_lost_reply_is_settled_only_in_the_same_session() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, theirs, admin) = (fixture.proxied().await, fixture.direct().await, fixture.admin().await);
     make_path(&ours, "undo").await;
 

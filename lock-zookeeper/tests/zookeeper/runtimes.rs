@@ -1,21 +1,20 @@
 //! A session runs on the runtime on which it was created, and the backend may outlive that runtime.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use lock_core::backend::{Renew, Stop};
 use lock_core::{ErrorKind, Release};
-use lock_testkit::support::{TEST_LIMIT, acquire, eventually};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
-use crate::fixture::{Fixture, claim};
+use crate::fixture::{Fixture, claim, millis, open, short_session};
 
 #[test]
 fn a_session_whose_runtime_has_ended_is_replaced_without_a_panic() {
-    let fixture = Fixture::new();
     let [first, second] = [(); 2].map(|()| Runtime::new().unwrap());
-    let ours = first.block_on(fixture.direct());
+    let fixture = second.block_on(Fixture::new());
+    let ours = first.block_on(fixture.expiring());
     let held = first.block_on(acquire(&ours, &claim("mine")));
     let theirs = second.block_on(fixture.direct());
     let busy = second.block_on(acquire(&theirs, &claim("busy")));
@@ -25,7 +24,7 @@ fn a_session_whose_runtime_has_ended_is_replaced_without_a_panic() {
         async move { ours.acquire(&claim("busy"), &waiting).await }
     });
     second.block_on(eventually("the claim waits", async || waiting.is_waiting()));
-    first.shutdown_timeout(Duration::from_secs(5));
+    first.shutdown_timeout(TEST_LIMIT);
 
     second.block_on(async {
         let error = timeout(TEST_LIMIT, wait).await.expect("the wait ends").expect("no panic").unwrap_err();
@@ -46,12 +45,10 @@ fn a_session_whose_runtime_has_ended_is_replaced_without_a_panic() {
 /// session.
 #[test]
 fn a_stalled_runtime_does_not_block_others_for_long() {
-    let fixture = Fixture::new();
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let stalled = runtime();
-    let ours = stalled.block_on(fixture.direct());
-    let _held = stalled.block_on(acquire(&ours, &claim("mine")));
-    runtime().block_on(eventually("another thread locks", async || {
-        ours.try_acquire(&claim("another")).await.is_ok_and(|held| held.is_some())
-    }));
+    let fixture = stalled.block_on(Fixture::new());
+    let ours = stalled.block_on(open(&fixture.hosts(), short_session().with_request_limit(millis(500))));
+    let _held = stalled.block_on(acquire_with_retries(&ours, &claim("mine")));
+    runtime().block_on(acquire_with_retries(&ours, &claim("another")));
 }

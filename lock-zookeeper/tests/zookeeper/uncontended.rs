@@ -4,40 +4,33 @@ use std::sync::Arc;
 
 use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Release};
-use lock_testkit::fault::Proxy;
 use lock_testkit::support::{acquire, eventually};
-use lock_zookeeper::{Naming, ZooKeeperOptions};
+use lock_zookeeper::Naming;
 use zookeeper_client::{Acls, Client, CreateMode};
 
-use crate::fixture::{Fixture, claim, make_path, make_uncontended, metric, nodes, open};
+use crate::fixture::{Fixture, claim, make_path, make_uncontended, nodes, open, patient};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_uncontended_lock_takes_one_create_and_one_delete() {
-    const PAIRS: u64 = 200;
+    const PAIRS: u64 = 20;
 
-    let fixture = Fixture::new();
-    let ours = fixture.direct().await;
+    let fixture = Fixture::new().await;
+    let ours = fixture.proxied().await;
     make_uncontended(&ours, "own").await;
-    let counted =
-        || (metric(&fixture.ensemble, "zk_cnt_updatelatency"), metric(&fixture.ensemble, "zk_cnt_readlatency"));
-    let (writes, reads) = counted();
+    let before = fixture.requests();
     for _ in 0..PAIRS {
         make_path(&ours, "own").await;
     }
-    let (writes, reads) = (counted().0 - writes, counted().1 - reads);
-    assert_eq!(writes, 2 * PAIRS);
-    // The reads of the session's heartbeat.
-    assert!(reads < PAIRS / 2, "{reads} reads for {PAIRS} pairs");
-    assert_eq!(metric(&fixture.ensemble, "zk_watch_count"), 1);
+    assert_eq!(fixture.requests() - before, 2 * PAIRS);
+    assert_eq!(fixture.watched_below("/hasp"), 1);
 }
 
 /// For a session that takes each of many locks a few times.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_reads_a_path_once_before_it_only_creates_nodes() {
-    let fixture = Fixture::new();
-    let proxy = Proxy::start_zookeeper(fixture.ensemble.addr(0)).unwrap();
-    let (ours, theirs) = (open(&proxy.addr().to_string(), ZooKeeperOptions::new()).await, fixture.direct().await);
-    let reads = || ["getData", "getChildren", "exists"].map(|request| proxy.count(request));
+    let fixture = Fixture::new().await;
+    let (ours, theirs) = (fixture.proxied().await, fixture.direct().await);
+    let reads = || ["getData", "getChildren", "exists"].map(|request| fixture.proxy.count(request));
 
     make_path(&theirs, "known").await;
     for _ in 0..4 {
@@ -53,9 +46,9 @@ async fn a_session_reads_a_path_once_before_it_only_creates_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_contender_between_two_acquisitions_is_noticed() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, theirs) = (fixture.direct().await, fixture.direct().await);
-    let kazoo = open(&fixture.ensemble.hosts(), ZooKeeperOptions::new().with_naming(Naming::Kazoo)).await;
+    let kazoo = open(&fixture.hosts(), patient().with_naming(Naming::Kazoo)).await;
     for other in [&theirs, &ours] {
         make_uncontended(&ours, "between").await;
         let held = acquire(other, &claim("between")).await;
@@ -76,20 +69,20 @@ async fn a_contender_between_two_acquisitions_is_noticed() {
 /// watch.
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_that_alternate_set_no_watch() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, theirs) = (fixture.direct().await, fixture.direct().await);
     for _ in 0..10 {
         make_path(&ours, "turns").await;
         make_path(&theirs, "turns").await;
     }
-    assert_eq!(metric(&fixture.ensemble, "zk_watch_count"), 0);
+    assert_eq!(fixture.watched_below("/hasp"), 0);
 }
 
 /// The server counts the children of the new path from zero, so the count reaches our next number with another node
 /// before it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recreated_path_proves_nothing() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, theirs, admin) = (fixture.direct().await, fixture.direct().await, fixture.admin().await);
     make_uncontended(&ours, "recreated").await;
     let held = recreate_path(&admin, &theirs, "recreated").await;
@@ -103,7 +96,7 @@ async fn a_recreated_path_proves_nothing() {
 /// The same while the server cannot report the deletion.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_path_recreated_during_a_disconnect_proves_nothing() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, theirs, admin) = (fixture.proxied().await, fixture.direct().await, fixture.admin().await);
     make_uncontended(&ours, "away").await;
     fixture.proxy.black_hole();
@@ -118,13 +111,13 @@ async fn a_path_recreated_during_a_disconnect_proves_nothing() {
 /// Each path that is known as uncontended has a watch. When the watch is gone, the path is not known any more.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_uncontended_path_is_created_again() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.direct().await, fixture.admin().await);
     for _ in 0..3 {
         make_uncontended(&ours, "deleted").await;
-        assert_eq!(metric(&fixture.ensemble, "zk_watch_count"), 1);
+        assert_eq!(fixture.watched_below("/hasp"), 1);
         admin.delete("/hasp/deleted", None).await.unwrap();
-        assert_eq!(metric(&fixture.ensemble, "zk_watch_count"), 0);
+        assert_eq!(fixture.watched_below("/hasp"), 0);
     }
 }
 

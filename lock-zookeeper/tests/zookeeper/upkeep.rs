@@ -5,29 +5,29 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use lock_core::Release;
 use lock_core::backend::Backend;
-use lock_testkit::ZooKeeperEnsemble;
-use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{acquire_with_retries, eventually};
-use lock_zookeeper::{Naming, ZooKeeperOptions};
+use lock_testkit::fault::Request;
+use lock_testkit::support::{acquire, eventually, soon};
+use lock_testkit::tier::quick_or_full;
+use lock_zookeeper::Naming;
 use zookeeper_client::{Acls, CreateMode};
 
-use crate::fixture::{Fixture, claim, make_path, millis, nodes, open};
+use crate::fixture::{Fixture, claim, make_path, nodes, open, patient};
 
 /// How many paths a client leaves to the server: 32, and the one that it creates together with the prefix.
 const LEFT: usize = 33;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_deletes_its_own_empty_containers_and_no_other_path() {
-    let fixture = without_removals();
-    let (hosts, admin) = (fixture.ensemble.hosts(), fixture.admin().await);
+    let fixture = Fixture::new().await;
+    let (hosts, admin) = (fixture.hosts(), fixture.admin().await);
     let kazoo = open(&hosts, patient().with_prefix("/kazoo").with_naming(Naming::Kazoo)).await;
     use_names(&kazoo, "order", 2 * LEFT).await;
     let ours = open(&hosts, patient()).await;
     use_names(&ours, "first", LEFT).await;
     admin.mkdir("/hasp/persistent", &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
     make_path(&ours, "persistent").await;
-    let held = acquire_with_retries(&ours, &claim("held")).await;
-    use_names(&ours, "order", 200).await;
+    let held = acquire(&ours, &claim("held")).await;
+    use_names(&ours, "order", quick_or_full(50, 200)).await;
     let is_gone = async |start: &str| nodes(&admin, "/hasp").await.iter().all(|path| !path.starts_with(start));
     eventually("the paths of the orders are deleted", async || is_gone("order").await).await;
     assert_eq!(ours.release(&held).await.unwrap(), Release::Released);
@@ -43,32 +43,21 @@ async fn a_client_deletes_its_own_empty_containers_and_no_other_path() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_deletion_of_a_path_takes_no_lock_away() {
-    let fixture = without_removals();
+    let fixture = Fixture::new().await;
     let proxy = &fixture.proxy;
-    let (ours, theirs) = (open(&proxy.addr().to_string(), patient()).await, fixture.direct().await);
+    let (ours, theirs) = (fixture.proxied().await, fixture.direct().await);
     use_names(&ours, "first", LEFT).await;
-    let late = proxy.when(Request::command("delete").with_argument("/hasp/late")).hold_request();
+    let late =
+        proxy.when(Request::command("delete").with_argument(format!("{}/hasp/late", fixture.root))).hold_request();
     make_path(&ours, "late").await;
-    late.seen().await;
-    let held = acquire_with_retries(&theirs, &claim("late")).await;
+    soon(late.seen()).await;
+    let held = acquire(&theirs, &claim("late")).await;
     late.release();
     eventually("the lock is held", async || matches!(ours.try_acquire(&claim("late")).await, Ok(None))).await;
     assert_eq!(theirs.release(&held).await.unwrap(), Release::Released);
     let admin = fixture.admin().await;
     eventually("the path is deleted", async || admin.check_stat("/hasp/late").await.unwrap().is_none()).await;
     make_path(&ours, "late").await;
-}
-
-/// A server that removes no empty container while the test runs.
-fn without_removals() -> Fixture {
-    let builder = ZooKeeperEnsemble::builder(1).property("znode.container.checkIntervalMs", "3600000");
-    let ensemble = builder.start().expect("ZooKeeper starts");
-    let proxy = Proxy::start_zookeeper(ensemble.addr(0)).expect("a proxy starts");
-    Fixture { ensemble, proxy }
-}
-
-fn patient() -> ZooKeeperOptions {
-    ZooKeeperOptions::new().with_request_limit(millis(20_000))
 }
 
 /// Takes and releases each of `count` new locks.

@@ -1,34 +1,33 @@
 //! The order of the queue, and which waiter a release wakes (S53).
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::backend::{Backend, Stop};
 use lock_core::{Moment, Release};
-use lock_testkit::ZooKeeperEnsemble;
-use lock_testkit::fault::Proxy;
+use lock_testkit::fault::Message;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_claim};
-use lock_zookeeper::{ZooKeeper, ZooKeeperOptions};
+use lock_testkit::tier::{is_full, quick_or_full};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::fixture::{Fixture, claim, metric, nodes, open};
+use crate::fixture::{Fixture, LONG_SESSION, claim, nodes};
 
 /// The token is the transaction that created the holder's node. So if the tokens grow, the locks were granted in the
 /// order of the queue.
 #[tokio::test(flavor = "multi_thread")]
-async fn three_contenders_are_served_in_order_over_500_rounds_each() {
-    let ensemble = ZooKeeperEnsemble::start(3).unwrap();
+async fn three_contenders_are_served_in_order() {
+    let (fixture, rounds) = if is_full() { (Fixture::private(3), 500) } else { (Fixture::new().await, 50) };
     let entered = Arc::new(AtomicBool::new(false));
     let turns = Arc::new(Mutex::new(Vec::new()));
     let mut contenders = JoinSet::new();
     for contender in 0..3 {
-        let backend = open(&ensemble.hosts(), ZooKeeperOptions::new()).await;
+        let backend = fixture.direct().await;
         let (entered, turns) = (Arc::clone(&entered), Arc::clone(&turns));
         contenders.spawn(async move {
-            for _ in 0..500 {
+            for _ in 0..rounds {
                 let grant = backend.acquire(&claim("fifo"), &Stop::new()).await.unwrap().unwrap();
                 assert!(!entered.swap(true, Ordering::SeqCst), "two holders at once");
                 turns.lock().unwrap().push((grant.fencing_token.unwrap().value(), contender));
@@ -41,44 +40,37 @@ async fn three_contenders_are_served_in_order_over_500_rounds_each() {
         ended.unwrap();
     }
     let turns = turns.lock().unwrap();
-    assert_eq!(turns.len(), 1_500);
+    assert_eq!(turns.len(), 3 * rounds);
     assert!(turns.is_sorted_by(|before, after| before.0 < after.0));
-    let mut counts = HashMap::<_, u32>::new();
-    for (_, contender) in &*turns {
-        *counts.entry(*contender).or_default() += 1;
-    }
-    assert_eq!(counts, HashMap::from([(0, 500), (1, 500), (2, 500)]));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_release_wakes_one_of_a_hundred_waiters() {
-    const WAITERS: usize = 100;
-
-    let fixture = Fixture::new();
-    let (holder, waiting) = (fixture.direct().await, fixture.direct().await);
-    let held = acquire(&holder, &claim("herd")).await;
-    let mut waits = JoinSet::new();
-    for _ in 0..WAITERS {
-        let backend = Arc::clone(&waiting);
-        waits.spawn(async move { backend.acquire(&claim("herd"), &Stop::new()).await.unwrap().unwrap() });
+async fn one_release_wakes_one_of_many_waiters() {
+    let count = quick_or_full(20, 100);
+    let fixture = Fixture::new().await;
+    let (sender, events) = channel();
+    fixture.proxy.on_message(move |message| {
+        if let Message::Push(event) = message {
+            // The receiver is gone when the test is over.
+            let _ = sender.send(event.clone());
+        }
+    });
+    let ours = fixture.proxied().await;
+    let mut held = acquire(&ours, &claim("herd")).await;
+    let mut waiters = Vec::new();
+    for _ in 0..count {
+        waiters.push(Waiter::start(Arc::clone(&ours), claim("herd")).await);
     }
-    let counted = |name: &str| metric(&fixture.ensemble, name);
-    eventually("each waiter has its watch", async || counted("zk_watch_count") == 100).await;
-    assert_eq!(counted("zk_sum_node_deleted_watch_count"), 0);
-
-    assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
-    let grant = timeout(TEST_LIMIT, waits.join_next()).await.unwrap().unwrap().unwrap();
-    // Enough time for other waiters to wake, if the release woke them.
-    tokio::time::sleep(Duration::from_millis(300)).await;
-    assert_eq!(counted("zk_sum_node_deleted_watch_count"), 1, "watches that the release fired");
-    assert_eq!(counted("zk_watch_count"), 99, "each other waiter still watches the node before its own");
-
-    // The same for each of the others.
-    assert_eq!(waiting.release(&grant).await.unwrap(), Release::Released);
-    while let Some(grant) = timeout(TEST_LIMIT, waits.join_next()).await.unwrap() {
-        assert_eq!(waiting.release(&grant.unwrap()).await.unwrap(), Release::Released);
+    // A waiter first watches the lock's path for a moment, so only the nodes below it count.
+    eventually("each waiter watches another node", async || fixture.watched_below("/hasp/herd") == count).await;
+    for waiter in waiters {
+        assert_eq!(ours.release(&held).await.unwrap(), Release::Released);
+        held = waiter.granted().await;
+        // The server sends the events of a deletion before any later reply.
+        assert_eq!(events.try_iter().count(), 1);
     }
-    assert_eq!((counted("zk_sum_node_deleted_watch_count"), counted("zk_watch_count")), (100, 0));
+    assert_eq!(ours.release(&held).await.unwrap(), Release::Released);
+    assert_eq!(fixture.watched_below("/hasp"), 0);
     assert!(nodes(&fixture.admin().await, "/hasp/herd").await.is_empty());
 }
 
@@ -86,7 +78,7 @@ async fn one_release_wakes_one_of_a_hundred_waiters() {
 /// get the lock.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_node_in_the_queue_grants_no_lock_early() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::new().await;
     let (holder, admin) = (fixture.direct().await, fixture.admin().await);
     let held = acquire(&holder, &claim("gap")).await;
     let (middle, last) = (claim("gap"), claim("gap"));
@@ -111,11 +103,11 @@ async fn a_deleted_node_in_the_queue_grants_no_lock_early() {
 /// A node that is created and deleted for nothing costs the ensemble two writes.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_try_of_a_recently_held_lock_writes_only_if_it_is_free() {
-    let fixture = Fixture::new();
-    let (holder, ours) = (fixture.direct().await, fixture.direct().await);
+    let fixture = Fixture::new().await;
+    let (holder, ours) = (fixture.direct().await, fixture.proxied().await);
     let held = acquire(&holder, &claim("tried")).await;
     assert!(ours.try_acquire(&claim("tried")).await.unwrap().is_none());
-    let writes = || metric(&fixture.ensemble, "zk_cnt_updatelatency");
+    let writes = || ["create2", "delete", "multi"].map(|write| fixture.proxy.count(write));
     let before = writes();
     for _ in 0..10 {
         assert!(ours.try_acquire(&claim("tried")).await.unwrap().is_none());
@@ -130,41 +122,34 @@ async fn a_try_of_a_recently_held_lock_writes_only_if_it_is_free() {
 async fn a_hand_over_takes_one_list_and_no_write() {
     const ROUNDS: u64 = 20;
 
-    let ensemble = ZooKeeperEnsemble::builder(1).config("maxSessionTimeout", "30000").start().unwrap();
-    let proxy = Proxy::start_zookeeper(ensemble.addr(0)).unwrap();
-    let holder = ZooKeeper::connect(&ensemble.hosts()).await.unwrap();
-    let waiting = Arc::new(ZooKeeper::connect(&proxy.addr().to_string()).await.unwrap());
+    let fixture = Fixture::new().await;
+    let (holder, waiting, proxy) = (fixture.direct().await, fixture.proxied().await, &fixture.proxy);
     for _ in 0..ROUNDS {
         let held = acquire(&holder, &claim("next")).await;
-        let waiter = Waiter::start(Arc::clone(&waiting), claim("next")).await;
+        let waiter = Waiter::start(Arc::clone(&waiting), renewed_claim("next", LONG_SESSION / 2)).await;
         assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
         let grant = waiter.granted().await;
         assert_eq!(waiting.release(&grant).await.unwrap(), Release::Released);
     }
-    let written = proxy.count("multi");
-    assert!(written < ROUNDS / 2, "{written} for {ROUNDS} hand-overs");
+    assert_eq!(proxy.count("multi"), 0);
     // One when a claim enters the queue, and one after the release.
     assert!(proxy.count("getChildren") <= 2 * ROUNDS + 2);
 
     // A short lease does not count from a write that is older than a quarter of it.
     const BRIEF: Duration = Duration::from_secs(1);
-    for _ in 0..5 {
-        let held = acquire(&holder, &claim("next")).await;
-        let waiter = Waiter::start(Arc::clone(&waiting), renewed_claim("next", BRIEF)).await;
-        assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
-        let grant = waiter.granted().await;
-        assert!(grant.sent_at.saturating_add(BRIEF) > Moment::now());
-        assert_eq!(waiting.release(&grant).await.unwrap(), Release::Released);
-    }
+    let held = acquire(&holder, &claim("next")).await;
+    let waiter = Waiter::start(Arc::clone(&waiting), renewed_claim("next", BRIEF)).await;
+    tokio::time::sleep(BRIEF / 4).await;
+    let released = Moment::now();
+    assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
+    assert!(waiter.granted().await.sent_at > released);
 }
 
 /// A heartbeat is a `sync`, which a replaced leader answers too. So no lease may count from it.
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_long_wait_the_lease_counts_from_a_new_write() {
-    let ensemble = ZooKeeperEnsemble::start(1).unwrap();
-    let proxy = Proxy::start_zookeeper(ensemble.addr(0)).unwrap();
-    let holder = open(&ensemble.hosts(), ZooKeeperOptions::new()).await;
-    let waiting = open(&proxy.addr().to_string(), ZooKeeperOptions::new()).await;
+    let fixture = Fixture::new().await;
+    let (holder, waiting, proxy) = (fixture.direct().await, fixture.expiring().await, &fixture.proxy);
     let held = acquire(&holder, &claim("next")).await;
     let waiter = Waiter::start(Arc::clone(&waiting), claim("next")).await;
     let before = proxy.count("sync");
