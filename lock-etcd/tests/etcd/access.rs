@@ -7,15 +7,9 @@ use etcd_client::{Client, ConnectOptions, Permission, PermissionType, RoleRevoke
 use lock_core::backend::{Backend, Renew, Undone};
 use lock_core::{Effect, ErrorKind, Locks, Mode, Release};
 use lock_etcd::{Etcd, EtcdOptions};
-use lock_testkit::EtcdCluster;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, fixed_claim, renewed_claim};
 
-use crate::fixture::{admin, etcd, keys, one, secs};
-
-/// The default options with a request limit that is long enough for a busy machine.
-fn slow_machine_options() -> EtcdOptions {
-    EtcdOptions::new().with_request_limit(Duration::from_secs(10))
-}
+use crate::fixture::{admin, builder, etcd, keys, one, patient, revoke, secs};
 
 /// The rights that the docs name are enough, and the error says which right is missing.
 #[tokio::test]
@@ -33,8 +27,7 @@ async fn a_user_with_rights_on_the_prefix_can_lock() {
 
     let login = |user, password| ConnectOptions::new().with_user(user, password);
     let urls = || cluster.urls();
-    let app =
-        Arc::new(Etcd::connect_with(urls(), slow_machine_options().with_client(login("app", "secret"))).await.unwrap());
+    let app = Arc::new(Etcd::connect_with(urls(), patient().with_client(login("app", "secret"))).await.unwrap());
     let held = acquire(&app, &renewed_claim("a", secs(30))).await;
     let waiter = Waiter::start(Arc::clone(&app), renewed_claim("a", secs(30))).await;
     app.renew(&[Renew::new(&held, held.ttl)]).await.remove(0).unwrap();
@@ -50,19 +43,12 @@ async fn a_user_with_rights_on_the_prefix_can_lock() {
     app.close().await.unwrap();
 
     for (etcd, message) in [
+        (Etcd::connect_with(urls(), patient().with_client(login("app", "wrong"))).await, "user and password"),
         (
-            Etcd::connect_with(urls(), slow_machine_options().with_client(login("app", "wrong"))).await,
-            "user and password",
-        ),
-        (
-            Etcd::connect_with(
-                urls(),
-                slow_machine_options().with_prefix("other/").with_client(login("app", "secret")),
-            )
-            .await,
+            Etcd::connect_with(urls(), patient().with_prefix("other/").with_client(login("app", "secret"))).await,
             "grant readwrite",
         ),
-        (Etcd::connect(urls()).await, "user and password"),
+        (Etcd::connect_with(urls(), patient()).await, "user and password"),
     ] {
         let error = etcd.expect_err("not allowed");
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
@@ -70,7 +56,7 @@ async fn a_user_with_rights_on_the_prefix_can_lock() {
     }
 
     // The right is revoked while the lock is held.
-    let app = Etcd::connect_with(urls(), slow_machine_options().with_client(login("app", "secret"))).await.unwrap();
+    let app = Etcd::connect_with(urls(), patient().with_client(login("app", "secret"))).await.unwrap();
     let held = acquire(&app, &renewed_claim("a", secs(30))).await;
     let root = Client::connect(urls(), Some(login("root", "r"))).await.unwrap();
     let all = RoleRevokePermissionOptions::new().with_prefix();
@@ -85,14 +71,14 @@ async fn a_new_user_causes_no_loss() {
     let folder = std::env::temp_dir().join(format!("hasp-token-{}", std::process::id()));
     std::fs::write(&folder, "a key to sign tokens with").unwrap();
     let token = format!("jwt,priv-key={},sign-method=HS256,ttl=10m", folder.display());
-    let cluster = EtcdCluster::builder().flag("auth-token", &token).start().unwrap();
+    let cluster = builder().flag("auth-token", &token).start().unwrap();
     let mut root = admin(&cluster).await;
     root.user_add("root", "r", None).await.unwrap();
     root.user_grant_role("root", "root").await.unwrap();
     root.auth_enable().await.unwrap();
     std::fs::remove_file(&folder).unwrap();
     let login = || ConnectOptions::new().with_user("root", "r");
-    let etcd = Arc::new(Etcd::connect_with(cluster.urls(), slow_machine_options().with_client(login())).await.unwrap());
+    let etcd = Arc::new(Etcd::connect_with(cluster.urls(), patient().with_client(login())).await.unwrap());
     let held = acquire(&etcd, &renewed_claim("a", secs(30))).await;
     let waiter = Waiter::start(Arc::clone(&etcd), renewed_claim("a", secs(30))).await;
     let root = Client::connect(cluster.urls(), Some(login())).await.unwrap();
@@ -106,7 +92,7 @@ async fn a_new_user_causes_no_loss() {
 /// A full server refuses new locks with an error that says what to do. Held locks can still be renewed and released.
 #[tokio::test]
 async fn a_full_server_lets_locks_be_renewed_and_released() {
-    let cluster = EtcdCluster::builder().flag("quota-backend-bytes", "2000000").start().unwrap();
+    let cluster = builder().flag("quota-backend-bytes", "2000000").start().unwrap();
     let etcd = etcd(&cluster).await;
     let held = acquire(&etcd, &renewed_claim("a", secs(30))).await;
     // The wait is dropped, as after a lost reply, and leaves its key behind.
@@ -135,19 +121,17 @@ async fn a_full_server_lets_locks_be_renewed_and_released() {
 /// lock.
 #[tokio::test]
 async fn an_extension_that_a_full_server_refuses_causes_no_later_loss() {
-    let cluster = EtcdCluster::builder().flag("quota-backend-bytes", "2000000").start().unwrap();
+    let cluster = builder().flag("quota-backend-bytes", "2000000").start().unwrap();
     let (etcd, admin) = (etcd(&cluster).await, admin(&cluster).await);
-    let longer = acquire(&etcd, &renewed_claim("longer", secs(3))).await;
-    let held = acquire(&etcd, &renewed_claim("a", secs(2))).await;
+    let longer = acquire(&etcd, &renewed_claim("longer", secs(600))).await;
+    let held = acquire(&etcd, &renewed_claim("a", secs(300))).await;
+    let unused = keys(&admin, "hasp/longer/").await[0].1;
     let mut kv = admin.kv_client();
     while kv.put(fastrand::u64(..).to_string(), vec![0; 100_000], None).await.is_ok() {}
     etcd.renew(&[Renew::new(&held, longer.ttl)]).await.remove(0).expect_err("the server is full");
     assert_eq!(etcd.release(&longer).await.unwrap(), Release::Released);
-    let leases = async || admin.lease_client().leases().await.unwrap().leases().len();
-    while leases().await > 1 {
-        etcd.renew(&[Renew::new(&held, held.ttl)]).await.remove(0).unwrap();
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+    revoke(&admin, unused).await;
+    // Time for a wrong report of a loss.
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(!held.loss.as_ref().unwrap().is_fired());
     etcd.renew(&[Renew::new(&held, held.ttl)]).await.remove(0).unwrap();
@@ -182,7 +166,7 @@ fn a_loss_is_reported_on_a_second_runtime_too() {
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         etcd.renew(&[Renew::new(&held, held.ttl)]).await.remove(0).unwrap();
         let admin = admin(&cluster).await;
-        crate::fixture::revoke(&admin, keys(&admin, "hasp/a/").await[0].1).await;
+        revoke(&admin, keys(&admin, "hasp/a/").await[0].1).await;
         tokio::time::timeout(TEST_LIMIT, held.loss.as_ref().unwrap().fired())
             .await
             .expect("the watch reports the loss");
@@ -193,7 +177,7 @@ fn a_loss_is_reported_on_a_second_runtime_too() {
 async fn a_provided_client_works_and_inspect_returns_the_label() {
     let cluster = one();
     let client = Client::connect(cluster.urls(), None).await.unwrap();
-    let etcd = Etcd::from_client(client, slow_machine_options()).await.unwrap();
+    let etcd = Etcd::from_client(client, patient()).await.unwrap();
     let claim = renewed_claim("a", secs(30)).with_label("host 7, pid 42");
     let held = acquire(&etcd, &claim).await;
     let seen = etcd.inspect(&claim.key).await.unwrap();
@@ -206,15 +190,16 @@ async fn a_provided_client_works_and_inspect_returns_the_label() {
 
 #[tokio::test]
 async fn unusable_options_are_refused() {
+    let closed = lock_testkit::fault::WrongAddress::closed().unwrap();
     let none: [&str; 0] = [];
     let zero = EtcdOptions::new().with_request_limit(Duration::ZERO);
     let no_connect = EtcdOptions::new().with_connect_limit(Duration::ZERO);
     let control = EtcdOptions::new().with_prefix("a\nb");
     for (etcd, message) in [
         (Etcd::connect(none).await, "there is no endpoint"),
-        (Etcd::connect_with(["http://127.0.0.1:1"], zero).await, "`request_limit` is zero"),
-        (Etcd::connect_with(["http://127.0.0.1:1"], no_connect).await, "`connect_limit` is zero"),
-        (Etcd::connect_with(["http://127.0.0.1:1"], control).await, "control character"),
+        (Etcd::connect_with([closed.to_string()], zero).await, "`request_limit` is zero"),
+        (Etcd::connect_with([closed.to_string()], no_connect).await, "`connect_limit` is zero"),
+        (Etcd::connect_with([closed.to_string()], control).await, "control character"),
     ] {
         let error = etcd.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
@@ -225,9 +210,9 @@ async fn unusable_options_are_refused() {
 #[tokio::test]
 async fn a_server_that_was_down_is_used_again() {
     let cluster = one();
-    let locks = Locks::new(Etcd::connect(cluster.urls()).await.unwrap());
+    let locks = Locks::new(Etcd::connect_with(cluster.urls(), patient()).await.unwrap());
     cluster.member(0).kill().unwrap();
-    let error = Etcd::connect(cluster.urls()).await.expect_err("the server is down");
+    let error = Etcd::connect_with(cluster.urls(), patient()).await.expect_err("the server is down");
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
     let error = locks.lock("a").unwrap().try_acquire().await.expect_err("the server is down");
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
@@ -244,7 +229,7 @@ async fn a_server_that_was_down_is_used_again() {
 #[tokio::test]
 async fn tls_works_with_a_password_and_an_unknown_certificate_is_refused() {
     let certificates = lock_testkit::Certificates::new().unwrap();
-    let cluster = EtcdCluster::builder().members(3).tls(certificates.server(), certificates.key()).start().unwrap();
+    let cluster = crate::fixture::steady(3).tls(certificates.server(), certificates.key()).start().unwrap();
     let mut root = admin(&cluster).await;
     root.user_add("root", "r", None).await.unwrap();
     root.user_grant_role("root", "root").await.unwrap();
@@ -257,8 +242,8 @@ async fn tls_works_with_a_password_and_an_unknown_certificate_is_refused() {
     };
     let client = Client::connect(&urls, Some(trusted())).await.unwrap();
     for etcd in [
-        Etcd::connect_with(urls.clone(), slow_machine_options().with_client(trusted())).await,
-        Etcd::from_client(client, slow_machine_options()).await,
+        Etcd::connect_with(urls.clone(), patient().with_client(trusted())).await,
+        Etcd::from_client(client, patient()).await,
     ] {
         let etcd = Arc::new(etcd.unwrap());
         let held = acquire(&etcd, &renewed_claim("a", secs(30))).await;
@@ -271,15 +256,14 @@ async fn tls_works_with_a_password_and_an_unknown_certificate_is_refused() {
 
     // The system's certificates do not include this authority.
     let doubting = ConnectOptions::new().with_user("root", "r");
-    let error =
-        Etcd::connect_with(urls.clone(), slow_machine_options().with_client(doubting)).await.expect_err("not trusted");
+    let error = Etcd::connect_with(urls.clone(), patient().with_client(doubting)).await.expect_err("not trusted");
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
     assert!(error.to_string().contains("invalid peer certificate"), "{error}");
 
     // One untrusted server among the endpoints only costs a try.
     let foreign = lock_testkit::Certificates::new().unwrap();
-    let stranger = EtcdCluster::builder().tls(foreign.server(), foreign.key()).start().unwrap();
+    let stranger = builder().tls(foreign.server(), foreign.key()).start().unwrap();
     let urls = [vec![stranger.members()[0].tls_url().unwrap()], urls].concat();
-    let etcd = Etcd::connect_with(urls, slow_machine_options().with_client(trusted())).await.unwrap();
+    let etcd = Etcd::connect_with(urls, patient().with_client(trusted())).await.unwrap();
     assert!(etcd.try_acquire(&renewed_claim("a", secs(30))).await.unwrap().is_some());
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Permission};
-use lock_core::backend::{Backend, Grant, Renew, Renewal};
+use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind, Release, Result};
-use lock_etcd::{Etcd, EtcdOptions};
+use lock_etcd::Etcd;
 use lock_testkit::fault::{Direction, Proxy, Request, WrongAddress};
-use lock_testkit::support::{TEST_LIMIT, acquire, eventually, fixed_claim, renewed_claim, soon};
+use lock_testkit::support::{acquire, eventually, fixed_claim, renewed_claim, soon};
 use lock_testkit::{EtcdCluster, EtcdSnapshot, TempFolder};
 
-use crate::fixture::{admin, etcd, keys, one, revoke, secs};
+use crate::fixture::{SHORT_LIMIT, admin, builder, etcd, keys, one, patient, proxy, renew, revoke, secs, url};
 
 /// Each call is the first one of its client to reach the other cluster.
 #[tokio::test]
@@ -18,7 +18,7 @@ async fn no_answer_of_another_cluster_counts() {
     let (ours, other) = (one(), one());
     let (expected, found) = (id(&ours).await, id(&other).await);
     let holder = etcd(&ours).await;
-    let held = acquire(&holder, &renewed_claim("held", secs(60))).await;
+    let held = acquire(&holder, &renewed_claim("held", secs(600))).await;
     for call in ["read", "lease grant", "transaction", "transaction with a lease", "keep-alive"] {
         let proxy = proxy(&ours);
         // This client has no lease, and so no watch that would notice the other cluster first.
@@ -26,9 +26,9 @@ async fn no_answer_of_another_cluster_counts() {
         redirect(&proxy, &other);
         let error = refusal("another cluster", async || match call {
             "read" => etcd.inspect(&held.claim.key).await.map(drop),
-            "lease grant" => etcd.try_acquire(&renewed_claim("held", secs(60))).await.map(drop),
+            "lease grant" => etcd.try_acquire(&renewed_claim("held", secs(600))).await.map(drop),
             "transaction" => etcd.release(&held).await.map(drop),
-            "transaction with a lease" => etcd.abandon(&fixed_claim("held", secs(60))).await.map(drop),
+            "transaction with a lease" => etcd.abandon(&fixed_claim("held", secs(600))).await.map(drop),
             _ => renew(&etcd, &held).await.map(drop),
         })
         .await;
@@ -50,10 +50,10 @@ async fn a_holder_continues_with_the_right_endpoints() {
     for has_users in [false, true] {
         let options = if has_users { patient().with_client(enable_users(&ours).await) } else { patient() };
         // The empty cluster does not answer a request with a token of ours, so the limit must end it.
-        let options = options.with_request_limit(secs(3));
+        let options = options.with_request_limit(SHORT_LIMIT);
         let proxies = [proxy(&ours), proxy(&ours)];
         let etcd = Etcd::connect_with(proxies.iter().map(url), options).await.unwrap();
-        let held = acquire(&etcd, &renewed_claim("a", secs(60))).await;
+        let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
         let message = if has_users { "has authentication turned off" } else { "another cluster" };
         for (wrong, right) in [(&proxies[0], &proxies[1]), (&proxies[1], &proxies[0])] {
             // The client cannot avoid the wrong endpoint while the right one is down.
@@ -63,7 +63,7 @@ async fn a_holder_continues_with_the_right_endpoints() {
             refusal(message, async || renew(&etcd, &held).await.map(drop)).await;
             right.accept_connections().unwrap();
             eventually("the lock is renewed", async || renew(&etcd, &held).await.is_ok()).await;
-            assert!(etcd.try_acquire(&fixed_claim("a", secs(60))).await.unwrap().is_none());
+            assert!(etcd.try_acquire(&fixed_claim("a", secs(600))).await.unwrap().is_none());
         }
         assert_eq!(etcd.release(&held).await.unwrap(), Release::Released);
     }
@@ -80,7 +80,7 @@ async fn a_watch_leaves_another_cluster() {
     // Unlike our own connections, that of a provided client is not replaced, so only the check ends its watch.
     let mut client = Client::connect([url(&proxy)], None).await.unwrap();
     let etcd = Etcd::from_client(client.clone(), patient()).await.unwrap();
-    let held = acquire(&etcd, &renewed_claim("a", secs(60))).await;
+    let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
     eventually("the session is watched", async || proxy.count("Range") == 2).await;
     let (marker, lease) = keys(&admin(&ours).await, "hasp/%leases/").await.remove(0);
     let watch = proxy.when(Request::command("Watch")).hold_request();
@@ -102,7 +102,7 @@ async fn a_watch_leaves_another_cluster() {
 async fn a_new_client_follows_the_majority_of_its_endpoints() {
     let (ours, other) = (one(), one());
     let holder = etcd(&ours).await;
-    let held = acquire(&holder, &renewed_claim("a", secs(60))).await;
+    let held = acquire(&holder, &renewed_claim("a", secs(600))).await;
     let slow = [proxy(&ours), proxy(&ours)];
     for proxy in &slow {
         proxy.set_delay(Direction::ToClient, Duration::from_millis(50));
@@ -133,7 +133,7 @@ async fn a_new_client_follows_the_majority_of_its_endpoints() {
 
 #[tokio::test]
 async fn a_member_without_a_leader_has_a_vote() {
-    let (ours, other) = (EtcdCluster::builder().members(2).start().unwrap(), one());
+    let (ours, other) = (builder().members(2).start().unwrap(), one());
     ours.member(1).kill().unwrap();
     eventually("there is no leader", async || ours.member(0).metric("etcd_server_has_leader").unwrap() < 1.0).await;
     let error = Etcd::connect_with([ours.urls(), other.urls()].concat(), patient()).await.unwrap_err();
@@ -145,7 +145,7 @@ async fn a_restored_cluster_is_refused_unless_it_has_the_same_id() {
     let (original, folder) = (one(), TempFolder::new("hasp-restore-").unwrap());
     let proxy = proxy(&original);
     let old = Etcd::connect_with([url(&proxy)], patient()).await.unwrap();
-    let held = acquire(&old, &renewed_claim("a", secs(60))).await;
+    let held = acquire(&old, &renewed_claim("a", secs(600))).await;
     let snapshot = EtcdSnapshot::save(original.member(0), &folder.path().join("snapshot")).unwrap();
     let restore = |name| snapshot.restore(&folder.path().join(name)).unwrap();
     let restored = restore("first");
@@ -162,10 +162,10 @@ async fn a_restored_cluster_is_refused_unless_it_has_the_same_id() {
 
     // A restore with the same peer URLs and token has the same id. It has lost `b`, and grants it again.
     let holder = etcd(&restored).await;
-    let _held = acquire(&holder, &renewed_claim("b", secs(60))).await;
+    let _held = acquire(&holder, &renewed_claim("b", secs(600))).await;
     let twin = restore("second");
     redirect(&proxy, &twin);
-    let claim = renewed_claim("b", secs(60));
+    let claim = renewed_claim("b", secs(600));
     eventually("the lock is granted again", async || matches!(new.try_acquire(&claim).await, Ok(Some(_)))).await;
 }
 
@@ -173,25 +173,14 @@ async fn a_restored_cluster_is_refused_unless_it_has_the_same_id() {
 #[allow(clippy::future_not_send, reason = "the test does not spawn it")]
 async fn refusal(message: &str, call: impl AsyncFn() -> Result<()>) -> Error {
     let mut refusal = None;
-    eventually("the other cluster is refused", async || {
+    eventually(&format!("an error contains `{message}`"), async || {
         let error = call().await.expect_err("only the other cluster can answer");
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        println!("{error}");
         refusal.insert(error).to_string().contains(message)
     })
     .await;
     refusal.unwrap()
-}
-
-fn patient() -> EtcdOptions {
-    EtcdOptions::new().with_request_limit(TEST_LIMIT)
-}
-
-fn proxy(cluster: &EtcdCluster) -> Proxy {
-    Proxy::start_etcd(cluster.member(0).addr()).unwrap()
-}
-
-fn url(proxy: &Proxy) -> String {
-    format!("http://{}", proxy.addr())
 }
 
 fn redirect(proxy: &Proxy, cluster: &EtcdCluster) {
@@ -201,10 +190,6 @@ fn redirect(proxy: &Proxy, cluster: &EtcdCluster) {
 
 async fn id(cluster: &EtcdCluster) -> u64 {
     admin(cluster).await.status().await.unwrap().header().unwrap().cluster_id()
-}
-
-async fn renew(etcd: &Etcd, grant: &Grant) -> Result<Renewal> {
-    etcd.renew(&[Renew::new(grant, grant.ttl)]).await.remove(0)
 }
 
 /// Returns the login of a user with only the documented right.

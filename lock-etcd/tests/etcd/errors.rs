@@ -10,7 +10,7 @@ use lock_testkit::RedisServer;
 use lock_testkit::fault::{Proxy, WrongAddress};
 use lock_testkit::support::{TEST_LIMIT, acquire, renewed_claim};
 
-use crate::fixture::{admin, one, secs};
+use crate::fixture::{SHORT_LIMIT, admin, one, patient, secs, url};
 
 /// Part of the given endpoints and options, and of no error message.
 const PASSWORD: &str = "hunter2";
@@ -40,7 +40,8 @@ fn check(error: &Error, kind: ErrorKind, effect: Effect, words: &[&str]) {
 async fn a_failure_to_connect_names_the_endpoint() {
     let (closed, silent) = (WrongAddress::closed().unwrap(), WrongAddress::silent().unwrap());
     let refused = format!("{closed} refused the connection; check that the member is up");
-    let unknown = "no.such.host.invalid:2379";
+    // The resolver refuses an empty label without waiting for a name server.
+    let unknown = "no-such-host..invalid:2379";
     for options in [ConnectOptions::new(), login()] {
         let ways = [format!("http://{closed}"), closed.to_string()];
         for url in ways {
@@ -65,7 +66,7 @@ async fn a_failure_to_connect_names_the_endpoint() {
 #[tokio::test]
 async fn an_error_names_every_endpoint_that_was_tried() {
     let ends = [(); 2].map(|()| WrongAddress::closed().unwrap());
-    let error = Etcd::connect(ends.each_ref().map(|end| format!("http://{end}"))).await.unwrap_err();
+    let error = Etcd::connect_with(ends.each_ref().map(|end| format!("http://{end}")), patient()).await.unwrap_err();
     let refused = ends.each_ref().map(|end| format!("{end} refused the connection"));
     check(&error, ErrorKind::Unavailable, Effect::None, &[&refused[0], &refused[1]]);
 }
@@ -104,7 +105,7 @@ async fn the_error_for_a_wrong_password_names_the_member() {
 #[tokio::test]
 async fn errors_about_certificates_and_missing_tls_name_the_member() {
     let certificates = lock_testkit::Certificates::new().unwrap();
-    let cluster = lock_testkit::EtcdCluster::builder().tls(certificates.server(), certificates.key()).start().unwrap();
+    let cluster = crate::fixture::builder().tls(certificates.server(), certificates.key()).start().unwrap();
     let url = cluster.members()[0].tls_url().unwrap();
     let error = Etcd::connect_with([url.clone()], within(TEST_LIMIT).with_client(login())).await.unwrap_err();
     let name = url.trim_start_matches("https://").trim_end_matches('/').to_owned();
@@ -136,17 +137,19 @@ async fn a_reset_tls_handshake_is_reported_as_an_ended_one() {
 async fn each_request_that_fails_with_its_connection_names_the_member() {
     let cluster = one();
     let proxy = Proxy::start_etcd(cluster.members()[0].addr()).unwrap();
-    let url = format!("http://{}", proxy.addr());
-    let etcd = Etcd::connect_with([url.clone()], within(Duration::from_secs(2))).await.unwrap();
+    let url = url(&proxy);
+    let etcd = Etcd::connect_with([url.clone()], within(SHORT_LIMIT)).await.unwrap();
     let client = Client::connect([url], None).await.unwrap();
-    let given = Etcd::from_client(client, within(Duration::from_secs(2))).await.unwrap();
+    let given = Etcd::from_client(client, within(SHORT_LIMIT)).await.unwrap();
     let (addr, held) = (proxy.addr().to_string(), acquire(&etcd, &renewed_claim("a", secs(60))).await);
     acquire(&given, &renewed_claim("b", secs(60))).await;
     proxy.black_hole();
-    for error in every_operation(&etcd, &held).await {
-        check(&error, ErrorKind::Unavailable, error.effect(), &[&addr, "did not answer within 2s"]);
+    let claim = renewed_claim("c", secs(60));
+    let (errors, tried) = tokio::join!(every_operation(&etcd, &held), given.try_acquire(&claim));
+    for error in errors {
+        check(&error, ErrorKind::Unavailable, error.effect(), &[&addr, "did not answer within 4s"]);
     }
-    let error = given.try_acquire(&renewed_claim("c", secs(60))).await.unwrap_err();
+    let error = tried.unwrap_err();
     check(&error, ErrorKind::Unavailable, error.effect(), &["the server of the program's client did not answer"]);
     proxy.heal();
     proxy.refuse_connections();

@@ -5,22 +5,22 @@ use std::net::SocketAddr;
 
 use lock_core::backend::Backend;
 use lock_core::{ErrorKind, LockKey};
-use lock_etcd::{Etcd, EtcdOptions};
+use lock_etcd::Etcd;
 use lock_testkit::fault::Proxy;
-use lock_testkit::support::{TEST_LIMIT, eventually};
+use lock_testkit::support::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::Code;
 
-use crate::fixture::one;
+use crate::fixture::{one, patient, url};
 
 #[tokio::test]
 async fn a_member_that_keeps_failing_is_left() {
     let cluster = one();
     let member = cluster.member(0).addr();
     let proxies = [(); 2].map(|()| Proxy::start_opaque(member).unwrap());
-    let urls = proxies.each_ref().map(|proxy| format!("http://{}", proxy.addr()));
-    let etcd = Etcd::connect_with(urls, EtcdOptions::new().with_request_limit(TEST_LIMIT)).await.unwrap();
+    let urls = proxies.each_ref().map(url);
+    let etcd = Etcd::connect_with(urls, patient()).await.unwrap();
     // The client has no lease, because the watch on its leases would move it to another endpoint too.
     let key = LockKey::new("a").unwrap();
     for (code, words) in [

@@ -1,26 +1,111 @@
 //! Fixtures: clusters, clients, and functions that read the store.
 
-use std::sync::Arc;
+use std::future::poll_fn;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use etcd_client::{Client, GetOptions};
-use lock_etcd::Etcd;
-use lock_testkit::EtcdCluster;
+use lock_core::backend::{Backend, Claim, Grant, Renew, Renewal, Stop};
+use lock_core::{ErrorKind, Locks, Options, Result};
+use lock_etcd::{Etcd, EtcdOptions};
+use lock_testkit::fault::Proxy;
+use lock_testkit::support::{TEST_LIMIT, eventually, soon};
+use lock_testkit::{EtcdCluster, EtcdClusterBuilder};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
+
+/// The request limit of a test in which one request must exceed it, and another must succeed at its first try. It
+/// outlasts a stall of a busy machine.
+pub(crate) const SHORT_LIMIT: Duration = secs(4);
 
 pub(crate) const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
+/// Members that do not wait for the disk, and check passwords cheaply.
+pub(crate) fn builder() -> EtcdClusterBuilder {
+    // Not a flag, which an older etcd would refuse.
+    EtcdCluster::builder().env("ETCD_UNSAFE_NO_FSYNC", "true").flag("bcrypt-cost", "4")
+}
+
+/// Members that keep their leader through a stall of a busy machine. Their shortest ttl is 5 s.
+pub(crate) fn steady(members: usize) -> EtcdClusterBuilder {
+    builder().members(members).default_timing().flag("election-timeout", "3000")
+}
+
 pub(crate) fn one() -> EtcdCluster {
-    EtcdCluster::start().unwrap()
+    builder().start().unwrap()
 }
 
 pub(crate) fn three() -> EtcdCluster {
-    EtcdCluster::builder().members(3).start().unwrap()
+    steady(3).start().unwrap()
+}
+
+pub(crate) fn proxy(cluster: &EtcdCluster) -> Proxy {
+    Proxy::start_etcd(cluster.member(0).addr()).unwrap()
+}
+
+pub(crate) fn url(proxy: &Proxy) -> String {
+    format!("http://{}", proxy.addr())
+}
+
+/// Options with which no request fails because the machine is slow.
+pub(crate) fn patient() -> EtcdOptions {
+    EtcdOptions::new().with_request_limit(TEST_LIMIT).with_connect_limit(TEST_LIMIT)
 }
 
 pub(crate) async fn etcd(cluster: &EtcdCluster) -> Arc<Etcd> {
-    Arc::new(Etcd::connect(cluster.urls()).await.unwrap())
+    Arc::new(Etcd::connect_with(cluster.urls(), patient()).await.unwrap())
+}
+
+pub(crate) async fn etcd_at(url: String) -> Arc<Etcd> {
+    Arc::new(Etcd::connect_with([url], patient()).await.unwrap())
+}
+
+/// A client whose requests give up after `limit`.
+pub(crate) async fn limited(urls: &[String], limit: Duration) -> Arc<Etcd> {
+    Arc::new(answered(|| Etcd::connect_with(urls, patient().with_request_limit(limit))).await)
+}
+
+/// Locks that wait for the end of an outage.
+pub(crate) fn locks(etcd: Arc<Etcd>) -> Locks {
+    Locks::with_options(etcd, Options::new().with_unavailable_after(TEST_LIMIT))
+}
+
+/// Repeats a call while the store is unavailable, as the driver does, and returns the first answer.
+pub(crate) async fn answered<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> T {
+    soon(async {
+        loop {
+            match call().await {
+                Ok(answer) => return answer,
+                Err(error) => assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}"),
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await
+}
+
+pub(crate) async fn renew(etcd: &Etcd, grant: &Grant) -> Result<Renewal> {
+    etcd.renew(&[Renew::new(grant, grant.ttl)]).await.remove(0)
+}
+
+/// Starts a waiter that only a message can wake, and returns when it is in the queue. Its timers and background tasks
+/// belong to a runtime that never runs, so it makes no regular check and does not watch its leases.
+pub(crate) async fn wait_without_timers(proxy: &Proxy, claim: Claim) -> JoinHandle<Grant> {
+    static IDLE: LazyLock<Runtime> = LazyLock::new(|| Builder::new_current_thread().enable_time().build().unwrap());
+
+    // The connection of a provided client stays on the test's runtime.
+    let etcd = Etcd::from_client(Client::connect([url(proxy)], None).await.unwrap(), patient()).await.unwrap();
+    let stop = Stop::new();
+    let reported = stop.clone();
+    let mut wait = Box::pin(async move { etcd.acquire(&claim, &stop).await.unwrap().unwrap() });
+    let wait = tokio::spawn(poll_fn(move |context| {
+        let _idle = IDLE.enter();
+        wait.as_mut().poll(context)
+    }));
+    eventually("the claim waits", async || reported.is_waiting()).await;
+    wait
 }
 
 /// A client of the tests, independent of the locks.

@@ -5,33 +5,39 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::Backend;
-use lock_core::{Mode, Moment, Release};
-use lock_etcd::{Etcd, EtcdOptions, Names};
+use lock_core::{Mode, Release};
+use lock_etcd::{Etcd, Names};
 use lock_testkit::EtcdCluster;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_claim};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::fixture::{admin, keys, one, secs};
+use crate::fixture::{admin, keys, one, patient, secs};
 
 /// The name has a `/` and the prefix is empty, as `etcdctl` uses them.
 const NAME: &str = "/it/one";
 
 async fn ours(cluster: &EtcdCluster) -> Arc<Etcd> {
-    let config = EtcdOptions::new().with_prefix("").with_names(Names::Raw);
+    let config = patient().with_prefix("").with_names(Names::Raw);
     Arc::new(Etcd::connect_with(cluster.urls(), config).await.unwrap())
 }
 
 /// Starts `etcdctl lock`, which prints its key when it holds the lock. The process ends with the test.
-fn etcdctl(cluster: &EtcdCluster) -> Child {
+fn etcdctl(cluster: &EtcdCluster, ttl: Duration) -> Child {
     Command::new("etcdctl")
         .env("ETCDCTL_API", "3")
-        .args(["--endpoints", &cluster.urls()[0], "lock", "--ttl", "3", NAME])
+        .args(["--endpoints", &cluster.urls()[0], "--dial-timeout=60s"])
+        .args(["lock", "--ttl", &ttl.as_secs().to_string(), NAME])
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
         .expect("etcdctl is not installed (Debian package `etcd-client`); run `./x setup`")
+}
+
+/// After a SIGTERM, `etcdctl` deletes its key.
+async fn terminate(child: &Child) {
+    assert!(Command::new("kill").arg(child.id().unwrap().to_string()).status().await.unwrap().success());
 }
 
 async fn wait_for_lock(child: &mut Child) -> String {
@@ -47,20 +53,16 @@ async fn wait_for_lock(child: &mut Child) -> String {
 async fn a_release_by_etcdctl_wakes_our_waiter() {
     let cluster = one();
     let etcd = ours(&cluster).await;
-    let mut theirs = etcdctl(&cluster);
+    let mut theirs = etcdctl(&cluster, secs(600));
     let key = wait_for_lock(&mut theirs).await;
-    assert!(etcd.try_acquire(&renewed_claim(NAME, secs(30))).await.unwrap().is_none());
-    let seen = etcd.inspect(&renewed_claim(NAME, secs(30)).key).await.unwrap();
+    assert!(etcd.try_acquire(&renewed_claim(NAME, secs(600))).await.unwrap().is_none());
+    let seen = etcd.inspect(&renewed_claim(NAME, secs(600)).key).await.unwrap();
     assert_eq!(seen.holder.as_deref(), key.rsplit('/').next());
-    let waiter = Waiter::start(Arc::clone(&etcd), renewed_claim(NAME, secs(30))).await;
+    let waiter = Waiter::start(Arc::clone(&etcd), renewed_claim(NAME, secs(600))).await;
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert!(!waiter.is_finished());
-    // After a SIGTERM, it deletes its key.
-    let pid = theirs.id().unwrap().to_string();
-    let released = Moment::now();
-    assert!(Command::new("kill").arg(&pid).status().await.unwrap().success());
+    terminate(&theirs).await;
     let grant = waiter.granted().await;
-    println!("woken after {:?}", Moment::now().saturating_duration_since(released));
     assert_eq!(etcd.release(&grant).await.unwrap(), Release::Released);
 }
 
@@ -68,8 +70,8 @@ async fn a_release_by_etcdctl_wakes_our_waiter() {
 async fn our_release_wakes_a_waiting_etcdctl() {
     let cluster = one();
     let etcd = ours(&cluster).await;
-    let held = acquire(&etcd, &renewed_claim(NAME, secs(30))).await;
-    let mut theirs = etcdctl(&cluster);
+    let held = acquire(&etcd, &renewed_claim(NAME, secs(600))).await;
+    let mut theirs = etcdctl(&cluster, secs(600));
     let admin = admin(&cluster).await;
     eventually("etcdctl is in the queue", async || keys(&admin, "/it/one/").await.len() == 2).await;
     assert!(
@@ -78,17 +80,17 @@ async fn our_release_wakes_a_waiting_etcdctl() {
     );
     assert_eq!(etcd.release(&held).await.unwrap(), Release::Released);
     wait_for_lock(&mut theirs).await;
-    assert!(etcd.try_acquire(&renewed_claim(NAME, secs(30))).await.unwrap().is_none());
+    assert!(etcd.try_acquire(&renewed_claim(NAME, secs(600))).await.unwrap().is_none());
 }
 
-/// A killed process cannot delete its key. Its lease of 3 s ends, and then the lock is ours.
+/// A killed process cannot delete its key. Its lease ends, and then the lock is ours.
 #[tokio::test]
 async fn the_lock_of_a_killed_etcdctl_is_free_after_its_lease() {
     let cluster = one();
     let etcd = ours(&cluster).await;
-    let mut theirs = etcdctl(&cluster);
+    let mut theirs = etcdctl(&cluster, secs(6));
     wait_for_lock(&mut theirs).await;
-    let waiter = Waiter::start(Arc::clone(&etcd), renewed_claim(NAME, secs(30))).await;
+    let waiter = Waiter::start(Arc::clone(&etcd), renewed_claim(NAME, secs(600))).await;
     theirs.kill().await.unwrap();
     let grant = waiter.granted().await;
     assert_eq!(etcd.release(&grant).await.unwrap(), Release::Released);
@@ -100,14 +102,14 @@ async fn both_clients_share_one_queue() {
     let cluster = one();
     let (first, third) = (ours(&cluster).await, ours(&cluster).await);
     let admin = admin(&cluster).await;
-    let held = acquire(&first, &renewed_claim(NAME, secs(30))).await;
-    let mut second = etcdctl(&cluster);
+    let held = acquire(&first, &renewed_claim(NAME, secs(600))).await;
+    let mut second = etcdctl(&cluster, secs(600));
     eventually("etcdctl is in the queue", async || keys(&admin, "/it/one/").await.len() == 2).await;
-    let waiter = Waiter::start(Arc::clone(&third), renewed_claim(NAME, secs(30))).await;
+    let waiter = Waiter::start(Arc::clone(&third), renewed_claim(NAME, secs(600))).await;
     assert_eq!(first.release(&held).await.unwrap(), Release::Released);
     wait_for_lock(&mut second).await;
     assert!(!waiter.is_finished());
-    second.kill().await.unwrap();
+    terminate(&second).await;
     let grant = waiter.granted().await;
     assert_eq!(third.release(&grant).await.unwrap(), Release::Released);
 }
@@ -116,10 +118,10 @@ async fn both_clients_share_one_queue() {
 async fn etcdctl_waits_for_a_whole_group_and_keeps_its_place_before_the_next() {
     let cluster = one();
     let (etcd, admin) = (ours(&cluster).await, admin(&cluster).await);
-    let claims = || [Mode::Shared, Mode::permit(2).unwrap()].map(|mode| renewed_claim(NAME, secs(30)).with_mode(mode));
+    let claims = || [Mode::Shared, Mode::permit(2).unwrap()].map(|mode| renewed_claim(NAME, secs(600)).with_mode(mode));
     let [reader, permit] = claims();
     let (reader, permit) = (acquire(&etcd, &reader).await, acquire(&etcd, &permit).await);
-    let mut theirs = etcdctl(&cluster);
+    let mut theirs = etcdctl(&cluster, secs(600));
     eventually("etcdctl is in the queue", async || keys(&admin, "/it/one/").await.len() == 3).await;
     let mut later = Vec::new();
     for claim in claims() {
@@ -131,8 +133,7 @@ async fn etcdctl_waits_for_a_whole_group_and_keeps_its_place_before_the_next() {
     assert_eq!(etcd.release(&reader).await.unwrap(), Release::Released);
     wait_for_lock(&mut theirs).await;
     assert!(!later.iter().any(Waiter::is_finished));
-    // After a SIGTERM, it deletes its key.
-    assert!(Command::new("kill").arg(theirs.id().unwrap().to_string()).status().await.unwrap().success());
+    terminate(&theirs).await;
     for waiter in later {
         waiter.granted().await;
     }

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend, Renew, Stop};
 use lock_core::{Effect, ErrorKind, Lease, Locks, LossReason, Moment, Options, Release};
-use lock_etcd::{Etcd, EtcdOptions};
-use lock_testkit::EtcdCluster;
-use lock_testkit::fault::{Direction, Proxy, Request};
-use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, renewed_claim};
+use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::support::{
+    TEST_LIMIT, Waiter, acquire, acquire_with_retries, eventually, fixed_claim, renewed_claim,
+};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{admin, etcd, keys, one, revoke, secs};
+use crate::fixture::{admin, etcd, etcd_at, keys, one, proxy, revoke, secs, steady, url};
 
 /// S58: two claims under one lease.
 #[tokio::test]
@@ -29,19 +30,17 @@ async fn two_tasks_of_one_client_exclude_each_other() {
     assert_eq!(etcd.release(&first).await.unwrap(), Release::NotHeld);
 }
 
-/// S56: with a ttl of 60 s the first keep-alive is 20 s away, so only the watch can report the loss.
+/// S56: with a ttl of 600 s the first keep-alive is 200 s away, so only the watch can report the loss.
 #[tokio::test]
 async fn a_revoked_session_is_an_immediate_loss_of_all_its_locks() {
     let cluster = one();
-    let locks =
-        Locks::with_options(etcd(&cluster).await, Options::new().with_lease(Lease::renewed(Duration::from_secs(60))));
+    let locks = Locks::with_options(etcd(&cluster).await, Options::new().with_lease(Lease::renewed(secs(600))));
     let guards = [locks.lock("a").unwrap().acquire().await.unwrap(), locks.lock("b").unwrap().acquire().await.unwrap()];
     let admin = admin(&cluster).await;
     let session = keys(&admin, "hasp/a/").await[0].1;
     revoke(&admin, session).await;
     for guard in &guards {
-        let reason =
-            tokio::time::timeout(Duration::from_secs(10), guard.lost()).await.expect("the watch reports the loss");
+        let reason = tokio::time::timeout(TEST_LIMIT, guard.lost()).await.expect("the watch reports the loss");
         assert_eq!(reason, LossReason::NotHeld);
     }
     // The next claim gets a new session.
@@ -54,13 +53,12 @@ async fn a_revoked_session_is_an_immediate_loss_of_all_its_locks() {
 #[tokio::test]
 async fn a_revoked_lease_of_a_fixed_grant_is_an_immediate_loss() {
     let cluster = one();
-    let locks =
-        Locks::with_options(etcd(&cluster).await, Options::new().with_lease(Lease::fixed(Duration::from_secs(60))));
+    let locks = Locks::with_options(etcd(&cluster).await, Options::new().with_lease(Lease::fixed(secs(600))));
     let guard = locks.lock("a").unwrap().acquire().await.unwrap();
     let other = locks.lock("b").unwrap().acquire().await.unwrap();
     let admin = admin(&cluster).await;
     revoke(&admin, keys(&admin, "hasp/a/").await[0].1).await;
-    let reason = tokio::time::timeout(Duration::from_secs(10), guard.lost()).await.expect("the watch reports the loss");
+    let reason = tokio::time::timeout(TEST_LIMIT, guard.lost()).await.expect("the watch reports the loss");
     assert_eq!(reason, LossReason::NotHeld);
     assert!(other.is_held(), "another fixed grant has another lease");
 }
@@ -70,7 +68,7 @@ async fn a_revoked_lease_of_a_fixed_grant_is_an_immediate_loss() {
 async fn a_revoke_that_the_watch_missed_is_found_after_the_reconnect() {
     let cluster = one();
     let proxy = Proxy::start_opaque(cluster.member(0).addr()).unwrap();
-    let etcd = Arc::new(Etcd::connect([format!("http://{}", proxy.addr())]).await.unwrap());
+    let etcd = etcd_at(url(&proxy)).await;
     let held = acquire(&etcd, &renewed_claim("a", secs(60))).await;
     let admin = admin(&cluster).await;
     proxy.black_hole();
@@ -104,17 +102,17 @@ fn claim_like(claim: &lock_core::backend::Claim) -> lock_core::backend::Claim {
 /// S03: the server grants at least one and a half election times.
 #[tokio::test]
 async fn a_ttl_below_the_servers_minimum_is_reported_as_granted() {
-    let cluster = EtcdCluster::builder().default_timing().start().unwrap();
+    let cluster = steady(1).start().unwrap();
     let etcd = etcd(&cluster).await;
     let held = acquire(&etcd, &fixed_claim("a", secs(1))).await;
-    assert_eq!(held.ttl, Duration::from_secs(2));
+    assert_eq!(held.ttl, secs(5));
     let shared = acquire(&etcd, &renewed_claim("b", secs(1))).await;
-    assert_eq!(shared.ttl, Duration::from_secs(2));
+    assert_eq!(shared.ttl, secs(5));
     let renewal = etcd.renew(&[Renew::new(&held, Duration::from_secs(1))]).await.remove(0).unwrap();
-    assert_eq!(renewal.ttl, Duration::from_secs(2));
+    assert_eq!(renewal.ttl, secs(5));
     let fast = one();
     let etcd = crate::fixture::etcd(&fast).await;
-    assert_eq!(acquire(&etcd, &fixed_claim("a", secs(1))).await.ttl, Duration::from_secs(1));
+    assert_eq!(acquire_with_retries(&etcd, &fixed_claim("a", secs(1))).await.ttl, Duration::from_secs(1));
 }
 
 /// The store must keep the key for as long as the grant says. So the grant counts from the last keep-alive and not from
@@ -123,13 +121,13 @@ async fn a_ttl_below_the_servers_minimum_is_reported_as_granted() {
 async fn a_grant_counts_from_the_request_that_restarted_the_ttl() {
     let cluster = one();
     let etcd = etcd(&cluster).await;
-    let first = acquire(&etcd, &renewed_claim("a", secs(6))).await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    let second = acquire(&etcd, &renewed_claim("b", secs(6))).await;
+    let first = acquire(&etcd, &renewed_claim("a", secs(600))).await;
+    let second = acquire(&etcd, &renewed_claim("b", secs(600))).await;
     assert_eq!(second.sent_at, first.sent_at, "the session was started by the first grant, and not again");
-    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    let brief = acquire(&etcd, &renewed_claim("brief", secs(9))).await;
+    tokio::time::sleep(brief.ttl / 3).await;
     let before = Moment::now();
-    let third = acquire(&etcd, &renewed_claim("c", secs(6))).await;
+    let third = acquire(&etcd, &renewed_claim("c", brief.ttl)).await;
     assert!(third.sent_at >= before, "a third of the ttl has passed, so it was kept alive first");
 }
 
@@ -138,13 +136,13 @@ async fn a_grant_counts_from_the_request_that_restarted_the_ttl() {
 async fn an_idle_session_ends_and_is_replaced() {
     let cluster = one();
     let (etcd, admin) = (etcd(&cluster).await, admin(&cluster).await);
-    let held = acquire(&etcd, &renewed_claim("a", secs(1))).await;
-    assert_eq!(etcd.release(&held).await.unwrap(), Release::Released);
+    let held = acquire_with_retries(&etcd, &renewed_claim("a", secs(1))).await;
+    let _released_or_expired = etcd.release(&held).await.unwrap();
     eventually("the session has ended", async || admin.lease_client().leases().await.unwrap().leases().is_empty())
         .await;
-    let next = acquire(&etcd, &renewed_claim("a", secs(1))).await;
-    assert!(next.sent_at.saturating_add(next.ttl) > Moment::now());
-    assert_eq!(etcd.release(&next).await.unwrap(), Release::Released);
+    let ended = Moment::now();
+    let next = acquire_with_retries(&etcd, &renewed_claim("a", secs(1))).await;
+    assert!(next.sent_at >= ended);
 }
 
 /// The server is down for longer than the ttl. After its restart, it gives the old session its full ttl again, with the
@@ -154,14 +152,14 @@ async fn an_idle_session_ends_and_is_replaced() {
 async fn a_session_that_may_have_ended_is_not_kept_alive_again() {
     let cluster = one();
     let (ours, theirs) = (etcd(&cluster).await, etcd(&cluster).await);
-    let lost = acquire(&ours, &renewed_claim("a", secs(2))).await;
+    let lost = acquire(&ours, &renewed_claim("a", secs(5))).await;
     cluster.member(0).kill().unwrap();
     tokio::time::sleep(lost.sent_at.saturating_add(lost.ttl).remaining()).await;
     cluster.member(0).restart().unwrap();
     assert!(!keys(&admin(&cluster).await, "hasp/a/").await.is_empty(), "the server has the old key again");
     assert_eq!(ours.renew(&[Renew::new(&lost, lost.ttl)]).await.remove(0).unwrap_err().kind(), ErrorKind::Lost);
-    let _other = acquire(&ours, &renewed_claim("b", secs(2))).await;
-    let next = acquire(&theirs, &renewed_claim("a", secs(2))).await;
+    let _other = acquire_with_retries(&ours, &renewed_claim("b", secs(5))).await;
+    let next = acquire_with_retries(&theirs, &renewed_claim("a", secs(60))).await;
     assert_eq!(theirs.release(&next).await.unwrap(), Release::Released);
 }
 
@@ -171,10 +169,10 @@ async fn a_session_that_may_have_ended_is_not_kept_alive_again() {
 async fn an_extension_moves_the_key_to_another_lease() {
     let cluster = one();
     let (etcd, admin) = (etcd(&cluster).await, admin(&cluster).await);
-    for claim in [renewed_claim("a", secs(10)), fixed_claim("a", secs(10))] {
+    for claim in [renewed_claim("a", secs(60)), fixed_claim("a", secs(60))] {
         let held = acquire(&etcd, &claim).await;
         let before = keys(&admin, "hasp/a/").await;
-        let longer = Duration::from_secs(70);
+        let longer = secs(600);
         let renewal = etcd.renew(&[Renew::new(&held, longer)]).await.remove(0).unwrap();
         assert_eq!(renewal.ttl, longer);
         let after = keys(&admin, "hasp/a/").await;
@@ -199,29 +197,28 @@ async fn an_extension_moves_the_key_to_another_lease() {
 async fn an_extension_with_a_lost_reply_does_not_shorten_the_lock() {
     let cluster = one();
     let proxy = Proxy::start_etcd(cluster.member(0).addr()).unwrap();
-    let config = EtcdOptions::new().with_request_limit(Duration::from_millis(300));
-    let url = format!("http://{}", proxy.addr());
-    let ours = Etcd::connect_with([url], config).await.unwrap();
+    let ours = etcd_at(url(&proxy)).await;
     let others = etcd(&cluster).await;
     // The session with the longer ttl is older and would end first.
-    let longer = Duration::from_secs(4);
-    assert_eq!(ours.release(&acquire(&ours, &renewed_claim("b", secs(4))).await).await.unwrap(), Release::Released);
-    tokio::time::sleep(Duration::from_millis(1_250)).await;
-    let held = acquire(&ours, &renewed_claim("a", secs(3))).await;
+    let longer = secs(7);
+    assert_eq!(ours.release(&acquire(&ours, &renewed_claim("b", longer)).await).await.unwrap(), Release::Released);
+    tokio::time::sleep(Duration::from_millis(2_000)).await;
+    let held = acquire(&ours, &renewed_claim("a", secs(6))).await;
     let lost = proxy.when(Request::command("Txn").with_part("hasp/a/")).lose_reply();
     ours.renew(&[Renew::new(&held, longer)]).await.remove(0).expect_err("its reply is lost");
     drop(lost);
     ours.close().await.unwrap();
     let deadline = held.sent_at.saturating_add(held.ttl);
-    while deadline.remaining() > Duration::from_millis(50) {
-        assert!(
-            others.try_acquire(&renewed_claim("a", secs(3))).await.unwrap().is_none(),
-            "{:?} too early",
-            deadline.remaining()
-        );
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    loop {
+        let is_granted = others.try_acquire(&renewed_claim("a", secs(60))).await.unwrap().is_some();
+        let is_lost = held.loss.as_ref().unwrap().is_fired();
+        // The clock is read last, so an answer that comes after the deadline does not count.
+        if deadline.remaining().is_zero() {
+            break;
+        }
+        assert_eq!((is_granted, is_lost), (false, false), "{:?} too early", deadline.remaining());
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    assert!(!held.loss.as_ref().unwrap().is_fired());
 }
 
 /// Each check proves its own keep-alive. A keep-alive of another renewal that is in flight does not make it fail.
@@ -231,7 +228,7 @@ async fn concurrent_renewals_do_not_disturb_each_other() {
     let etcd = etcd(&cluster).await;
     let held = acquire(&etcd, &renewed_claim("a", secs(30))).await;
     let renewals = (0..10).map(async |number| {
-        for _ in 0..20 {
+        for _ in 0..quick_or_full(5, 20) {
             etcd.renew(&[Renew::new(&held, held.ttl)]).await.remove(0).unwrap();
             tokio::time::sleep(Duration::from_millis(number)).await;
         }
@@ -243,26 +240,16 @@ async fn concurrent_renewals_do_not_disturb_each_other() {
 #[tokio::test]
 async fn a_lease_is_found_again_after_a_lost_reply() {
     let cluster = one();
-    let proxy = Proxy::start_opaque(cluster.member(0).addr()).unwrap();
-    let config = EtcdOptions::new().with_request_limit(Duration::from_millis(500));
-    let options = etcd_client::ConnectOptions::new();
-    let etcd = Etcd::connect_with([format!("http://{}", proxy.addr())], config.with_client(options)).await.unwrap();
+    let proxy = proxy(&cluster);
+    let etcd = etcd_at(url(&proxy)).await;
     let admin = admin(&cluster).await;
     let claim = fixed_claim("a", secs(30));
     assert!(!etcd.inspect(&claim.key).await.unwrap().held);
-    proxy.set_delay(Direction::ToClient, Duration::from_secs(1));
-    let error = etcd.acquire(&claim, &Stop::new()).await.expect_err("the reply is late");
+    let _lost = proxy.when(Request::command("LeaseGrant")).lose_reply();
+    let error = etcd.acquire(&claim, &Stop::new()).await.expect_err("the reply is lost");
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
-    proxy.set_delay(Direction::ToClient, Duration::ZERO);
-    eventually("the lease is there", async || admin.lease_client().leases().await.unwrap().leases().len() == 1).await;
-    // The first tries may queue behind the late reply.
-    let mut held = None;
-    eventually("it is granted", async || {
-        held = etcd.acquire(&claim, &Stop::new()).await.ok().flatten();
-        held.is_some()
-    })
-    .await;
-    let held = held.unwrap();
+    assert_eq!(admin.lease_client().leases().await.unwrap().leases().len(), 1);
+    let held = acquire_with_retries(&etcd, &claim).await;
     assert_eq!(held.ttl, Duration::from_secs(30));
     assert_eq!(admin.lease_client().leases().await.unwrap().leases().len(), 1);
     assert_eq!(etcd.release(&held).await.unwrap(), Release::Released);

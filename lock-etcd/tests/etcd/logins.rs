@@ -1,28 +1,23 @@
 //! Slow logins and refused connections: neither may cost a lock while a connection works.
 
-use std::time::Duration;
-
 use etcd_client::{Client, ConnectOptions};
-use lock_core::backend::{Backend, Grant, Renew, Renewal};
 use lock_core::{ErrorKind, Result};
-use lock_etcd::{Etcd, EtcdOptions};
+use lock_etcd::Etcd;
 use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire_with_retries, eventually, renewed_claim};
 
-use crate::fixture::{admin, secs};
-
-const REQUEST_LIMIT: Duration = secs(2);
+use crate::fixture::{SHORT_LIMIT, admin, one, patient, renew, secs, url};
 
 #[tokio::test]
 async fn a_login_may_take_longer_than_a_request() {
     let cluster = with_users().await;
-    for count in [1, 3] {
+    let play = async |count| {
         let proxies = proxies(&cluster, count);
         let logins: Vec<_> = proxies.iter().map(|proxy| proxy.when(login()).every_time().hold_reply()).collect();
         let slow = async {
             logins[0].seen().await;
-            tokio::time::sleep(REQUEST_LIMIT + REQUEST_LIMIT / 4).await;
+            tokio::time::sleep(SHORT_LIMIT + SHORT_LIMIT / 4).await;
             for login in &logins {
                 login.release();
             }
@@ -30,7 +25,8 @@ async fn a_login_may_take_longer_than_a_request() {
         let (etcd, ()) = tokio::join!(connect(&proxies), slow);
         etcd.unwrap();
         assert!(proxies.iter().all(|proxy| proxy.count("Authenticate") <= 1), "a login was started again");
-    }
+    };
+    tokio::join!(play(1), play(3));
 }
 
 #[tokio::test]
@@ -74,7 +70,7 @@ async fn a_connection_that_was_slow_once_serves_while_no_login_succeeds() {
 }
 
 async fn with_users() -> EtcdCluster {
-    let cluster = EtcdCluster::builder().flag("bcrypt-cost", "4").start().unwrap();
+    let cluster = one();
     let mut admin = admin(&cluster).await;
     admin.user_add("root", "r", None).await.unwrap();
     admin.user_grant_role("root", "root").await.unwrap();
@@ -87,8 +83,8 @@ fn proxies(cluster: &EtcdCluster, count: usize) -> Vec<Proxy> {
 }
 
 async fn connect(proxies: &[Proxy]) -> Result<Etcd> {
-    let options = EtcdOptions::new().with_client(root()).with_request_limit(REQUEST_LIMIT);
-    Etcd::connect_with(proxies.iter().map(|proxy| format!("http://{}", proxy.addr())), options).await
+    let options = patient().with_client(root()).with_request_limit(SHORT_LIMIT);
+    Etcd::connect_with(proxies.iter().map(url), options).await
 }
 
 fn root() -> ConnectOptions {
@@ -97,8 +93,4 @@ fn root() -> ConnectOptions {
 
 fn login() -> Request {
     Request::command("Authenticate")
-}
-
-async fn renew(etcd: &Etcd, grant: &Grant) -> Result<Renewal> {
-    etcd.renew(&[Renew::new(grant, grant.ttl)]).await.remove(0)
 }

@@ -3,51 +3,52 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::Backend;
-use lock_core::{Effect, ErrorKind, Lease, Locks, Moment, Options, Release};
+use etcd_client::ConnectOptions;
+use futures_util::future::join_all;
+use futures_util::{FutureExt, TryFutureExt};
+use lock_core::backend::{Backend, Stop};
+use lock_core::{Effect, ErrorKind, Moment, Release};
 use lock_etcd::{Etcd, EtcdOptions};
 use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, renewed_claim};
+use lock_testkit::support::{
+    TEST_LIMIT, Waiter, acquire, acquire_with_retries, eventually, fixed_claim, renewed_claim, soon,
+};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{admin, etcd, keys, one, secs, three};
+use crate::fixture::{
+    SHORT_LIMIT, admin, answered, etcd, etcd_at, keys, limited, locks, one, patient, renew, revoke, secs, three, url,
+};
 
-/// Each call ends within the request limit and some extra time, whichever member is down.
-const LIMIT: Duration = Duration::from_secs(1);
-const BOUND: Duration = Duration::from_secs(6);
-
-/// The leader is killed, and in a second round stopped, while a lock is held. The lock stays held or is lost on time,
-/// and no other client gets it before that.
 #[tokio::test]
-async fn a_lock_outlives_its_leader_or_is_lost_on_time() {
+async fn a_lock_outlives_a_killed_leader() {
+    a_lock_outlives_its_leader(MemberFault::Kill).await;
+}
+
+#[tokio::test]
+async fn a_lock_outlives_a_stopped_leader() {
+    a_lock_outlives_its_leader(MemberFault::Stop).await;
+}
+
+/// The next leader refuses a rival, and renews the lock. In the full tier, this goes on beyond the first ttl.
+async fn a_lock_outlives_its_leader(fault: MemberFault) {
+    let (ttl, observed) = quick_or_full((secs(600), Duration::ZERO), (secs(30), secs(45)));
     let cluster = three();
-    let locks =
-        Locks::with_options(etcd(&cluster).await, Options::new().with_lease(Lease::renewed(Duration::from_secs(8))));
-    let others = etcd(&cluster).await;
-    for fault in [MemberFault::Kill, MemberFault::Stop] {
-        let guard = tokio::time::timeout(TEST_LIMIT, locks.lock("a").unwrap().acquire()).await.unwrap().unwrap();
-        let leader = cluster.leader().unwrap();
-        fault.begin(&cluster, leader);
-        let limit = Moment::now().saturating_add(Duration::from_secs(12));
-        let mut tries = 0;
-        while !limit.remaining().is_zero() {
-            let held_before = guard.is_held();
-            let answer = others.try_acquire(&renewed_claim("a", secs(8))).await;
-            if let Ok(Some(grant)) = answer {
-                // The grant cannot be older than this check of the guard.
-                assert!(!guard.is_held(), "{fault:?}: granted to another while it is held");
-                assert_eq!(others.release(&grant).await.unwrap(), Release::Released);
-                break;
-            }
-            tries += u32::from(held_before && answer.is_ok());
-            tokio::time::sleep(Duration::from_millis(50)).await;
+    let (ours, theirs) = (limited(&cluster.urls(), secs(1)).await, limited(&cluster.urls(), secs(1)).await);
+    let (held, rival) = (acquire_with_retries(&ours, &renewed_claim("a", ttl)).await, renewed_claim("a", secs(600)));
+    fault.begin(&cluster, cluster.leader().unwrap());
+    let end = Moment::now().saturating_add(observed);
+    loop {
+        assert!(answered(|| theirs.try_acquire(&rival)).await.is_none(), "granted to another while it is held");
+        if answered(|| renew(&ours, &held)).await.sent_at >= end {
+            break;
         }
-        println!("{fault:?}: held {}, {tries} refusals by the new leader while held", guard.is_held());
-        assert!(guard.is_held(), "{fault:?}: an election takes less than the lease");
-        assert!(tries > 0);
-        assert_eq!(guard.release().await.unwrap(), Release::Released);
-        fault.end(&cluster, leader);
+        tokio::time::sleep(secs(1)).await;
     }
+    assert!(!held.loss.as_ref().unwrap().is_fired());
+    // A repetition finds the lock released.
+    let _released_or_gone = answered(|| ours.release(&held)).await;
+    assert!(acquire_with_retries(&theirs, &rival).await.fencing_token > held.fencing_token);
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,13 +81,15 @@ async fn one_bad_endpoint_makes_no_call_fail() {
         let leader = cluster.leader().unwrap();
         let (bad, good) = ((leader + 1) % 3, leader);
         fault.begin(&cluster, bad);
-        for round in 0..8 {
-            let etcd = Etcd::connect([cluster.member(bad).url(), cluster.member(good).url()]).await.unwrap();
-            for lease in [renewed_claim("a", secs(30)), fixed_claim("a", secs(30))] {
+        let clients = (0..8).map(async |round| {
+            let (urls, name) = ([cluster.member(bad).url(), cluster.member(good).url()], format!("a-{round}"));
+            let etcd = Etcd::connect_with(urls, EtcdOptions::new().with_request_limit(SHORT_LIMIT)).await.unwrap();
+            for lease in [renewed_claim(&name, secs(30)), fixed_claim(&name, secs(30))] {
                 let held = etcd.try_acquire(&lease).await.unwrap_or_else(|error| panic!("{fault:?}, {round}: {error}"));
                 assert_eq!(etcd.release(&held.unwrap()).await.unwrap(), Release::Released);
             }
-        }
+        });
+        join_all(clients).await;
         fault.end(&cluster, bad);
     }
 }
@@ -96,14 +99,14 @@ async fn one_bad_endpoint_makes_no_call_fail() {
 async fn a_silently_dropped_connection_is_replaced() {
     let cluster = one();
     let proxy = Proxy::start_opaque(cluster.member(0).addr()).unwrap();
-    let config = EtcdOptions::new().with_request_limit(Duration::from_millis(500));
-    let url = format!("http://{}", proxy.addr());
+    let config = patient().with_request_limit(SHORT_LIMIT).with_client(ConnectOptions::new());
+    let url = url(&proxy);
     let etcd = Arc::new(Etcd::connect_with([url], config).await.unwrap());
     let others = crate::fixture::etcd(&cluster).await;
-    let held = acquire(&etcd, &renewed_claim("held", secs(60))).await;
-    let wanted = acquire(&others, &renewed_claim("wanted", secs(60))).await;
+    let held = acquire(&etcd, &renewed_claim("held", secs(600))).await;
+    let wanted = acquire(&others, &renewed_claim("wanted", secs(600))).await;
     let waiting = tokio::spawn({
-        let lock = Locks::with_options(Arc::clone(&etcd), Options::new()).lock("wanted").unwrap();
+        let lock = locks(Arc::clone(&etcd)).lock("wanted").unwrap();
         async move { lock.acquire().await }
     });
     let admin = admin(&cluster).await;
@@ -114,11 +117,11 @@ async fn a_silently_dropped_connection_is_replaced() {
     let renewal = [lock_core::backend::Renew::new(&held, held.ttl)];
     etcd.renew(&renewal).await.remove(0).unwrap();
     assert_eq!(others.release(&wanted).await.unwrap(), Release::Released);
-    let next = tokio::time::timeout(BOUND, waiting).await.expect("its watch was replaced too").unwrap().unwrap();
+    let next = tokio::time::timeout(TEST_LIMIT, waiting).await.expect("its watch was replaced too").unwrap().unwrap();
     assert_eq!(next.release().await.unwrap(), Release::Released);
     // The watch that reports the loss of a lease was replaced too.
-    crate::fixture::revoke(&admin, keys(&admin, "hasp/held/").await[0].1).await;
-    tokio::time::timeout(BOUND, held.loss.as_ref().unwrap().fired()).await.expect("the loss is noticed");
+    revoke(&admin, keys(&admin, "hasp/held/").await[0].1).await;
+    tokio::time::timeout(TEST_LIMIT, held.loss.as_ref().unwrap().fired()).await.expect("the loss is noticed");
 }
 
 /// The second endpoint answers in place of the first. The connection to the first must still be replaced, because it
@@ -127,16 +130,18 @@ async fn a_silently_dropped_connection_is_replaced() {
 async fn a_silent_connection_is_replaced_where_another_endpoint_answers() {
     let cluster = one();
     let proxies = [(); 2].map(|()| Proxy::start_opaque(cluster.member(0).addr()).unwrap());
-    let urls = proxies.each_ref().map(|proxy| format!("http://{}", proxy.addr()));
-    let config = EtcdOptions::new().with_request_limit(Duration::from_millis(500));
+    let urls = proxies.each_ref().map(url);
+    // Each endpoint gets half of the limit. Pings are off, because they would replace the connection too.
+    let config = patient().with_request_limit(SHORT_LIMIT * 2).with_client(ConnectOptions::new());
     let etcd = Etcd::connect_with(urls, config).await.unwrap();
-    let held = acquire(&etcd, &renewed_claim("held", secs(60))).await;
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    let held = acquire(&etcd, &renewed_claim("held", secs(600))).await;
+    let watches = || cluster.member(0).metric("etcd_debugging_mvcc_watcher_total").unwrap();
+    eventually("the leases are watched", async || watches() > 0.0).await;
     proxies.iter().for_each(Proxy::silence_connections);
     etcd.renew(&[lock_core::backend::Renew::new(&held, held.ttl)]).await.remove(0).unwrap();
     let admin = admin(&cluster).await;
-    crate::fixture::revoke(&admin, keys(&admin, "hasp/held/").await[0].1).await;
-    tokio::time::timeout(BOUND, held.loss.as_ref().unwrap().fired()).await.expect("the loss is noticed");
+    revoke(&admin, keys(&admin, "hasp/held/").await[0].1).await;
+    tokio::time::timeout(TEST_LIMIT, held.loss.as_ref().unwrap().fired()).await.expect("the loss is noticed");
 }
 
 /// A thread starts to lock and then never runs its runtime again. No other thread may wait for it.
@@ -144,8 +149,8 @@ async fn a_silent_connection_is_replaced_where_another_endpoint_answers() {
 fn a_stalled_runtime_does_not_block_others() {
     let cluster = one();
     let proxy = Proxy::start_etcd(cluster.member(0).addr()).unwrap();
-    let config = EtcdOptions::new().with_request_limit(Duration::from_millis(300));
-    let url = format!("http://{}", proxy.addr());
+    let config = EtcdOptions::new().with_request_limit(SHORT_LIMIT);
+    let url = url(&proxy);
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let etcd = runtime().block_on(Etcd::connect_with([url], config)).unwrap();
     let (claim, stalled) = (renewed_claim("a", secs(30)), runtime());
@@ -158,9 +163,7 @@ fn a_stalled_runtime_does_not_block_others() {
         }
     });
     asked.release();
-    runtime().block_on(eventually("another thread locks", async || {
-        etcd.try_acquire(&renewed_claim("b", secs(30))).await.is_ok_and(|held| held.is_some())
-    }));
+    runtime().block_on(acquire_with_retries(&etcd, &renewed_claim("b", secs(30))));
 }
 
 /// Two threads lock in turn, each on a runtime that runs only during its own call. Neither may need the other's
@@ -181,43 +184,44 @@ fn runtimes_that_run_in_turn_can_share_a_backend() {
 #[tokio::test]
 async fn without_a_majority_every_call_ends() {
     let cluster = three();
-    let etcd = etcd(&cluster).await;
-    let held = acquire(&etcd, &renewed_claim("a", secs(30))).await;
+    let etcd = limited(&cluster.urls(), secs(1)).await;
+    let held = acquire_with_retries(&etcd, &renewed_claim("a", secs(600))).await;
     let leader = cluster.leader().unwrap();
     for (place, fault) in [((leader + 1) % 3, MemberFault::Kill), ((leader + 2) % 3, MemberFault::Stop)] {
         fault.begin(&cluster, place);
     }
-    let claim = renewed_claim("b", secs(30));
-    let started = Moment::now();
-    let within = async |what: &str, error: lock_core::Error| {
-        let took = Moment::now().saturating_duration_since(started);
-        println!("{what}: {error} ({took:?} since the start)");
-        assert_eq!(error.kind(), ErrorKind::Unavailable, "{what}: {error}");
+    let claim = renewed_claim("b", secs(600));
+    let stop = Stop::new();
+    let every_call_fails = async || {
+        let calls = [
+            etcd.try_acquire(&claim).map_ok(drop).boxed(),
+            etcd.acquire(&claim, &stop).map_ok(drop).boxed(),
+            renew(&etcd, &held).map_ok(drop).boxed(),
+            etcd.release(&held).map_ok(drop).boxed(),
+            etcd.abandon(&claim).map_ok(drop).boxed(),
+            etcd.inspect(&claim.key).map_ok(drop).boxed(),
+        ];
+        for error in soon(join_all(calls)).await.into_iter().map(Result::unwrap_err) {
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        }
     };
-    for _ in 0..2 {
-        let bounded = |call| tokio::time::timeout(BOUND, call);
-        within("try", bounded(etcd.try_acquire(&claim)).await.expect("try ends").unwrap_err()).await;
-        let stop = lock_core::backend::Stop::new();
-        within("acquire", tokio::time::timeout(BOUND, etcd.acquire(&claim, &stop)).await.expect("ends").unwrap_err())
-            .await;
-        within("release", tokio::time::timeout(BOUND, etcd.release(&held)).await.expect("ends").unwrap_err()).await;
-        let renewal = [lock_core::backend::Renew::new(&held, held.ttl)];
-        let answer = tokio::time::timeout(BOUND, etcd.renew(&renewal)).await.expect("renew ends").remove(0);
-        within("renew", answer.unwrap_err()).await;
-        within("abandon", tokio::time::timeout(BOUND, etcd.abandon(&claim)).await.expect("ends").unwrap_err()).await;
-        within("inspect", tokio::time::timeout(BOUND, etcd.inspect(&claim.key)).await.expect("ends").unwrap_err())
-            .await;
-    }
-    within("close", tokio::time::timeout(BOUND, etcd.close()).await.expect("close ends").unwrap_err()).await;
-    cluster.member((leader + 2) % 3).cont().unwrap();
+    every_call_fails().await;
+    // The member fails in another way when it has stepped down.
+    eventually("there is no leader", async || {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        cluster.member(leader).metric("etcd_server_has_leader").unwrap() < 1.0
+    })
+    .await;
+    every_call_fails().await;
+    assert_eq!(soon(etcd.close()).await.unwrap_err().kind(), ErrorKind::Unavailable);
 }
 
 /// With one silent server, a hundred concurrent callers do not wait for each other.
 #[tokio::test]
 async fn callers_of_a_silent_server_do_not_wait_for_each_other() {
     let cluster = one();
-    let config = EtcdOptions::new().with_request_limit(LIMIT);
-    let etcd = Arc::new(Etcd::connect_with(cluster.urls(), config).await.unwrap());
+    // One after another, the calls would take longer than the test may.
+    let etcd = limited(&cluster.urls(), TEST_LIMIT / 30).await;
     cluster.member(0).stop().unwrap();
     let calls: Vec<_> = (0..100)
         .map(|number| {
@@ -225,9 +229,8 @@ async fn callers_of_a_silent_server_do_not_wait_for_each_other() {
             tokio::spawn(async move { etcd.try_acquire(&renewed_claim(&format!("a-{number}"), secs(30))).await })
         })
         .collect();
-    for call in calls {
-        let answer = tokio::time::timeout(BOUND, call).await.expect("each call is bounded").unwrap();
-        let error = answer.expect_err("the server is silent");
+    for answer in soon(join_all(calls)).await {
+        let error = answer.unwrap().expect_err("the server is silent");
         // Not even the lease was created, so the claim had no effect.
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
     }
@@ -241,10 +244,10 @@ async fn a_waiter_continues_at_another_member() {
     let cluster = three();
     let leader = cluster.leader().unwrap();
     let follower = (leader + 1) % 3;
-    let a = Arc::new(Etcd::connect([cluster.member(leader).url()]).await.unwrap());
+    let a = etcd_at(cluster.member(leader).url()).await;
     let urls = [cluster.member(follower).url(), cluster.member(leader).url()];
-    let locks = Locks::new(Etcd::connect(urls).await.unwrap());
-    let held = acquire(&a, &renewed_claim("a", secs(60))).await;
+    let locks = locks(limited(&urls, TEST_LIMIT).await);
+    let held = acquire(&a, &renewed_claim("a", secs(600))).await;
     let waiting = tokio::spawn({
         let lock = locks.lock("a").unwrap();
         async move { lock.acquire().await }
@@ -269,8 +272,8 @@ async fn a_waiter_continues_at_another_member() {
 async fn a_lock_and_its_waiter_survive_a_restart_of_the_only_member() {
     let cluster = one();
     let (a, b) = (etcd(&cluster).await, etcd(&cluster).await);
-    let held = acquire(&a, &renewed_claim("a", secs(60))).await;
-    let locks = Locks::with_options(b, Options::new().with_unavailable_after(TEST_LIMIT));
+    let held = acquire(&a, &renewed_claim("a", secs(600))).await;
+    let locks = locks(b);
     let waiting = tokio::spawn({
         let lock = locks.lock("a").unwrap();
         async move { lock.acquire().await }
@@ -289,9 +292,9 @@ async fn a_lock_and_its_waiter_survive_a_restart_of_the_only_member() {
 #[tokio::test]
 async fn the_next_leader_serves_the_waiters_of_a_killed_one() {
     let cluster = three();
-    let (a, b) = (etcd(&cluster).await, etcd(&cluster).await);
-    let held = acquire(&a, &renewed_claim("a", secs(60))).await;
-    let waiter = Waiter::start(Arc::clone(&b), renewed_claim("a", secs(60))).await;
+    let (a, b) = (limited(&cluster.urls(), secs(1)).await, etcd(&cluster).await);
+    let held = acquire_with_retries(&a, &renewed_claim("a", secs(600))).await;
+    let waiter = Waiter::start(Arc::clone(&b), renewed_claim("a", secs(600))).await;
     let leader = cluster.leader().unwrap();
     cluster.member(leader).kill().unwrap();
     eventually("released", async || a.release(&held).await.is_ok()).await;

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, Claim, Grant, Renew, Stop};
 use lock_core::{Mode, Release};
-use lock_etcd::{Etcd, EtcdOptions};
+use lock_etcd::Etcd;
 use lock_testkit::EtcdCluster;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim, renewed_claim};
 
-use crate::fixture::{admin, etcd, keys, one, secs};
+use crate::fixture::{admin, etcd, etcd_at, keys, one, secs, url};
 
 const QUEUE: &str = "hasp/a/";
 
@@ -25,14 +25,9 @@ fn claim(mode: Mode) -> Claim {
     renewed_claim("a", secs(600)).with_mode(mode)
 }
 
-/// A client whose requests do not fail on a busy machine.
-async fn patient(url: String) -> Arc<Etcd> {
-    Arc::new(Etcd::connect_with([url], EtcdOptions::new().with_request_limit(secs(10))).await.unwrap())
-}
-
 async fn behind_proxy(cluster: &EtcdCluster) -> (Proxy, Arc<Etcd>) {
     let proxy = Proxy::start_etcd(cluster.member(0).addr()).unwrap();
-    let etcd = patient(format!("http://{}", proxy.addr())).await;
+    let etcd = etcd_at(url(&proxy)).await;
     (proxy, etcd)
 }
 
@@ -125,7 +120,7 @@ async fn a_reader_does_not_read_its_group_and_a_forced_release_ends_all_of_it() 
     const READERS: usize = 150;
 
     let cluster = one();
-    let etcd = patient(cluster.member(0).url()).await;
+    let etcd = etcd_at(cluster.member(0).url()).await;
     let sent = || cluster.member(0).metric("etcd_network_client_grpc_sent_bytes_total").unwrap();
     let writer = acquire(&etcd, &claim(Mode::Exclusive)).await;
     let before = sent();
@@ -152,7 +147,7 @@ async fn a_waiting_permit_does_not_check_before_enough_older_holds_have_ended() 
     const HOLDS: usize = 20;
 
     let cluster = one();
-    let (others, (proxy, etcd)) = (patient(cluster.member(0).url()).await, behind_proxy(&cluster).await);
+    let (others, (proxy, etcd)) = (etcd_at(cluster.member(0).url()).await, behind_proxy(&cluster).await);
     let held = acquire_many(&others, Mode::Shared, HOLDS + 1).await;
     let waiter = Waiter::start(etcd, claim(permit(1))).await;
     for older in &held[..HOLDS] {

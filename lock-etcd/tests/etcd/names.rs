@@ -2,10 +2,10 @@
 
 use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Release};
-use lock_etcd::{Etcd, EtcdOptions, Names};
+use lock_etcd::{Etcd, Names};
 use lock_testkit::support::{acquire, renewed_claim};
 
-use crate::fixture::{admin, etcd, keys, one, secs};
+use crate::fixture::{admin, etcd, keys, one, patient, secs};
 
 #[tokio::test]
 async fn a_name_below_another_is_a_separate_lock() {
@@ -23,7 +23,7 @@ async fn a_name_below_another_is_a_separate_lock() {
 #[tokio::test]
 async fn raw_names_nest_one_way() {
     let cluster = one();
-    let config = EtcdOptions::new().with_names(Names::Raw);
+    let config = patient().with_names(Names::Raw);
     let etcd = Etcd::connect_with(cluster.urls(), config).await.unwrap();
     let below = acquire(&etcd, &renewed_claim("a/b", secs(30))).await;
     assert!(etcd.try_acquire(&renewed_claim("a", secs(30))).await.unwrap().is_none());
@@ -39,7 +39,7 @@ async fn raw_names_nest_one_way() {
 #[tokio::test]
 async fn without_a_prefix_a_list_is_unsupported() {
     let cluster = one();
-    let config = EtcdOptions::new().with_prefix("");
+    let config = patient().with_prefix("");
     let etcd = Etcd::connect_with(cluster.urls(), config).await.unwrap();
     let held = acquire(&etcd, &renewed_claim("a", secs(30))).await;
     assert_eq!(keys(&admin(&cluster).await, "a/").await.len(), 1);

@@ -4,19 +4,18 @@ use std::collections::BTreeMap;
 
 use lock_core::Release;
 use lock_core::backend::{Backend, Renew};
-use lock_etcd::Etcd;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{acquire, eventually, renewed_claim};
 
-use crate::fixture::{one, secs};
+use crate::fixture::{etcd_at, one, secs, url};
 
 #[tokio::test]
 async fn an_acquire_and_a_release_take_one_request_and_a_batch_of_renewals_takes_two() {
     let cluster = one();
     let proxy = Proxy::start_etcd(cluster.member(0).addr()).unwrap();
-    let etcd = Etcd::connect([format!("http://{}", proxy.addr())]).await.unwrap();
+    let etcd = etcd_at(url(&proxy)).await;
     // The first grant creates the session. Its watch reads the markers once. Before that, `connect` has read two keys.
-    let mut held = vec![acquire(&etcd, &renewed_claim("first", secs(60))).await];
+    let mut held = vec![acquire(&etcd, &renewed_claim("first", secs(600))).await];
     eventually("the session is watched", async || proxy.count("Range") == 3).await;
     let mut before = proxy.counts();
     let mut sent = || {
@@ -31,10 +30,10 @@ async fn an_acquire_and_a_release_take_one_request_and_a_batch_of_renewals_takes
     };
     let one_transaction = BTreeMap::from([("txn".to_owned(), 1)]);
     for key in ["a", "b", "c"] {
-        held.push(acquire(&etcd, &renewed_claim(key, secs(60))).await);
+        held.push(acquire(&etcd, &renewed_claim(key, secs(600))).await);
         assert_eq!(sent(), one_transaction);
     }
-    let batch: Vec<_> = held.iter().map(|grant| Renew::new(grant, secs(60))).collect();
+    let batch: Vec<_> = held.iter().map(|grant| Renew::new(grant, secs(600))).collect();
     assert!(etcd.renew(&batch).await.iter().all(Result::is_ok));
     assert_eq!(sent(), BTreeMap::from([("leasekeepalive".to_owned(), 2), ("txn".to_owned(), 1)]));
     for grant in held {

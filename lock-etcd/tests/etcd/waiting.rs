@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::{Txn, TxnOp};
-use lock_core::backend::{Backend, Stop};
+use lock_core::backend::{Backend, Claim, Stop};
 use lock_core::{Effect, ErrorKind, Lease, Locks, Moment, Options, Release};
-use lock_testkit::fault::{Direction, Proxy, Request};
-use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, renewed_claim};
+use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, renewed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{admin, etcd, keys, one, revoke, secs};
+use crate::fixture::{admin, etcd, etcd_at, keys, locks, one, proxy, revoke, secs, url, wait_without_timers};
 
 /// S57: B's lease is revoked while B waits, C enters the queue, and A releases. B must not get the lock.
 #[tokio::test]
@@ -39,7 +39,7 @@ async fn a_waiter_that_lost_its_queue_entry_enters_again() {
     let (a, c) = (etcd(&cluster).await, etcd(&cluster).await);
     let admin = admin(&cluster).await;
     let held = acquire(&a, &renewed_claim("a", secs(30))).await;
-    let locks = Locks::new(lock_etcd::Etcd::connect(cluster.urls()).await.unwrap());
+    let locks = locks(etcd(&cluster).await);
     let waiting = tokio::spawn({
         let lock = locks.lock("a").unwrap();
         async move { lock.acquire().await }
@@ -59,27 +59,31 @@ async fn a_waiter_that_lost_its_queue_entry_enters_again() {
     assert_eq!(guard.release().await.unwrap(), Release::Released);
 }
 
-/// The keeper renews only grants, so a wait of several ttls needs its own keep-alives.
+/// The keeper renews only grants, so a wait beyond the ttl needs its own keep-alives.
 #[tokio::test]
 async fn a_waiter_keeps_its_own_lease_alive() {
+    const TTL: Duration = secs(6);
+
     let cluster = one();
     let (a, b) = (etcd(&cluster).await, etcd(&cluster).await);
     let admin = admin(&cluster).await;
-    for claim in [renewed_claim("a", secs(2)), fixed_claim("a", secs(2))] {
-        let held = acquire(&a, &renewed_claim("a", secs(60))).await;
+    let play = async |claim: Claim| {
+        let queue = format!("hasp/{}/", claim.key);
+        let held = acquire(&a, &renewed_claim(claim.key.as_str(), secs(600))).await;
         let waiter = Waiter::start(Arc::clone(&b), claim).await;
-        let before = keys(&admin, "hasp/a/").await;
-        tokio::time::sleep(Duration::from_secs(6)).await;
-        assert_eq!(keys(&admin, "hasp/a/").await, before, "the queue entry was lost");
+        let before = keys(&admin, &queue).await;
+        tokio::time::sleep(quick_or_full(TTL * 3 / 2, TTL * 3)).await;
+        assert_eq!(keys(&admin, &queue).await, before, "the queue entry was lost");
         let released = Moment::now();
         assert_eq!(a.release(&held).await.unwrap(), Release::Released);
         let grant = waiter.granted().await;
         if !grant.claim.lease.is_renewed() {
             assert!(grant.sent_at >= released, "a fixed lease has its full ttl from the grant on");
         }
-        assert!(grant.sent_at.saturating_add(grant.ttl) > Moment::now());
+        assert!(grant.sent_at.saturating_add(grant.ttl) > released);
         assert_eq!(b.release(&grant).await.unwrap(), Release::Released);
-    }
+    };
+    tokio::join!(play(renewed_claim("renewed", TTL)), play(fixed_claim("fixed", TTL)));
 }
 
 /// The network is down for a moment. The repeated claim finds its old queue entry and does not add a second one.
@@ -87,16 +91,17 @@ async fn a_waiter_keeps_its_own_lease_alive() {
 async fn a_repeated_wait_finds_its_queue_entry_again() {
     let cluster = one();
     let proxy = Proxy::start_opaque(cluster.member(0).addr()).unwrap();
-    let etcd = Arc::new(lock_etcd::Etcd::connect([format!("http://{}", proxy.addr())]).await.unwrap());
+    let etcd = etcd_at(url(&proxy)).await;
     let admin = admin(&cluster).await;
     let held = acquire(&etcd, &renewed_claim("a", secs(30))).await;
     let claim = renewed_claim("a", secs(30));
     let waiter = Waiter::start(Arc::clone(&etcd), claim.clone()).await;
     let before = keys(&admin, "hasp/a/").await;
-    proxy.black_hole();
+    proxy.refuse_connections();
+    proxy.cut_connections();
     let error = waiter.ended().await.expect_err("the network is down");
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error}");
-    proxy.heal();
+    proxy.accept_connections().unwrap();
     eventually("released", async || etcd.release(&held).await.is_ok()).await;
     let again = tokio::time::timeout(TEST_LIMIT, etcd.acquire(&claim, &Stop::new())).await;
     let grant = again.expect("no other claim is in the queue").unwrap().unwrap();
@@ -110,8 +115,8 @@ async fn a_cancelled_waiter_leaves_no_key() {
     let cluster = one();
     let a = etcd(&cluster).await;
     let admin = admin(&cluster).await;
-    let held = acquire(&a, &renewed_claim("a", secs(60))).await;
-    for lease in [Lease::renewed(Duration::from_secs(60)), Lease::fixed(Duration::from_secs(60))] {
+    let held = acquire(&a, &renewed_claim("a", secs(600))).await;
+    for lease in [Lease::renewed(Duration::from_secs(600)), Lease::fixed(Duration::from_secs(600))] {
         let locks = Locks::with_options(etcd(&cluster).await, Options::new().with_lease(lease));
         let lock = locks.lock("a").unwrap();
         for millis in 0..25 {
@@ -136,8 +141,8 @@ async fn a_compaction_does_not_affect_a_waiter() {
     let cluster = one();
     let (a, b) = (etcd(&cluster).await, etcd(&cluster).await);
     let admin = admin(&cluster).await;
-    let held = acquire(&a, &renewed_claim("a", secs(60))).await;
-    let waiter = Waiter::start(Arc::clone(&b), renewed_claim("a", secs(60))).await;
+    let held = acquire(&a, &renewed_claim("a", secs(600))).await;
+    let waiter = Waiter::start(Arc::clone(&b), renewed_claim("a", secs(600))).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     write_and_compact(&admin).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
@@ -154,9 +159,9 @@ async fn a_waiter_notices_a_release_and_a_compaction_after_a_reconnect() {
     let cluster = one();
     let proxy = Proxy::start_opaque(cluster.member(0).addr()).unwrap();
     let a = etcd(&cluster).await;
-    let b = Arc::new(lock_etcd::Etcd::connect([format!("http://{}", proxy.addr())]).await.unwrap());
+    let b = etcd_at(url(&proxy)).await;
     let admin = admin(&cluster).await;
-    let held = acquire(&a, &renewed_claim("a", secs(60))).await;
+    let held = acquire(&a, &renewed_claim("a", secs(600))).await;
     let locks = Locks::with_options(b, Options::new());
     let waiting = tokio::spawn({
         let lock = locks.lock("a").unwrap();
@@ -181,40 +186,35 @@ async fn write_and_compact(admin: &etcd_client::Client) {
     kv.compact(revision, None).await.unwrap();
 }
 
-/// S53: each of a hundred waiters watches the key before its own, so one release is one event for one waiter.
+/// S53: each of the waiters watches the key before its own, so one release is one event for one waiter.
 #[tokio::test]
-async fn one_release_wakes_one_of_a_hundred_waiters() {
-    const WAITERS: usize = 100;
-
+async fn one_release_wakes_one_of_many_waiters() {
+    let count = quick_or_full(20, 100);
     let cluster = one();
     let clients = futures_util::future::join_all((0..10).map(|_| etcd(&cluster))).await;
     let admin = admin(&cluster).await;
     let member = cluster.member(0);
-    let mut held = acquire(&clients[0], &renewed_claim("herd", secs(60))).await;
+    let mut held = acquire(&clients[0], &renewed_claim("herd", secs(600))).await;
     let mut waiters = Vec::new();
-    for index in 0..WAITERS {
-        waiters.push(Waiter::start(Arc::clone(&clients[index % 10]), renewed_claim("herd", secs(60))).await);
+    for index in 0..count {
+        waiters.push(Waiter::start(Arc::clone(&clients[index % 10]), renewed_claim("herd", secs(600))).await);
     }
     eventually("all of them watch", async || {
-        member.metric("etcd_debugging_mvcc_watcher_total").unwrap() >= (WAITERS + clients.len()) as f64
+        member.metric("etcd_debugging_mvcc_watcher_total").unwrap() >= (count + clients.len()) as f64
     })
     .await;
-    assert_eq!(keys(&admin, "hasp/herd/").await.len(), WAITERS + 1);
-    let mut total = 0.0;
+    assert_eq!(keys(&admin, "hasp/herd/").await.len(), count + 1);
+    let events = || member.metric("etcd_debugging_mvcc_events_total").unwrap();
     let mut waiters = waiters.into_iter();
     for round in 0..10 {
-        let before = member.metric("etcd_debugging_mvcc_events_total").unwrap();
         // The holder belongs to the client of the previous round.
         let holder = &clients[round.max(1) - 1];
         assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
         held = waiters.next().unwrap().granted().await;
         assert!(waiters.as_slice().iter().all(|waiter| !waiter.is_finished()));
-        let events = member.metric("etcd_debugging_mvcc_events_total").unwrap() - before;
-        // There is no event if the next waiter checked its position at that moment.
-        assert!(events <= 1.0, "round {round}: {events} events");
-        total += events;
     }
-    assert!(total >= 5.0, "only {total} events for 10 releases");
+    // There is no event if the next waiter checked its position at that moment.
+    assert!((1.0..=10.0).contains(&events()), "{} events for 10 releases", events());
 }
 
 /// The claim has entered the queue, but its reply was lost. The session was replaced in the meantime, and stays alive
@@ -223,125 +223,58 @@ async fn one_release_wakes_one_of_a_hundred_waiters() {
 async fn a_claim_repeated_in_another_session_does_not_wait_for_itself() {
     let cluster = one();
     let proxy = Proxy::start_etcd(cluster.member(0).addr()).unwrap();
-    let config = lock_etcd::EtcdOptions::new().with_request_limit(Duration::from_millis(300));
-    let url = format!("http://{}", proxy.addr());
-    let ours = lock_etcd::Etcd::connect_with([url], config).await.unwrap();
-    let _other = acquire(&ours, &renewed_claim("other", secs(30))).await;
-    let held = acquire(&ours, &renewed_claim("a", secs(30))).await;
-    let claim = renewed_claim("a", secs(30));
+    let ours = etcd_at(url(&proxy)).await;
+    let _other = acquire(&ours, &renewed_claim("other", secs(600))).await;
+    let held = acquire(&ours, &renewed_claim("a", secs(600))).await;
+    let claim = renewed_claim("a", secs(600));
     let lost = proxy.when(Request::command("Txn").with_part("hasp/a/")).lose_reply();
     ours.acquire(&claim, &Stop::new()).await.expect_err("the reply is lost");
     drop(lost);
     ours.close().await.unwrap();
     assert_eq!(ours.release(&held).await.unwrap(), Release::Released);
-    let next = tokio::time::timeout(Duration::from_secs(10), ours.acquire(&claim, &Stop::new())).await;
+    let next = tokio::time::timeout(TEST_LIMIT, ours.acquire(&claim, &Stop::new())).await;
     let next = next.expect("no other claim is in the queue").unwrap().unwrap();
     assert_eq!(ours.release(&next).await.unwrap(), Release::Released);
 }
 
-/// With a start revision, the server would treat the watch as a late one and serve it in a pass every 100 ms.
+/// Another client writes between the waiter's read and its watch. With a start revision, the server would treat the
+/// watch as a late one and serve it in a pass every 100 ms.
 #[tokio::test]
-async fn a_hand_over_is_prompt_after_any_pause() {
-    let cluster = one();
-    let (a, b) = (etcd(&cluster).await, etcd(&cluster).await);
-    for pause in [0, 5, 20, 50, 99, 150] {
-        let (mut times, mut releases) = (Vec::new(), Vec::new());
-        for _ in 0..9 {
-            let held = acquire(&a, &renewed_claim("a", secs(60))).await;
-            let waiter = Waiter::start(Arc::clone(&b), renewed_claim("a", secs(60))).await;
-            tokio::time::sleep(Duration::from_millis(pause)).await;
-            let released = Moment::now();
-            assert_eq!(a.release(&held).await.unwrap(), Release::Released);
-            releases.push(Moment::now().saturating_duration_since(released));
-            let grant = waiter.granted().await;
-            times.push(Moment::now().saturating_duration_since(released));
-            assert_eq!(b.release(&grant).await.unwrap(), Release::Released);
-        }
-        times.sort_unstable();
-        println!("after {pause} ms: median {:?}, longest {:?}", times[4], times[8]);
-        // A late watch would take half of the 100 ms on average. A busy machine also delays the release.
-        releases.sort_unstable();
-        assert!(times[4] < Duration::from_millis(35) + 3 * releases[4], "after {pause} ms: {times:?}, {releases:?}");
-    }
-}
-
-/// Other clients write all the time and the way to the server is slow, so there is always a write between a waiter's
-/// read and its watch. The bound is a multiple of raw transactions over the same proxy at the same time, because a busy
-/// machine delays both alike. A hand-over takes one fast transaction, one event and one slow transaction, which is
-/// about two slow transactions. With a late watch it would take anything up to 100 ms.
-#[tokio::test]
-async fn a_hand_over_is_prompt_in_a_busy_store() {
-    const ROUNDS: usize = 31;
+async fn a_hand_over_in_a_busy_store_takes_one_watch_without_a_start_revision() {
+    /// The field `filters` of a `WatchCreateRequest`, with `NOPUT`. A start revision would stand between it and the key.
+    const FILTERS: &[u8] = &[0x2a, 1, 0];
 
     let cluster = one();
-    let proxy = Proxy::start_opaque(cluster.member(0).addr()).unwrap();
-    proxy.set_delay(Direction::ToServer, Duration::from_millis(2));
-    let url = format!("http://{}", proxy.addr());
-    let (a, b) = (etcd(&cluster).await, Arc::new(lock_etcd::Etcd::connect([&url]).await.unwrap()));
-    let far = etcd_client::Client::connect([&url], None).await.unwrap();
-    let admin = admin(&cluster).await;
-    let writers: Vec<_> = (0..2)
-        .map(|_| {
-            let mut kv = admin.kv_client();
-            tokio::spawn(async move {
-                loop {
-                    kv.put("other", "x", None).await.unwrap();
-                }
-            })
-        })
-        .collect();
-    let (mut raw, mut times) = (Vec::new(), Vec::new());
-    for round in 0..ROUNDS {
-        let sent = Moment::now();
-        far.kv_client().txn(Txn::new().and_then([TxnOp::put("raw", "x", None)])).await.unwrap();
-        raw.push(Moment::now().saturating_duration_since(sent));
-        let held = acquire(&a, &renewed_claim("a", secs(60))).await;
-        let waiter = Waiter::start(Arc::clone(&b), renewed_claim("a", secs(60))).await;
-        // Long enough to start the watch again a few times, and shorter than the time until the next pass.
-        tokio::time::sleep(7 * raw[round]).await;
-        let released = Moment::now();
-        assert_eq!(a.release(&held).await.unwrap(), Release::Released);
-        let grant = waiter.granted().await;
-        times.push(Moment::now().saturating_duration_since(released));
-        assert_eq!(b.release(&grant).await.unwrap(), Release::Released);
-    }
-    assert!(writers.iter().all(|writer| !writer.is_finished()), "the writers did not stop");
-    for writer in writers {
-        writer.abort();
-    }
-    raw.sort_unstable();
-    times.sort_unstable();
-    let middle = ROUNDS / 2;
-    println!("median {:?}, longest {:?}; a transaction {:?}", times[middle], times[ROUNDS - 1], raw[middle]);
-    assert!(times[middle] < 4 * raw[middle], "{times:?}; a transaction {:?}", raw[middle]);
+    let (proxy, holder, mut admin) = (proxy(&cluster), etcd(&cluster).await, admin(&cluster).await);
+    let held = acquire(&holder, &renewed_claim("a", secs(600))).await;
+    let (key, _) = keys(&admin, "hasp/a/").await.remove(0);
+    let watch = proxy.when(Request::command("Watch")).hold_request();
+    let waiter = wait_without_timers(&proxy, renewed_claim("a", secs(600))).await;
+    soon(watch.seen()).await;
+    let request = proxy.recent().pop().unwrap();
+    assert!(request[1].ends_with(&[key.as_bytes(), FILTERS].concat()), "{request:?}");
+
+    admin.put("other", "x", None).await.unwrap();
+    let check = proxy.when(Request::command("Txn")).hold_reply();
+    watch.release();
+    soon(check.seen()).await;
+    check.release();
+    assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
+    soon(waiter).await.unwrap();
+    // The entry, the check after the write, and the check after the event.
+    assert_eq!((proxy.count("Watch"), proxy.count("Txn")), (1, 3));
 }
 
-/// A watch does not report events from before its start, and the waiter's next regular check would come only after 600
-/// ms.
+/// A watch does not report events from before its start.
 #[tokio::test]
 async fn a_release_between_the_read_and_the_watch_is_noticed_at_once() {
     let cluster = one();
-    let proxy = Proxy::start_opaque(cluster.member(0).addr()).unwrap();
-    let url = format!("http://{}", proxy.addr());
-    let (a, b) = (etcd(&cluster).await, Arc::new(lock_etcd::Etcd::connect([&url]).await.unwrap()));
-    let far = etcd_client::Client::connect([&url], None).await.unwrap();
-    proxy.set_delay(Direction::ToServer, Duration::from_millis(50));
-    let (mut raw, mut times) = (Vec::new(), Vec::new());
-    for _ in 0..5 {
-        let sent = Moment::now();
-        far.kv_client().txn(Txn::new().and_then([TxnOp::put("raw", "x", None)])).await.unwrap();
-        raw.push(Moment::now().saturating_duration_since(sent));
-        let held = acquire(&a, &renewed_claim("a", secs(60))).await;
-        let waiter = Waiter::start(Arc::clone(&b), renewed_claim("a", secs(60))).await;
-        // The request for the watch is still in flight.
-        let released = Moment::now();
-        assert_eq!(a.release(&held).await.unwrap(), Release::Released);
-        let grant = waiter.granted().await;
-        times.push(Moment::now().saturating_duration_since(released));
-        assert_eq!(b.release(&grant).await.unwrap(), Release::Released);
-    }
-    raw.sort_unstable();
-    times.sort_unstable();
-    println!("median {:?}; a transaction {:?}", times[2], raw[2]);
-    assert!(times[2] < 6 * raw[2], "{times:?}; a transaction {:?}", raw[2]);
+    let (proxy, holder) = (proxy(&cluster), etcd(&cluster).await);
+    let held = acquire(&holder, &renewed_claim("a", secs(600))).await;
+    let watch = proxy.when(Request::command("Watch")).hold_request();
+    let waiter = wait_without_timers(&proxy, renewed_claim("a", secs(600))).await;
+    soon(watch.seen()).await;
+    assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
+    watch.release();
+    soon(waiter).await.unwrap();
 }

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use lock_core::backend::{Backend, Renew, Stop, Undone};
-use lock_core::{Effect, ErrorKind, Locks, Mode, Release};
+use lock_core::{Effect, ErrorKind, Mode, Release};
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{Waiter, acquire, eventually, soon};
 
-use super::{QUEUE, acquire_many, behind_proxy, claim, counts, patient, permit, release};
-use crate::fixture::{admin, etcd, keys, one, revoke, secs, three};
+use super::{QUEUE, acquire_many, behind_proxy, claim, counts, permit, release};
+use crate::fixture::{admin, etcd, etcd_at, keys, locks, one, revoke, secs, three, url};
 
 fn transaction() -> Request {
     Request::command("Txn").with_part(QUEUE)
@@ -121,7 +121,7 @@ async fn a_permit_notices_a_release_and_a_compaction_after_a_reconnect() {
     let cluster = one();
     let (others, admin) = (etcd(&cluster).await, admin(&cluster).await);
     let proxy = Proxy::start_opaque(cluster.member(0).addr()).unwrap();
-    let locks = Locks::new(patient(format!("http://{}", proxy.addr())).await);
+    let locks = locks(etcd_at(url(&proxy)).await);
     let held = acquire_many(&others, permit(2), 2).await;
     let semaphore = locks.semaphore("a", 2).unwrap();
     let (guard, ()) = tokio::join!(soon(semaphore.acquire()), async {
@@ -142,7 +142,7 @@ async fn a_group_and_its_waiter_survive_a_restart() {
     let cluster = one();
     let etcd = etcd(&cluster).await;
     let held = acquire_many(&etcd, permit(2), 2).await;
-    let locks = Locks::new(Arc::clone(&etcd));
+    let locks = locks(Arc::clone(&etcd));
     let semaphore = locks.semaphore("a", 2).unwrap();
     let waiting = tokio::spawn(async move { semaphore.acquire().await });
     eventually("the claim waits", async || counts(&etcd).await == (Some(2), 1)).await;
@@ -163,7 +163,7 @@ async fn a_replaced_leader_admits_no_reader() {
     let leader = cluster.leader().unwrap();
     let (old, next) = (cluster.member(leader), cluster.member((leader + 1) % 3));
     let proxy = Proxy::start_etcd(old.addr()).unwrap();
-    let (readers, writers) = (patient(format!("http://{}", proxy.addr())).await, patient(next.url()).await);
+    let (readers, writers) = (etcd_at(url(&proxy)).await, etcd_at(next.url()).await);
     let admin = etcd_client::Client::connect([next.url()], None).await.unwrap();
     let held = acquire(&writers, &claim(Mode::Exclusive)).await;
     let reader = Waiter::start(readers, claim(Mode::Shared)).await;

@@ -4,23 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{Client, DeleteOptions, GetOptions, KeyValue, WatchFilterType, WatchOptions};
+use lock_core::Mode;
 use lock_core::backend::Predecessors;
-use lock_core::{Mode, Moment};
 use lock_testkit::EtcdCluster;
 use lock_testkit::fault::Request;
-use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually};
+use lock_testkit::support::{TEST_LIMIT, Waiter, soon};
 
-use super::{QUEUE, acquire_many, behind_proxy, claim, permit, release};
-use crate::fixture::{admin, etcd, one};
+use super::{QUEUE, acquire_many, claim, permit, release};
+use crate::fixture::{admin, etcd, one, proxy, wait_without_timers};
 
-/// Less than the time until a waiter's first regular check, which would hide a missed event.
-const PROMPT: Duration = Duration::from_millis(500);
-
-/// Whether a wait was prompt, if its claim had `entered` the queue at that moment. On a slow machine, every request
-/// takes long, and the limit grows with them.
-fn is_prompt(started: Moment, entered: Moment) -> bool {
-    Moment::now().saturating_duration_since(started) < PROMPT.max(5 * entered.saturating_duration_since(started))
-}
+/// How long a flawed copy gets to show that it is not woken.
+const A_WHILE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flaw {
@@ -101,40 +95,24 @@ async fn each_case_detects_its_flaw() {
     let client = admin(&cluster).await;
     for (case, flaw) in cases() {
         assert!(play(&cluster, case, TEST_LIMIT, copy_waits(&client, case.waiter, None)).await, "{case:?}");
-        assert!(!play(&cluster, case, PROMPT, copy_waits(&client, case.waiter, Some(flaw))).await, "{flaw:?}");
+        assert!(!play(&cluster, case, A_WHILE, copy_waits(&client, case.waiter, Some(flaw))).await, "{flaw:?}");
     }
 }
 
-/// A busy machine can delay a grant, or the start of a watch, so each case is repeated until an event
-/// leads to a prompt grant.
 #[tokio::test]
 async fn our_waiter_is_woken_in_each_case() {
     let cluster = one();
     for (case, _) in cases() {
-        eventually(&format!("{case:?} is prompt"), async || {
-            let (proxy, etcd) = behind_proxy(&cluster).await;
-            let event = proxy.when_pushed(Request::any().with_part(QUEUE)).hold();
-            let (mut started, mut entered) = (Moment::now(), Moment::now());
-            #[allow(clippy::async_yields_async, reason = "the rest of the wait follows the release")]
-            let start = async {
-                started = Moment::now();
-                let waiter = Waiter::start(etcd, claim(case.waiter)).await;
-                entered = Moment::now();
-                // The other watch is on the leases.
-                eventually("it watches", async || proxy.count("Watch") >= 2).await;
-                async {
-                    let deliver = async {
-                        event.seen().await;
-                        event.release();
-                        std::future::pending().await
-                    };
-                    tokio::select! { grant = waiter.granted() => grant, never = deliver => never }
-                }
-            };
-            assert!(play(&cluster, case, TEST_LIMIT, start).await);
-            event.times_seen() > 0 && is_prompt(started, entered)
-        })
-        .await;
+        let proxy = proxy(&cluster);
+        #[allow(clippy::async_yields_async, reason = "the rest of the wait follows the release")]
+        let start = async {
+            let watch = proxy.when(Request::command("Watch")).hold_reply();
+            let waiter = wait_without_timers(&proxy, claim(case.waiter)).await;
+            soon(watch.seen()).await;
+            watch.release();
+            async { waiter.await.unwrap() }
+        };
+        assert!(play(&cluster, case, TEST_LIMIT, start).await, "{case:?}");
     }
 }
 
@@ -142,22 +120,12 @@ async fn our_waiter_is_woken_in_each_case() {
 #[tokio::test]
 async fn a_permit_notices_at_once_a_release_between_its_read_and_its_watch() {
     let cluster = one();
-    let (others, (proxy, etcd)) = (etcd(&cluster).await, behind_proxy(&cluster).await);
-    release(&etcd, &acquire(&etcd, &claim(Mode::Shared)).await).await;
-    eventually("the leases are watched", async || proxy.count("Watch") == 1).await;
-    let _stays = acquire(&others, &claim(permit(2))).await;
-    eventually("the grant is prompt", async || {
-        let ends = acquire(&others, &claim(permit(2))).await;
-        let (watch, started) = (proxy.when(Request::command("Watch")).hold_request(), Moment::now());
-        let waiter = Waiter::start(Arc::clone(&etcd), claim(permit(2))).await;
-        let entered = Moment::now();
-        watch.seen().await;
-        release(&others, &ends).await;
-        watch.release();
-        let grant = waiter.granted().await;
-        let was_prompt = is_prompt(started, entered);
-        release(&etcd, &grant).await;
-        was_prompt
-    })
-    .await;
+    let (others, proxy) = (etcd(&cluster).await, proxy(&cluster));
+    let held = acquire_many(&others, permit(2), 2).await;
+    let watch = proxy.when(Request::command("Watch")).hold_request();
+    let waiter = wait_without_timers(&proxy, claim(permit(2))).await;
+    soon(watch.seen()).await;
+    release(&others, &held[1]).await;
+    watch.release();
+    soon(waiter).await.unwrap();
 }
