@@ -35,7 +35,7 @@ pub(crate) struct Plan {
     pub(crate) strategies: Vec<Strategy>,
     /// The other lock libraries that are measured, too.
     pub(crate) peers: Vec<Peer>,
-    pub(crate) workloads: Vec<Workload>,
+    pub(crate) workloads: Vec<(Workload, Size)>,
     pub(crate) scenarios: Vec<&'static Scenario>,
     /// Whether there is a Redis, to whose raw commands all costs are relative.
     pub(crate) has_redis: bool,
@@ -62,11 +62,12 @@ pub(crate) async fn run(plan: &Plan, program: &Path, progress: &mut Progress) ->
         interrupted = tokio::signal::ctrl_c() => interrupted.map(|()| true)?,
         done = running => done.map(|()| false)?,
     };
-    let is_measured = |workload: &&Workload| {
+    let is_measured = |workload: &Workload| {
         let name = workload.name();
         measured.measurements.iter().any(|measurement| measurement.workload == name)
     };
-    comparison.workloads = plan.workloads.iter().filter(is_measured).map(|workload| workload.info()).collect();
+    comparison.workloads =
+        plan.workloads.iter().map(|(workload, _)| *workload).filter(is_measured).map(Workload::info).collect();
     comparison.measurements = measured.measurements;
     comparison.as_documented = measured.failures.is_empty();
     comparison.left_out.extend(measured.failures);
@@ -108,10 +109,8 @@ async fn measure_and_play(
 ) -> Result<(), Failure> {
     let stores = Stores::new(plan.existing.clone(), plan.has_redis);
     environment.stores = stores.describe(&plan.strategies).await?;
-    let size = |workload: &Workload| (*workload, Size::of(*workload, plan.profile));
-    let workloads: Vec<_> = plan.workloads.iter().map(size).collect();
     // If a workload fails, the rest of the run does not depend on it.
-    measure(&workloads, &plan.strategies, &plan.peers, &stores, progress, measured).await;
+    measure(&plan.workloads, &plan.strategies, &plan.peers, &stores, progress, measured).await;
     drop(stores);
     matrix::run(program, &plan.existing, &plan.scenarios, &plan.strategies, progress, cells).await
 }

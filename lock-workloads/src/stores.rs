@@ -22,7 +22,10 @@ use crate::data::{Durability, StoreInfo};
 /// The stores of a run. Private servers start on first use. Clones share them, and they stop when the last clone is
 /// dropped.
 #[derive(Clone)]
-pub struct Stores(Arc<Inner>);
+pub struct Stores {
+    servers: Arc<Inner>,
+    has_long_limits: bool,
+}
 
 struct Inner {
     existing: ExistingServers,
@@ -47,42 +50,48 @@ impl Stores {
     /// Uses these servers, and private ones for all other stores. Without `has_redis`, nothing is measured on Redis.
     pub fn new(existing: ExistingServers, has_redis: bool) -> Self {
         let (folder, redis, nodes, etcd, zookeeper, postgres) = Default::default();
-        Self(Arc::new(Inner { existing, has_redis, folder, redis, nodes, etcd, zookeeper, postgres }))
+        let servers = Arc::new(Inner { existing, has_redis, folder, redis, nodes, etcd, zookeeper, postgres });
+        Self { servers, has_long_limits: false }
+    }
+
+    /// The same stores. With long limits, their clients wait for the replies of a busy machine.
+    pub(crate) fn with_long_limits(&self, has_long_limits: bool) -> Self {
+        Self { has_long_limits, ..self.clone() }
     }
 
     /// Whether the run can use this store.
     pub(crate) fn has(&self, store: Store) -> bool {
-        store != Store::Redis || self.0.has_redis
+        store != Store::Redis || self.servers.has_redis
     }
 
     /// A private folder for locks.
     fn folder(&self) -> io::Result<&TempFolder> {
-        started(&self.0.folder, || TempFolder::new("hasp-locks-"))
+        started(&self.servers.folder, || TempFolder::new("hasp-locks-"))
     }
 
     /// One private Redis server.
     fn redis(&self) -> io::Result<&RedisServer> {
-        started(&self.0.redis, RedisServer::start)
+        started(&self.servers.redis, RedisServer::start)
     }
 
     /// The server of this store, if that is one private Redis.
     pub(crate) fn private_redis(&self, store: Store) -> Option<&RedisServer> {
-        self.0.redis.get().filter(|_| store == Store::Redis)
+        self.servers.redis.get().filter(|_| store == Store::Redis)
     }
 
     /// Five independent private Redis servers.
     fn nodes(&self) -> io::Result<&RedisNodes> {
-        started(&self.0.nodes, || RedisNodes::start(NODES))
+        started(&self.servers.nodes, || RedisNodes::start(NODES))
     }
 
     /// A private etcd cluster with one member.
     fn etcd(&self) -> io::Result<&EtcdCluster> {
-        started(&self.0.etcd, EtcdCluster::start)
+        started(&self.servers.etcd, EtcdCluster::start)
     }
 
     /// A private `ZooKeeper` with one server.
     fn zookeeper(&self) -> io::Result<&ZooKeeperEnsemble> {
-        started(&self.0.zookeeper, durable::zookeeper)
+        started(&self.servers.zookeeper, durable::zookeeper)
     }
 
     /// A private `PostgreSQL` server that counts its statements.
@@ -95,11 +104,11 @@ impl Stores {
             server.query("CREATE EXTENSION pg_stat_statements")?;
             Ok(server)
         };
-        started(&self.0.postgres, start)
+        started(&self.servers.postgres, start)
     }
 
     fn deployment(&self, store: Store) -> io::Result<Deployment> {
-        if let Some(existing) = self.0.existing.deployment(store) {
+        if let Some(existing) = self.servers.existing.deployment(store) {
             return Ok(existing);
         }
         Ok(match store {
@@ -119,7 +128,7 @@ impl Stores {
     ///
     /// If the servers cannot be started.
     pub(crate) fn endpoint(&self, store: Store, memory: &Memory) -> io::Result<Endpoint> {
-        Ok(Endpoint::new(self.deployment(store)?.urls(), memory))
+        Ok(self.endpoint_at(store, self.deployment(store)?.urls(), memory))
     }
 
     /// As [`endpoint`](Self::endpoint), but through new proxies.
@@ -130,13 +139,23 @@ impl Stores {
     pub(crate) fn proxied(&self, store: Store, memory: &Memory) -> io::Result<Proxied> {
         let deployment = self.deployment(store)?;
         let proxies = deployment.proxies()?;
-        Ok(Proxied { endpoint: Endpoint::new(deployment.urls_through(&proxies), memory), proxies })
+        Ok(Proxied { endpoint: self.endpoint_at(store, deployment.urls_through(&proxies), memory), proxies })
+    }
+
+    fn endpoint_at(&self, store: Store, urls: Vec<String>, memory: &Memory) -> Endpoint {
+        let mut endpoint = Endpoint::new(urls, memory);
+        if self.has_long_limits {
+            endpoint.request_limit = Duration::from_secs(10);
+            // Its client uses the limit only with a session.
+            endpoint.session = (store == Store::ZooKeeper).then_some(Duration::from_secs(30));
+        }
+        endpoint
     }
 
     /// The key with this name. All keys of a run have the same prefix.
     #[must_use]
     pub(crate) fn key(&self, name: &str) -> String {
-        self.0.existing.key(&format!("bench/{name}"))
+        self.servers.existing.key(&format!("bench/{name}"))
     }
 
     /// The stores of these strategies, with their versions and settings. Private ones are started.
@@ -158,7 +177,7 @@ impl Stores {
             (Store::Postgres, "PostgreSQL", "PostgreSQL"),
         ] {
             if strategies.iter().any(|strategy| strategy.kind().store() == store) {
-                let (urls, private) = (self.deployment(store)?.urls(), !self.0.existing.contains(store));
+                let (urls, private) = (self.deployment(store)?.urls(), !self.servers.existing.contains(store));
                 let told = lock_stores::describe(store, &urls).await;
                 let version = match &told {
                     Some(told) => format!("{} {}", told.software, told.version),
@@ -183,7 +202,7 @@ impl Stores {
     /// store does not tell, and for the user's own servers, which other clients use, too.
     #[must_use]
     pub(crate) fn requests(&self, store: Store) -> Option<u64> {
-        if self.0.existing.contains(store) {
+        if self.servers.existing.contains(store) {
             return None;
         }
         match store {
@@ -244,6 +263,6 @@ fn started<T>(cell: &OnceLock<T>, start: impl FnOnce() -> io::Result<T>) -> io::
 
 impl fmt::Debug for Stores {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Stores").field("existing", &self.0.existing).finish_non_exhaustive()
+        f.debug_struct("Stores").field("existing", &self.servers.existing).finish_non_exhaustive()
     }
 }

@@ -11,6 +11,7 @@ mod leases;
 mod loss;
 mod pairs;
 mod renewal;
+mod repetitions;
 mod results;
 mod run;
 pub mod series;
@@ -124,15 +125,14 @@ impl Workload {
 
     /// Plays one round, or [several](Self::rounds_at_once).
     async fn play(self, run: &Run<'_>, at: u32) -> Result<Vec<Round>, Failure> {
-        const HERD: Crowd = Crowd { tasks: 100, clients: 10, hold: Duration::from_millis(1) };
-
+        let herd = Crowd { tasks: run.size.tasks(100), clients: 10, hold: Duration::from_millis(1) };
         Ok(match self {
             Self::Uncontended | Self::Throughput => vec![pairs::round(run, at).await?],
             Self::Contended => {
                 vec![crowd::round(run, Crowd { tasks: at, clients: at, hold: Duration::ZERO }).await?]
             }
             Self::Handover => vec![handover::round(run).await?],
-            Self::Herd => vec![crowd::round(run, HERD).await?],
+            Self::Herd => vec![crowd::round(run, herd).await?],
             Self::Renewal => renewal::rounds(run, at).await?,
             Self::Leases => vec![leases::round(run, at).await?],
             Self::Loss => loss::rounds(run).await?,
@@ -150,12 +150,6 @@ impl Workload {
             Self::Renewal => renewal::ROUNDS,
             _ => 1,
         }
-    }
-
-    /// How often it is played again after an outage. A workload that uses all stores at once can overload a small
-    /// machine, so that a store misses a request limit. None of these checks that a lock excludes.
-    const fn retries(self) -> usize {
-        if matches!(self, Self::Renewal | Self::Loss | Self::Takeover) { 2 } else { 0 }
     }
 
     /// The strategies to which the workload applies with this parameter, the peers that take part, and their floors.

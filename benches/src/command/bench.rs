@@ -59,6 +59,9 @@ pub(crate) struct Bench {
     /// Measure much less, only to see that the benchmark works. The figures then mean little.
     #[arg(long)]
     quick: bool,
+    /// For tests: measure almost nothing, with long limits.
+    #[arg(long, hide = true)]
+    tiny: bool,
     /// Exit with 1 if a limit is missed. What is out of bounds is measured again up to three times, and is missed if
     /// it is out of bounds in two of these repeats, too.
     #[arg(long)]
@@ -162,6 +165,9 @@ impl Bench {
     }
 
     fn size(&self, workload: Workload) -> Size {
+        if self.tiny {
+            return Size::tiny(workload);
+        }
         let mut size = Size::of(workload, if self.quick { Profile::Quick } else { Profile::Full });
         if let (Workload::Throughput, Some(seconds)) = (workload, self.seconds) {
             size.work = seconds * 1_000 / size.rounds as u32;

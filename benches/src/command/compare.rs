@@ -41,6 +41,9 @@ pub(crate) struct Compare {
     /// Measure only two workloads, and play five faults: half a minute, for a demonstration.
     #[arg(long)]
     quick: bool,
+    /// For tests: measure almost nothing, with long limits.
+    #[arg(long, hide = true)]
+    tiny: bool,
     /// Measure every workload at every size, and play all faults: up to 25 minutes.
     #[arg(long, conflicts_with = "quick")]
     full: bool,
@@ -67,7 +70,7 @@ impl Compare {
     pub(crate) fn run(self) -> Result<u8, Failure> {
         let wanted = self.stores.wanted(&self.strategy)?;
         let locks = |store| {
-            let of = |workload: Workload| workload.locks_on(store, Size::of(workload, self.profile()), &wanted);
+            let of = |workload: Workload| workload.locks_on(store, self.size(workload), &wanted);
             self.workloads().into_iter().map(of).sum()
         };
         self.servers.run(locks, |existing| self.compare(&wanted, existing))
@@ -103,6 +106,10 @@ impl Compare {
         if self.workload.is_empty() { Workload::of_profile(self.profile()) } else { self.workload.clone() }
     }
 
+    const fn size(&self, workload: Workload) -> Size {
+        if self.tiny { Size::tiny(workload) } else { Size::of(workload, self.profile()) }
+    }
+
     fn plan(&self, wanted: &[Strategy], existing: ExistingServers) -> Result<Plan, Failure> {
         let (profile, workloads) = (self.profile(), self.workloads());
         let scenarios = match profile {
@@ -120,6 +127,7 @@ impl Compare {
         let (left_out, has_redis) = (missed.map(|missing| missing.sentence.clone()).collect(), is_there(Store::Redis));
         let has_peers = profile != Profile::Quick && workloads.iter().any(|workload| workload.has_peers());
         let peers = if has_peers { Peer::of(&strategies, &existing) } else { Vec::new() };
+        let workloads = workloads.into_iter().map(|workload| (workload, self.size(workload))).collect();
         Ok(Plan { existing, profile, strategies, peers, workloads, scenarios, has_redis, left_out })
     }
 }

@@ -17,7 +17,10 @@ pub(super) async fn rounds(run: &Run<'_>) -> Result<Vec<Round>, Failure> {
     let ends = EntryEnds::observe(run.stores, &stores).await?;
     let ends = &ends;
     try_join_all((0..run.size.rounds).map(|_| {
-        try_join_all(run.subjects.iter().filter_map(Subject::strategy).map(move |strategy| lose(run, ends, strategy)))
+        try_join_all(run.subjects.iter().filter_map(Subject::strategy).map(move |strategy| async move {
+            let play = || lose(run, ends, strategy);
+            run.repetitions.after_outage(strategy.name(), play().await, play).await
+        }))
     }))
     .await
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use lock_core::backend::{Renew, Renewal, async_trait};
-use lock_core::{Lease, Locks, Options};
+use lock_core::{ErrorKind, Lease, Locks, Options};
 use lock_lab::failure::Failure;
 use lock_memory::Memory;
 use lock_stores::flawed::{Flaw, SharedBackend, with_flaw};
@@ -32,14 +32,14 @@ pub(super) async fn rounds(run: &Run<'_>, leases: u32) -> Result<Vec<Round>, Fai
     let interval = run.time() * leases.div_ceil(AT_ONCE);
     let start = Instant::now() + interval;
     let threads = run.subjects.iter().map(|subject| {
-        let (subject, stores) = (*subject, run.stores.clone());
-        async move {
+        let play = move || async move {
+            let holding = Holding { subject: *subject, stores: run.stores.clone(), leases, interval, start };
             tokio::task::spawn_blocking(move || {
-                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-                runtime.block_on(Holding { subject, stores, leases, interval, start }.measure())
+                tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(holding.measure())
             })
             .await?
-        }
+        };
+        async move { run.repetitions.after_outage(subject.name(), play().await, play).await }
     });
     // Waits for all threads, also if one has failed.
     let subjects: Vec<Vec<Figures>> = join_all(threads).await.into_iter().collect::<Result<_, Failure>>()?;
@@ -79,8 +79,11 @@ impl Holding {
                 let lost = || guards.iter().filter(|guard| !guard.is_held()).count();
                 let figures = self.count(&through, &renewals, async || Ok(()), lost).await?;
                 drop(guards);
-                locks.shutdown().await?;
-                Ok(figures)
+                match locks.shutdown().await {
+                    Err(error) if error.kind() != ErrorKind::Unavailable => Err(error.into()),
+                    // After an outage the leases expire. A repetition would hide those that were lost.
+                    _ => Ok(figures),
+                }
             }
             Subject::Floor(kind) => {
                 let floor = kind.connect(&through.endpoint).await?;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use lock_lab::failure::Failure;
 use lock_lab::strategy::kind::{NODES, Store};
 
+use super::repetitions::Repetitions;
 use super::size::Size;
 use super::subject::Subject;
 use crate::measure::{Figures, Stopwatch, ratio};
@@ -16,6 +17,7 @@ pub(super) struct Run<'a> {
     pub(super) stores: &'a Stores,
     pub(super) subjects: &'a [Subject],
     pub(super) size: Size,
+    pub(super) repetitions: &'a Repetitions,
 }
 
 impl Run<'_> {

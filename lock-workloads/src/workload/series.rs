@@ -2,12 +2,11 @@
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use lock_core::{Error, ErrorKind};
-use lock_lab::failure::Failure;
 use lock_lab::progress::Progress;
 use lock_lab::strategy::Strategy;
 
 use super::Workload;
+use super::repetitions::Repetitions;
 use super::results;
 use super::run::{Round, Run};
 use super::size::Size;
@@ -112,16 +111,12 @@ impl Series {
     }
 
     async fn play(&mut self, stores: &Stores, progress: &Progress) -> Result<(), String> {
-        let run = Run { stores, subjects: &self.subjects, size: self.size };
-        let mut retries = 0..self.workload.retries();
-        let played = loop {
-            match self.workload.play(&run, self.at.unwrap_or(1)).await {
-                Err(error) if is_outage(&error) && retries.next().is_some() => {
-                    progress.warn(format_args!("workload {} is played again: {error}", self.workload.name()));
-                }
-                played => break played,
-            }
-        };
+        let (stores, repetitions) = (&stores.with_long_limits(self.size.is_tiny), &Repetitions::new(self.workload));
+        let run = Run { stores, subjects: &self.subjects, size: self.size, repetitions };
+        let played = self.workload.play(&run, self.at.unwrap_or(1)).await;
+        if let count @ 1.. = repetitions.count() {
+            progress.warn(format_args!("repetitions in the workload {}: {count}", self.workload.name()));
+        }
         self.has_failed = played.is_err();
         self.rounds.extend(played.map_err(|error| format!("workload {}: {error}", self.workload.name()))?);
         Ok(())
@@ -135,18 +130,13 @@ impl Series {
     }
 }
 
-/// Whether a store did not answer. A refusal, a wrong answer or a panic is no outage.
-fn is_outage(failure: &Failure) -> bool {
-    failure.downcast_ref::<Error>().is_some_and(|error| error.kind() == ErrorKind::Unavailable)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn the_rounds_of_all_workloads_are_spread_over_the_whole_run() {
-        let size = |rounds| Size { at: &[], rounds, work: 1 };
+        let size = |rounds| Size { rounds, ..Size::tiny(Workload::Uncontended) };
         let played = |rounds: usize, at_once: usize| -> Vec<usize> {
             let mut series = Series::new(Workload::Uncontended, size(rounds), None, Vec::new());
             let due = |pass: &usize| {

@@ -53,8 +53,8 @@ async fn measure(run: &Run<'_>, strategy: &Strategy) -> Result<Figures, Failure>
         let clients = try_join_all((0..CLIENTS).map(|_| strategy.connect(&endpoint))).await?;
         // The first readers load scripts and open connections, which would flatter the ratio.
         admit(&locks, &clients, &key, 2 * CLIENTS as u32).await?;
-        let few = admit(&locks, &clients, &key, FEW).await?;
-        let many = admit(&locks, &clients, &key, MANY).await?;
+        let few = admit(&locks, &clients, &key, run.size.tasks(FEW)).await?;
+        let many = admit(&locks, &clients, &key, run.size.tasks(MANY)).await?;
         figures.extend([("admit_100_ms", few), ("admit_1000_ms", many), ("admit_ratio", ratio(many, few))]);
     }
     Ok(figures)

@@ -14,6 +14,8 @@ pub struct Size {
     /// milliseconds. For `loss` and `takeover` it is the ttl of the lease, for `leases` the time between two renewals.
     /// For `sharing` it is the time for the pairs of each mode.
     pub work: u32,
+    /// Whether it is the size for tests, which also has fewer tasks and longer request limits.
+    pub is_tiny: bool,
 }
 
 /// With more tasks or leases than this, a round takes seconds. So there are fewer rounds.
@@ -66,13 +68,31 @@ impl Size {
             (Sharing, Default) => (&[], 3, 60),
             (Sharing, Full) => (&[], 9, 150),
         };
-        Self { at, rounds, work }
+        Self { at, rounds, work, is_tiny: false }
+    }
+
+    /// The size for tests of the benchmark: one round of little work, with leases that a busy machine can renew.
+    pub const fn tiny(workload: Workload) -> Self {
+        let (at, work): (&'static [u32], _) = match workload {
+            Workload::Uncontended | Workload::Handover | Workload::Herd | Workload::Sharing => (&[], 8),
+            Workload::Throughput | Workload::Contended => (&[2], 8),
+            Workload::Renewal | Workload::Leases => (&[4], 1_500),
+            Workload::Loss | Workload::Takeover => (&[], 5_000),
+            Workload::SlowNetwork => (&[10], 8),
+            Workload::FarNode => (&[1], 8),
+        };
+        Self { at, rounds: 1, work, is_tiny: true }
     }
 
     /// The same with only one value of the parameter.
     pub fn only(self, at: Option<u32>) -> Self {
         let position = self.at.iter().position(|one| Some(*one) == at);
         Self { at: position.map_or(&[], |position| &self.at[position..=position]), ..self }
+    }
+
+    /// How many tasks run where a workload has a fixed number of them.
+    pub(super) const fn tasks(&self, usual: u32) -> u32 {
+        if self.is_tiny { usual.div_ceil(25) } else { usual }
     }
 
     /// How many rounds there are with this value of the parameter.

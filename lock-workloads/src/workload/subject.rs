@@ -41,7 +41,7 @@ impl Subject {
         stores.key(&format!("{}/{name}", self.name()))
     }
 
-    const fn name(&self) -> &'static str {
+    pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Strategy(strategy) => strategy.name(),
             Self::Peer(peer) => peer.name(),

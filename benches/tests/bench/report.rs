@@ -3,24 +3,23 @@
 //!
 //! To check the report of a certain run, set `HASP_COMPARISON` to its `compare.json`.
 
-#[path = "report/browser.rs"]
 mod browser;
 
 use std::collections::HashSet;
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
 use std::sync::LazyLock;
 
 use lock_lab::strategy::ours;
+use lock_testkit::tier::quick_or_full;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use self::browser::Browser;
+use crate::program::{ROOT, finish, program};
 
 const CHECKS: &str = include_str!("report/checks.js");
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// What a real comparison printed and wrote.
 struct Run {
@@ -35,11 +34,11 @@ struct Run {
 static RUN: LazyLock<Run> = LazyLock::new(|| {
     let folder = tempfile::tempdir().expect("a folder");
     let out = folder.path().join("a/new/folder");
-    let run = lock_bench(["compare".as_ref(), "--quick".as_ref(), "--out".as_ref(), out.as_os_str()]);
-    let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
+    let (stdout, stderr) =
+        lock_bench(["compare".as_ref(), "--quick".as_ref(), "--tiny".as_ref(), "--out".as_ref(), out.as_os_str()]);
     let page = out.join("compare-1.html");
     let read = |extension| fs::read_to_string(page.with_extension(extension)).expect("the comparison wrote the file");
-    Run { stdout: text(run.stdout), stderr: text(run.stderr), json: read("json"), markdown: read("md"), page }
+    Run { stdout, stderr, json: read("json"), markdown: read("md"), page }
 });
 
 /// The result of the comparison.
@@ -50,10 +49,10 @@ static COMPARISON: LazyLock<Value> = LazyLock::new(|| {
     serde_json::from_str(&json).expect("a comparison is JSON")
 });
 
-fn lock_bench<const N: usize>(arguments: [&OsStr; N]) -> Output {
-    let run = Command::new(env!("CARGO_BIN_EXE_lock-bench")).args(arguments).output().expect("the program starts");
-    assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
-    run
+fn lock_bench<const N: usize>(arguments: [&OsStr; N]) -> (String, String) {
+    let (code, stdout, stderr) = finish(program(&[]).args(arguments));
+    assert_eq!(code, 0, "{stdout}\n{stderr}");
+    (stdout, stderr)
 }
 
 /// The report of a comparison, in a folder of its own.
@@ -198,8 +197,11 @@ fn the_report_opens_with_the_costs_and_faults_of_all_strategies() {
         let ratio = pair["ratios"].as_array().unwrap().iter().find(|ratio| ratio["to"] == "raw-set-nx").unwrap();
         ratio["spread"]["median"].as_f64().unwrap()
     };
-    let distortion = row("etcd").2 / row("redlock").2 / (cost("etcd") / cost("redlock"));
-    assert!((0.9..1.1).contains(&distortion), "bars are to scale: {rows:?}");
+    let (dearest, _, longest) = rows.iter().max_by(|one, other| one.2.total_cmp(&other.2)).unwrap();
+    for (name, _, width) in &rows {
+        let distortion = width / longest - cost(name.as_str()) / cost(dearest.as_str());
+        assert!(distortion.abs() < 0.03, "the bar of {name} is to scale: {rows:?}");
+    }
     let heads = browser.evaluate("overview.tHead.innerText");
     assert!(heads.as_str().unwrap().contains("failover to a stale replica"), "{heads}");
     let in_matrix = links(&mut browser, "#matrix :is(.breaks, .breaks-all, .stuck)");
@@ -230,22 +232,21 @@ fn the_overview_is_also_a_picture_with_nothing_beyond_its_edge() {
 #[test]
 fn the_report_fits_every_screen_and_asks_for_nothing() {
     let mut browser = Browser::start();
+    let screens = [(1280, "light"), (390, "dark"), (1280, "dark"), (390, "light")];
     for page in [Page::of(&COMPARISON), Page::of(&unusual())] {
-        for width in [1280, 390] {
-            for colours in ["light", "dark"] {
-                browser.resize(width, colours);
-                browser.open(&page.url);
-                assert_eq!(check(&mut browser, "beyondTheEdge"), json!([]), "{width} pixels");
-                assert_eq!(check(&mut browser, "lowContrast"), json!([]), "{colours}, {width} pixels");
-                assert_eq!(browser.complaints(), Vec::<&Value>::new());
-            }
+        for (width, colours) in screens.into_iter().take(quick_or_full(2, 4)) {
+            browser.resize(width, colours);
+            browser.open(&page.url);
+            assert_eq!(check(&mut browser, "beyondTheEdge"), json!([]), "{width} pixels");
+            assert_eq!(check(&mut browser, "lowContrast"), json!([]), "{colours}, {width} pixels");
+            assert_eq!(browser.complaints(), Vec::<&Value>::new());
         }
         assert_eq!(check(&mut browser, "structure"), json!([]));
     }
 }
 
 #[test]
-fn every_cell_opens_its_time_line_by_keyboard() {
+fn a_cell_opens_its_time_line_by_keyboard() {
     /// Chromium ignores further changes of the address if there are more than 200 in 30 seconds.
     const CHANGES: usize = 150;
 
@@ -256,7 +257,8 @@ fn every_cell_opens_its_time_line_by_keyboard() {
     assert_eq!(cells.len(), COMPARISON["faults"].as_array().unwrap().len());
     let row = |cell: &str| cell.split('/').next().unwrap().to_owned();
     let focused = "document.activeElement.id || document.activeElement.getAttribute('href')";
-    for (at, cell) in cells.iter().enumerate() {
+    // A few more than the first row has.
+    for (at, cell) in cells.iter().enumerate().take(quick_or_full(ours::all().len() + 2, cells.len())) {
         if at % CHANGES == 0 {
             browser.open(&page.url);
             let stops = "document.querySelectorAll('#matrix td a:not([tabindex=\"-1\"])').length";
@@ -284,7 +286,7 @@ fn a_permalink_needs_no_script() {
     let page = Page::of(&COMPARISON);
     let mut browser = Browser::start();
     browser.call("Emulation.setScriptExecutionDisabled", &json!({"value": true}));
-    for cell in COMPARISON["faults"].as_array().unwrap().iter().step_by(10) {
+    for cell in COMPARISON["faults"].as_array().unwrap().iter().step_by(quick_or_full(40, 10)) {
         let link = format!("{}/{}", cell["scenario"].as_str().unwrap(), cell["strategy"].as_str().unwrap());
         browser.open(&format!("{}#{link}", page.url));
         assert_eq!(browser.evaluate(&format!("document.getElementById('{link}').checkVisibility()")), true, "{link}");

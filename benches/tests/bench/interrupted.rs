@@ -3,29 +3,30 @@
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use lock_testkit::support::block_until;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+
+use crate::program::program;
 
 #[test]
 fn a_run_that_is_interrupted_or_killed_leaves_nothing_behind() {
     for signal in [Signal::SIGINT, Signal::SIGKILL] {
         // All processes of the run inherit this TMPDIR, and create their folders in it.
         let (folder, results) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let faults = ["faults", "S07"];
-        // A shell starts background jobs so that they ignore SIGINT, and this test may run in such a job.
-        let mut run = Command::new("env")
-            .args(["--default-signal=INT", env!("CARGO_BIN_EXE_lock-bench")])
-            .args(faults)
+        // All faults, so that the run does not end by itself.
+        let mut run = program(&["faults", "--strategy", "local,redis-token,etcd,zookeeper,postgres-lease"])
             .env("TMPDIR", folder.path())
             .env("CARGO_TARGET_DIR", results.path())
-            .stderr(Stdio::null())
+            .stderr(Stdio::piped())
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
-        // When the first contender runs, the servers run, too.
+        // The servers have started when the first step is printed.
+        let mut lines = BufReader::new(run.stderr.take().unwrap()).lines();
+        assert!(lines.any(|line| line.unwrap().starts_with('[')));
         block_until("a contender runs", || {
             processes_of_the_run(folder.path()).iter().any(|command| command.contains("__contender"))
         });
@@ -40,22 +41,15 @@ fn a_run_that_is_interrupted_or_killed_leaves_nothing_behind() {
 #[test]
 fn an_interrupted_comparison_reports_what_it_has_measured() {
     let folder = tempfile::tempdir().unwrap();
-    let mut run = Command::new("env")
-        .args([
-            "--default-signal=INT",
-            env!("CARGO_BIN_EXE_lock-bench"),
-            "faults",
-            "--strategy",
-            "redis-token",
-            "--out",
-        ])
+    let mut run = program(&["faults", "--strategy", "redis-token", "--out"])
         .arg(folder.path())
         .stderr(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
-    let steps = BufReader::new(run.stderr.take().unwrap()).lines();
-    assert_eq!(steps.take(5).count(), 5);
+    // The pipe stays open, because the run may print more steps before the signal arrives.
+    let mut lines = BufReader::new(run.stderr.take().unwrap()).lines();
+    assert_eq!(lines.by_ref().filter(|line| line.as_ref().unwrap().starts_with('[')).take(5).count(), 5);
     kill(Pid::from_raw(i32::try_from(run.id()).unwrap()), Signal::SIGINT).unwrap();
     let output = run.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(130), "{output:?}");

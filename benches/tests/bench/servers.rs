@@ -4,18 +4,21 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::{Command, Output, Stdio};
+use std::process::Stdio;
 use std::thread;
 
 use etcd_client::{GetOptions, PutOptions};
-use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::block_until;
+use lock_testkit::tier::quick_or_full;
 use lock_testkit::{EtcdCluster, RedisServer, ZooKeeperEnsemble};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use redis::cmd;
+use tokio::net::TcpSocket;
 use tokio::runtime::Runtime;
 use zookeeper_client::{Acls, CreateMode};
+
+use crate::program::{finish, program};
 
 /// The data of a store: the content of each key, by the key's name.
 type Dump = BTreeMap<String, String>;
@@ -158,35 +161,24 @@ impl Servers {
     }
 }
 
-fn lock_bench(arguments: &[&str]) -> Command {
-    // A shell starts background jobs so that they ignore SIGINT, and this test may run in such a job.
-    let mut command = Command::new("env");
-    command.args(["--default-signal=INT", env!("CARGO_BIN_EXE_lock-bench")]).args(arguments);
-    command
-}
-
-fn finish(command: &mut Command) -> (i32, String, String) {
-    let Output { status, stdout, stderr } = command.output().expect("the program starts");
-    let text = |bytes| String::from_utf8(bytes).expect("the output is UTF-8");
-    (status.code().expect("the program exits by itself"), text(stdout), text(stderr))
-}
-
 #[test]
 fn the_data_of_other_programs_stays_unchanged_and_none_of_ours_is_left() {
     let (servers, folder) = (Servers::start(), tempfile::tempdir().unwrap());
     let (option, out) = (servers.option(), folder.path().to_str().unwrap());
     let before = servers.dump();
 
+    // Any fault could need control of the server. Without a name, all are played.
+    let faults = quick_or_full(&["S18", "S36", "S40"][..], &[]);
+    let of_all_stores = quick_or_full(&["S01", "S43"][..], &["S01", "S07", "S36", "S43", "S53"]);
+    let of_waiters = quick_or_full(&["S36", "S54killed"][..], &["S36", "S53", "S54killed"]);
     for command in [
-        // All faults, because any of them could need control of the server.
-        &["faults", "--strategy", "redis-reentrant"][..],
-        &["faults", "S01", "S07", "S36", "S43", "S53", "--strategy", "naive-setnx-expire,etcd,zookeeper"],
-        &["bench", "--quick", "--strategy", "redis-token,etcd,zookeeper", "--workload", "uncontended,renewal,takeover"],
-        &["compare", "--quick", "--strategy", "redis-token,etcd,zookeeper"],
-        &["faults", "S36", "S53", "S54killed", "--strategy", "redis-fair"],
+        &[&["faults", "--strategy", "redis-reentrant"], faults].concat()[..],
+        &[&["faults", "--strategy", "naive-setnx-expire,etcd,zookeeper"], of_all_stores].concat(),
+        &["bench", "--tiny", "--strategy", "redis-token,etcd,zookeeper", "--workload", "uncontended,renewal,takeover"],
+        &["compare", "--quick", "--tiny", "--strategy", quick_or_full("redis-token", "redis-token,etcd,zookeeper")],
+        &[&["faults", "--strategy", "redis-fair"], of_waiters].concat(),
     ] {
-        let (code, stdout, stderr) =
-            finish(&mut lock_bench(&[command, &["--servers", &option, "--out", out]].concat()));
+        let (code, stdout, stderr) = finish(&mut program(&[command, &["--servers", &option, "--out", out]].concat()));
         assert_eq!(code, 0, "{stdout}\n{stderr}");
         assert!(!stdout.contains(PASSWORD) && !stderr.contains(PASSWORD), "{stdout}\n{stderr}");
         assert_eq!(
@@ -209,19 +201,22 @@ fn an_interrupted_run_removes_its_keys() {
     let (servers, folder) = (Servers::start(), tempfile::tempdir().unwrap());
     let (option, out) = (servers.option(), folder.path().to_str().unwrap());
     let before = servers.dump();
+    // It holds locks in all stores, and runs until the signal comes.
+    let workloads = ["renewal"; 100].join(",");
+    let bench = ["bench", "--tiny", "--workload", &workloads];
     for (command, signal, expected) in
-        [("faults", Signal::SIGINT, 130), ("bench", Signal::SIGINT, 130), ("bench", Signal::SIGTERM, 143)]
+        [(&["faults"][..], Signal::SIGINT, 130), (&bench, Signal::SIGINT, 130), (&bench, Signal::SIGTERM, 143)]
     {
-        let mut run =
-            lock_bench(&[command, "--strategy", "redis-token,etcd,zookeeper", "--servers", &option, "--out", out])
-                .stdout(Stdio::null())
-                .stderr(Stdio::null())
-                .spawn()
-                .unwrap();
+        let mut run = program(command)
+            .args(["--strategy", "redis-token,etcd,zookeeper", "--servers", &option, "--out", out])
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()
+            .unwrap();
         block_until("the run writes keys", || servers.dump().len() > before.len() + 5);
         kill(Pid::from_raw(i32::try_from(run.id()).unwrap()), signal).unwrap();
-        assert_eq!(run.wait().unwrap().code(), Some(expected), "{command} {signal}");
-        servers.assert_unchanged(&before, &format!("{signal} to {command}"));
+        assert_eq!(run.wait().unwrap().code(), Some(expected), "{} {signal}", command[0]);
+        servers.assert_unchanged(&before, &format!("{signal} to {}", command[0]));
     }
 }
 
@@ -231,7 +226,7 @@ fn a_run_that_may_not_fit_into_a_redis_is_refused_before_it_writes() {
     let (redis, folder) = (builder.start().unwrap(), tempfile::tempdir().unwrap());
     let (option, out) = (format!("redis={}", redis.url()), folder.path().to_str().unwrap());
     let run = |command: &[&str]| {
-        finish(&mut lock_bench(&[command, &["--strategy", "redis-token", "--servers", &option, "--out", out]].concat()))
+        finish(&mut program(&[command, &["--strategy", "redis-token", "--servers", &option, "--out", out]].concat()))
     };
     let assert_refused = |command: &[&str]| {
         redis.command::<()>(&["CONFIG", "RESETSTAT"]).unwrap();
@@ -244,32 +239,7 @@ fn a_run_that_may_not_fit_into_a_redis_is_refused_before_it_writes() {
     assert_refused(&["bench", "--workload", "leases"]);
     redis.command::<u64>(&["SETRANGE", "of-an-application", "20000000", "x"]).unwrap();
     assert_refused(&["faults", "C1"]);
-    assert_refused(&["compare", "--quick"]);
-}
-
-#[test]
-fn a_workload_that_waits_is_played_again_only_after_an_outage_and_twice_at_most() {
-    let (redis, folder) = (RedisServer::start().unwrap(), tempfile::tempdir().unwrap());
-    let proxy = Proxy::start(redis.addr()).unwrap();
-    let assert_ends = |expected: i32, retries: &[usize], message: &str| {
-        let mut run = lock_bench(&["bench", "--quick", "--workload", "loss", "--strategy", "naive-blind-delete"]);
-        run.args(["--servers", &format!("redis=redis://{}", proxy.addr()), "--out"]).arg(folder.path());
-        let (code, stdout, stderr) = finish(&mut run);
-        let warnings = stderr.matches("warning: workload loss is played again: ").count();
-        assert!(code == expected && retries.contains(&warnings) && stderr.contains(message), "{code}: {stderr}");
-        assert_eq!(stdout.contains("naive-blind-delete"), code == 0, "{stdout}");
-    };
-    // Only the client that observes the lock sends this.
-    let inspection = || proxy.when(Request::command("PTTL").with_part("/loss-"));
-    let _once = inspection().hold_reply();
-    assert_ends(0, &[1, 2], "inspect");
-
-    let always = inspection().every_time().hold_reply();
-    assert_ends(69, &[2], "error: workload loss");
-    always.release();
-
-    redis.command::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~*probe*", "~*connect*", "~*-check*"]).unwrap();
-    assert_ends(69, &[0, 1], "error: workload loss");
+    assert_refused(&["compare", "--quick", "--tiny"]);
 }
 
 /// Answers as an old Redis does: with the text for the command, or with `+OK`.
@@ -317,7 +287,10 @@ fn servers_that_cannot_be_used_are_refused_with_a_sentence() {
         .config("masterauth", "secret")
         .start()
         .unwrap();
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    // It does not listen, and keeps the port from the servers of other tests.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let free = socket.local_addr().unwrap();
     for (option, code, message) in [
         (format!("redis=redis://{free}"), 69, format!("redis: cannot connect to {free} (")),
         (format!("redis=redis://:{PASSWORD}@{}", master.addr()), 69, "check user and password".to_owned()),
@@ -331,7 +304,7 @@ fn servers_that_cannot_be_used_are_refused_with_a_sentence() {
         (format!("zookeeper={free}"), 69, format!("zookeeper: cannot connect to {free} (")),
         (format!("redis=:{PASSWORD}@host"), 64, "needs a Redis URL such as redis://".to_owned()),
     ] {
-        let (actual, stdout, stderr) = finish(&mut lock_bench(&["faults", "C1", "--servers", &option]));
+        let (actual, stdout, stderr) = finish(&mut program(&["faults", "C1", "--servers", &option]));
         assert_eq!((actual, &*stdout), (code, ""), "{option}: {stderr}");
         assert!(stderr.starts_with("error: ") && stderr.lines().count() == 1, "{option}: {stderr}");
         assert!(stderr.contains(&message) && stderr.contains("; ") && !stderr.contains(PASSWORD), "{option}: {stderr}");

@@ -61,7 +61,7 @@ impl Browser {
             request["sessionId"] = json!(session);
         }
         let requests = self.requests.as_mut().expect("it is open until the browser ends");
-        requests.write_all(format!("{request}\0").as_bytes()).expect("Chromium runs; install it with ./x test");
+        requests.write_all(format!("{request}\0").as_bytes()).expect("Chromium runs");
         loop {
             let message = self.read();
             if message["id"] == self.last_id {
@@ -75,7 +75,7 @@ impl Browser {
     fn read(&mut self) -> Value {
         let mut message = Vec::new();
         self.replies.read_until(0, &mut message).expect("the pipe can be read");
-        assert_eq!(message.pop(), Some(0), "Chromium ended; install it with ./x test");
+        assert_eq!(message.pop(), Some(0), "Chromium ended");
         serde_json::from_slice(&message).expect("a message is JSON")
     }
 
@@ -144,5 +144,5 @@ fn program() -> String {
     std::env::var("HASP_CHROMIUM")
         .ok()
         .or_else(|| PROGRAMS.iter().find(runs).map(|program| (*program).to_owned()))
-        .expect("these tests need Chromium or Chrome; `./x test` installs it, or set HASP_CHROMIUM to the program")
+        .expect("these tests need Chromium or Chrome; install it, or set HASP_CHROMIUM to the program")
 }
