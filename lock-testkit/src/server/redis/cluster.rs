@@ -5,7 +5,7 @@ use std::{fmt, io, thread};
 use lock_core::Moment;
 use redis::RedisResult;
 
-use super::nodes::{logs, start_all};
+use super::nodes::{DOWN_AFTER, NEVER, logs, start_all};
 use super::server::{RedisServer, RedisServerBuilder};
 use crate::port::Port;
 
@@ -14,14 +14,15 @@ const SLOTS: u16 = 16_384;
 
 const MASTERS: u16 = 3;
 
-/// How long the nodes may take to agree; they usually need two seconds.
+/// How long the nodes may take to agree. They need two seconds, because a new master refuses writes for so long.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 
 /// A private Redis Cluster with three masters and one replica for each. All slots are assigned. The nodes are
 /// [`RedisServer`]s, so a test can kill, stop and restart each of them. A restarted node rejoins the cluster.
 ///
 /// Nodes 0 to 2 start as masters, each with a third of the slots. Nodes 3 to 5 are their replicas, in the same order.
-/// If a master does not answer for 2 s, its replica takes over. It needs Redis 7 or later.
+/// If a master does not answer for 2 s, its replica takes over, unless that is
+/// [turned off](RedisCluster::set_automatic_failover). It needs Redis 7 or later.
 ///
 /// If it is dropped during a panic, such as a failed assertion, it prints the logs of the nodes.
 ///
@@ -54,7 +55,7 @@ impl RedisCluster {
             RedisServer::builder()
                 .in_memory()
                 .config("cluster-enabled", "yes")
-                .config("cluster-node-timeout", "2000")
+                .config("cluster-node-timeout", DOWN_AFTER)
                 .config("cluster-replica-validity-factor", "0")
                 .config("repl-diskless-sync-delay", "0"),
         )
@@ -130,6 +131,19 @@ impl RedisCluster {
         Ok(())
     }
 
+    /// Sets whether a replica takes over if its master does not answer for 2 s; yes unless set. Turn it off if a test
+    /// plans no such failure, because a busy machine can delay a master for so long. `CLUSTER FAILOVER` still works.
+    ///
+    /// It applies to the nodes that are running and not stopped, until they restart.
+    ///
+    /// # Errors
+    ///
+    /// If such a node does not answer.
+    pub fn set_automatic_failover(&self, is_automatic: bool) -> RedisResult<()> {
+        let set = ["CONFIG", "SET", "cluster-node-timeout", if is_automatic { DOWN_AFTER } else { NEVER }];
+        self.iter().filter(|node| node.is_awake()).try_for_each(|node| node.command(&set))
+    }
+
     /// Assigns the slots to the masters, connects the nodes, and assigns a replica to each master.
     fn assign(&self) -> RedisResult<()> {
         let (masters, replicas) = self.split_at(usize::from(MASTERS));
@@ -140,10 +154,7 @@ impl RedisCluster {
             // Different from the start, so that the masters need not resolve a collision.
             master.command::<()>(&["CLUSTER", "SET-CONFIG-EPOCH", &(number + 1).to_string()])?;
         }
-        for node in &self[1..] {
-            let bus: Vec<String> = node.command(&["CONFIG", "GET", "cluster-port"])?;
-            self[0].command::<()>(&["CLUSTER", "MEET", "127.0.0.1", &node.peer_port().to_string(), &bus[1]])?;
-        }
+        self.meet()?;
         self.settle("every node knows every other", |node| {
             let nodes = node.command::<String>(&["CLUSTER", "NODES"])?;
             Ok(nodes.lines().filter(|line| !line.contains("handshake")).count() == self.len())
@@ -151,12 +162,24 @@ impl RedisCluster {
         for (master, replica) in masters.iter().zip(replicas) {
             replica.command::<()>(&["CLUSTER", "REPLICATE", &id(master)?])?;
         }
+        self.meet()?;
         self.settle("every replica has its master's data, and is known as a replica", |node| {
             let nodes = node.command::<String>(&["CLUSTER", "NODES"])?;
             let replication = node.command::<String>(&["INFO", "replication"])?;
             let linked = replication.contains("role:master") || replication.contains("master_link_status:up");
             Ok(linked && nodes.lines().filter(|line| line.contains("slave")).count() == replicas.len())
         })?;
+        Ok(())
+    }
+
+    /// Makes each pair of nodes exchange their roles and slots now. Gossip would take seconds.
+    fn meet(&self) -> RedisResult<()> {
+        for (at, node) in self.iter().enumerate() {
+            let (_, bus): (String, String) = node.command(&["CONFIG", "GET", "cluster-port"])?;
+            for other in &self[..at] {
+                other.command::<()>(&["CLUSTER", "MEET", "127.0.0.1", &node.peer_port().to_string(), &bus])?;
+            }
+        }
         Ok(())
     }
 
@@ -169,7 +192,7 @@ impl RedisCluster {
                     let message = format!("not within {SETTLE_LIMIT:?}: {what}; the log of {node:?}:\n{}", node.log()?);
                     return Err(io::Error::new(io::ErrorKind::TimedOut, message));
                 }
-                thread::sleep(Duration::from_millis(10));
+                thread::sleep(Duration::from_millis(25));
             }
         }
         Ok(())
@@ -238,10 +261,12 @@ impl RedisClusterBuilder {
         // The default is the port plus 10,000, which is in the range that the kernel uses for outgoing connections.
         let nodes = (0..2 * MASTERS).map(|_| Ok(self.0.clone().cluster_port(Port::free()?)));
         let cluster = RedisCluster(start_all(nodes.collect::<io::Result<Vec<_>>>()?)?);
+        cluster.set_automatic_failover(false).map_err(io::Error::other)?;
         cluster.assign().map_err(io::Error::other)?;
         cluster.settle("every node answers that the cluster is ok", |node| {
             Ok(node.command::<String>(&["CLUSTER", "INFO"])?.contains("cluster_state:ok"))
         })?;
+        cluster.set_automatic_failover(true).map_err(io::Error::other)?;
         Ok(cluster)
     }
 }

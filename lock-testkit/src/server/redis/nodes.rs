@@ -4,6 +4,12 @@ use std::{io, thread};
 
 use super::server::{RedisServer, RedisServerBuilder};
 
+/// After how many milliseconds without an answer a master is replaced, in a cluster and under Sentinel.
+pub(super) const DOWN_AFTER: &str = "2000";
+
+/// A number of milliseconds that outlasts every test.
+pub(super) const NEVER: &str = "3600000";
+
 /// Several independent private Redis servers, as Redlock needs them.
 ///
 /// # Examples

@@ -4,7 +4,7 @@ use std::{fmt, io, thread};
 use lock_core::Moment;
 use redis::RedisResult;
 
-use super::nodes::{logs, start_all};
+use super::nodes::{DOWN_AFTER, NEVER, logs, start_all};
 use super::server::{RedisServer, RedisServerBuilder};
 
 /// How long the sentinels may take to find each other, and to start a failover.
@@ -101,6 +101,22 @@ impl RedisSentinel {
         Ok(master.ok_or_else(|| missing("the sentinels report a master that is not one of the two servers"))?)
     }
 
+    /// Sets whether the sentinels replace a master that does not answer for 2 s; yes unless set. Turn it off while a
+    /// test plans no such failure, because a busy machine can delay a master for so long.
+    /// [`fail_over`](RedisSentinel::fail_over) still works.
+    ///
+    /// It applies to the sentinels that are running and not stopped.
+    ///
+    /// # Errors
+    ///
+    /// If such a sentinel does not answer.
+    pub fn set_automatic_failover(&self, is_automatic: bool) -> RedisResult<()> {
+        // The sentinels repeat only an automatic failover, so they must not give up a requested one that is slow.
+        let (down_after, limit) = if is_automatic { (DOWN_AFTER, "3000") } else { (NEVER, NEVER) };
+        let set = ["SENTINEL", "SET", Self::NAME, "down-after-milliseconds", down_after, "failover-timeout", limit];
+        self.sentinels.iter().filter(|sentinel| sentinel.is_awake()).try_for_each(|sentinel| sentinel.command(&set))
+    }
+
     /// Makes the sentinels replace a working master. They do this without a vote, and the replica takes over with the
     /// data that it has.
     ///
@@ -175,8 +191,7 @@ impl RedisSentinelBuilder {
         let mut sentinel = self
             .sentinel
             .config("sentinel", &format!("monitor {name} 127.0.0.1 {} 2", master.peer_port()))
-            .config("sentinel", &format!("down-after-milliseconds {name} 2000"))
-            .config("sentinel", &format!("failover-timeout {name} 3000"));
+            .config("sentinel", &format!("down-after-milliseconds {name} {NEVER}"));
         if let Some(password) = &self.password {
             sentinel = sentinel.config("sentinel", &format!("auth-pass {name} {password}"));
         }
@@ -196,7 +211,9 @@ impl RedisSentinelBuilder {
         for sentinel in &sentinels {
             set(sentinel, &NORMAL_TIMINGS)?;
         }
-        Ok(RedisSentinel { sentinels, servers: vec![master, replica] })
+        let redis = RedisSentinel { sentinels, servers: vec![master, replica] };
+        redis.set_automatic_failover(true).map_err(io::Error::other)?;
+        Ok(redis)
     }
 }
 
