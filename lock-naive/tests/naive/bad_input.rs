@@ -10,9 +10,7 @@ use lock_testkit::RedisServer;
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-mod common;
-
-use common::strategies;
+use crate::fixture::{SHORT_LIMIT, long_limit, manager, strategies};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -47,7 +45,7 @@ async fn a_wrong_password_is_rejected_and_passwords_are_never_printed() {
 
     // Without a password, the server refuses the first command. That may be the client crate's own, or our first
     // request.
-    let error = match BlindDelete::connect(&format!("redis://{}", server.addr())).await {
+    let error = match BlindDelete::connect_with(&format!("redis://{}", server.addr()), long_limit()).await {
         Ok(backend) => backend.try_acquire(&fixed_claim("a", SECOND)).await.unwrap_err(),
         Err(error) => error,
     };
@@ -89,7 +87,7 @@ async fn invalid_options_are_refused() {
 #[tokio::test]
 async fn getset_refuses_a_value_without_an_expiry_time() {
     let server = RedisServer::start().unwrap();
-    let backend = GetSet::connect(&server.url()).await.unwrap();
+    let backend = GetSet::connect_with(&server.url(), long_limit()).await.unwrap();
     server.command::<()>(&["SET", "hasp:naive-getset:a", "another program's"]).unwrap();
     let error = backend.try_acquire(&fixed_claim("a", SECOND)).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
@@ -113,16 +111,6 @@ async fn a_ttl_out_of_range_is_refused_before_anything_is_sent() {
 }
 
 #[tokio::test]
-async fn a_request_to_a_silent_server_ends_at_the_request_limit() {
-    let server = RedisServer::start().unwrap();
-    let options = NaiveOptions::new().with_request_limit(Duration::from_millis(50));
-    let backend = BlindDelete::connect_with(&server.url(), options).await.unwrap();
-    server.stop().unwrap();
-    let error = soon(backend.try_acquire(&fixed_claim("a", SECOND))).await.unwrap_err();
-    assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error}");
-}
-
-#[tokio::test]
 async fn each_error_of_connecting_names_the_server() {
     let protected = RedisServer::builder().password("open-sesame").start().unwrap();
     // This server does not know HELLO, and quotes the arguments of unknown commands in its error.
@@ -131,10 +119,11 @@ async fn each_error_of_connecting_names_the_server() {
     let table = [
         (format!("redis://:secret@{closed}"), ErrorKind::Unavailable, format!("{closed} refused the connection")),
         (format!("redis://:secret@{silent}"), ErrorKind::Unavailable, format!("{silent} did not answer")),
+        // The empty label fails without a query, so no name server can delay the answer.
         (
-            "redis://:secret@no.such.host.invalid:7000".to_owned(),
+            "redis://:secret@no..host.invalid:7000".to_owned(),
             ErrorKind::Unavailable,
-            "the host name of no.such.host.invalid:7000".to_owned(),
+            "the host name of no..host.invalid:7000".to_owned(),
         ),
         (format!("redis://:secret@{}", protected.addr()), ErrorKind::Rejected, protected.addr().to_string()),
         (format!("redis://:secret@{}?protocol=3", old.addr()), ErrorKind::Backend, old.addr().to_string()),
@@ -152,8 +141,8 @@ async fn each_error_of_connecting_names_the_server() {
 #[tokio::test]
 async fn each_error_of_a_request_names_the_server() {
     let server = RedisServer::start().unwrap();
-    let manager = redis::Client::open(server.url()).unwrap().get_connection_manager().await.unwrap();
-    let options = NaiveOptions::new().with_request_limit(Duration::from_millis(300));
+    let manager = manager(&server.url()).await;
+    let options = NaiveOptions::new().with_request_limit(SHORT_LIMIT);
     let backends = [
         BlindDelete::connect_with(&server.url(), options.clone()).await.unwrap(),
         BlindDelete::from_manager(manager, options).await.unwrap(),
@@ -161,8 +150,8 @@ async fn each_error_of_a_request_names_the_server() {
     let addr = server.addr().to_string();
     server.stop().unwrap();
     for backend in &backends {
-        let error = backend.try_acquire(&fixed_claim("a", SECOND)).await.unwrap_err();
-        check(&error, ErrorKind::Unavailable, Effect::Unknown, &format!("{addr} did not answer within 300ms"));
+        let error = soon(backend.try_acquire(&fixed_claim("a", SECOND))).await.unwrap_err();
+        check(&error, ErrorKind::Unavailable, Effect::Unknown, &format!("{addr} did not answer within 3s"));
     }
     server.kill().unwrap();
     for backend in &backends {

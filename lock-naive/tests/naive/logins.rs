@@ -8,10 +8,10 @@ use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{eventually, fixed_claim};
 
-const LIMIT: Duration = Duration::from_millis(500);
+use crate::fixture::SHORT_LIMIT;
 
 async fn connect(address: std::net::SocketAddr) -> BlindDelete {
-    let options = NaiveOptions::new().with_request_limit(LIMIT);
+    let options = NaiveOptions::new().with_request_limit(SHORT_LIMIT);
     BlindDelete::connect_with(&format!("redis://{address}"), options).await.expect("the server runs")
 }
 
@@ -35,7 +35,7 @@ async fn a_connection_that_was_silent_is_used_again_if_the_server_accepts_no_oth
 async fn a_login_may_take_longer_than_a_request() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
-    proxy.set_connect_delay(LIMIT * 3 / 2);
+    proxy.set_connect_delay(SHORT_LIMIT + Duration::from_millis(200));
     let backend = connect(proxy.addr()).await;
     proxy.cut_connections();
     eventually("there is a new connection", async || answers(&backend).await).await;

@@ -11,6 +11,8 @@ use lock_testkit::RedisServer;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, fixed_claim, soon};
 
+use crate::fixture::long_limit;
+
 const KEY: &str = "orders/42";
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -19,7 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn a_lock_without_a_ttl_can_be_inspected_and_released_by_force() {
     let server = RedisServer::start().unwrap();
     server.command::<()>(&["SET", "hasp:naive-setnx-expire:orders/42", "the id of a dead client"]).unwrap();
-    let client = SetnxExpire::connect(&server.url()).await.unwrap();
+    let client = SetnxExpire::connect_with(&server.url(), long_limit()).await.unwrap();
     let claim = fixed_claim(KEY, SECOND);
     assert!(client.try_acquire(&claim).await.unwrap().is_none());
     let found = client.inspect(&claim.key).await.unwrap();
@@ -34,10 +36,10 @@ async fn the_driver_undoes_an_acquisition_whose_expire_is_lost() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
     let cut = proxy.when(Request::command("EXPIRE")).cut();
-    let ours = Locks::new(SetnxExpire::connect(&server.url_at(proxy.addr())).await.unwrap());
-    let theirs = Locks::new(SetnxExpire::connect(&server.url()).await.unwrap());
+    let ours = Locks::new(SetnxExpire::connect_with(&server.url_at(proxy.addr()), long_limit()).await.unwrap());
+    let theirs = Locks::new(SetnxExpire::connect_with(&server.url(), long_limit()).await.unwrap());
 
-    let failed = ours.lock(KEY).unwrap().with_lease(Lease::fixed(SECOND * 2)).try_acquire().await.unwrap_err();
+    let failed = ours.lock(KEY).unwrap().with_lease(Lease::fixed(SECOND * 600)).try_acquire().await.unwrap_err();
     assert_eq!(failed.kind(), ErrorKind::Unavailable, "{failed}");
     assert_eq!(cut.times_seen(), 1);
     let guard = soon(theirs.lock(KEY).unwrap().acquire()).await.unwrap();
