@@ -4,17 +4,17 @@ use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew};
 use lock_core::{ErrorKind, Release};
 use lock_testkit::fault::Request;
-use lock_testkit::support::{acquire_with_retries, fixed_claim, soon};
+use lock_testkit::support::{acquire, fixed_claim, soon};
 
-use crate::fixture::{Fixture, LIMIT, millis};
+use crate::fixture::{Fixture, NEVER, millis};
 
 #[tokio::test]
 async fn the_votes_of_each_lock_in_a_batch_are_counted_separately() {
     let (fixture, ttl) = (Fixture::new(3), millis(600_000));
-    let redlock = fixture.fenced(LIMIT).await;
+    let redlock = fixture.fenced(NEVER).await;
     let mut grants = Vec::new();
     for number in 0..10 {
-        grants.push(acquire_with_retries(&redlock, &fixed_claim(&format!("n{number}"), ttl)).await);
+        grants.push(acquire(&redlock, &fixed_claim(&format!("n{number}"), ttl)).await);
     }
     let batches = async || {
         soon(redlock.close()).await.unwrap();

@@ -8,7 +8,7 @@ use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::{acquire, fixed_claim};
 use lock_testkit::{RedisNodes, RedisServer};
 
-use crate::fixture::{Fixture, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, connect, millis, options};
 
 /// Every URL contains it, and no error may.
 const PASSWORD: &str = "hunter2";
@@ -34,15 +34,16 @@ fn check(error: &Error, kind: ErrorKind, words: &[&str]) {
 async fn a_failure_to_connect_names_each_node() {
     let server = RedisServer::start().unwrap();
     let closed = [(); 2].map(|()| WrongAddress::closed().unwrap());
-    let unknown = "no.such.host.invalid:7000";
+    // The empty label fails without a query, so no name server can delay the answer.
+    let unknown = "no..host.invalid:7000";
     let refused = closed.each_ref().map(|node| format!("{node} refused the connection"));
-    let error = Redlock::connect([server.url(), url(&closed[0]), url(&closed[1])]).await.unwrap_err();
+    let error = connect([server.url(), url(&closed[0]), url(&closed[1])]).await.unwrap_err();
     check(&error, ErrorKind::Unavailable, &["1 of 3 nodes answered and 2 are needed", &refused[0], &refused[1]]);
     assert_eq!(error.effect(), Effect::None);
 
     let silent = WrongAddress::silent().unwrap();
     let urls = [url(&closed[0]), url(unknown), url(&silent)];
-    let config = ConnectionOptions::new().with_request_limit(millis(2_000));
+    let config = ConnectionOptions::new().with_request_limit(SHORT_LIMIT).with_connect_limit(SHORT_LIMIT);
     let error = Redlock::connect_with(&urls, RedlockOptions::new().with_connection(config)).await.unwrap_err();
     let unanswered = format!("{silent} did not answer within ");
     check(&error, ErrorKind::Unavailable, &[&refused[0], &format!("the host name of {unknown}"), &unanswered]);
@@ -53,7 +54,7 @@ async fn a_failure_to_connect_names_each_node() {
 async fn the_error_names_a_node_that_refuses_the_password() {
     let servers = [1, 2, 3].map(|_| RedisServer::builder().password("right").start().unwrap());
     let urls: Vec<_> = servers.iter().map(|server| url(server.addr())).collect();
-    let error = Redlock::connect(urls).await.unwrap_err();
+    let error = connect(urls).await.unwrap_err();
     check(&error, ErrorKind::Rejected, &[&servers[0].addr().to_string(), "check user and password in the URL"]);
 }
 
@@ -67,7 +68,7 @@ async fn an_invalid_url_is_refused_before_any_node_is_contacted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_operation_names_the_nodes_that_fail() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(millis(500)).await;
+    let redlock = fixture.redlock(NEVER).await;
     let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
     for proxy in &fixture.proxies[1..] {
         proxy.refuse_connections();
@@ -85,9 +86,12 @@ async fn errors_also_name_nodes_of_the_programs_own_connections() {
     let nodes = RedisNodes::start(3).unwrap();
     let mut connections = Vec::new();
     for node in nodes.iter() {
-        connections.push(Connection::connect_with(&node.url(), ConnectionOptions::new()).await.unwrap());
+        connections.push(Connection::connect_with(&node.url(), options(NEVER).connection).await.unwrap());
     }
-    let redlock = Redlock::from_connections(connections, RedlockOptions::new()).await.unwrap();
+    let redlock =
+        Redlock::from_connections(connections, RedlockOptions::new().with_connection(options(NEVER).connection))
+            .await
+            .unwrap();
     nodes[0].kill().unwrap();
     nodes[2].stop().unwrap();
     let error = redlock.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap_err();

@@ -6,7 +6,7 @@ use lock_redlock::Redlock;
 use lock_testkit::fault::Direction;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, LIMIT, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis};
 
 async fn renew(redlock: &Redlock, grant: &Grant, ttl: std::time::Duration) -> Result<Renewal> {
     soon(redlock.renew(&[Renew::new(grant, ttl)])).await.remove(0)
@@ -15,7 +15,7 @@ async fn renew(redlock: &Redlock, grant: &Grant, ttl: std::time::Duration) -> Re
 #[tokio::test]
 async fn a_renewal_without_a_majority_deletes_nothing_and_can_be_repeated() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(SHORT_LIMIT).await;
     let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
     eventually("every node has voted", async || fixture.holding("a") == 3).await;
     for proxy in &fixture.proxies[1..] {
@@ -39,7 +39,7 @@ async fn a_renewal_without_a_majority_deletes_nothing_and_can_be_repeated() {
 #[tokio::test]
 async fn two_of_five_nodes_are_no_majority_even_if_only_three_voted_for_the_grant() {
     let fixture = Fixture::new(5);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     for node in [3, 4] {
         fixture.nodes[node].kill().unwrap();
     }
@@ -66,7 +66,7 @@ async fn two_of_five_nodes_are_no_majority_even_if_only_three_voted_for_the_gran
 #[tokio::test]
 async fn a_renewal_does_not_recreate_the_votes_of_a_lost_lock() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
     eventually("every node has voted", async || fixture.holding("a") == 3).await;
     fixture.delete(2, "a");
@@ -82,8 +82,9 @@ async fn a_renewal_does_not_recreate_the_votes_of_a_lost_lock() {
 #[tokio::test]
 async fn a_renewal_that_is_answered_after_its_validity_does_not_count() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
+    eventually("every node has voted", async || fixture.holding("a") == 3).await;
     for proxy in &fixture.proxies {
         proxy.set_delay(Direction::ToClient, millis(130));
     }
@@ -96,7 +97,7 @@ async fn a_renewal_that_is_answered_after_its_validity_does_not_count() {
 #[tokio::test]
 async fn each_lock_of_a_batch_has_its_own_result_while_a_node_is_down() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     let mut grants = Vec::new();
     for name in ["a", "b", "c"] {
         grants.push(acquire(&redlock, &fixed_claim(name, millis(60_000))).await);

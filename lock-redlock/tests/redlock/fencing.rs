@@ -6,8 +6,9 @@ use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Release};
 use lock_testkit::fault::Request;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{Fixture, LIMIT, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis};
 
 /// A token greater than every clock, so that only the stored tokens decide.
 const BASE: u64 = 1 << 52;
@@ -31,10 +32,10 @@ fn minting(name: &str) -> Request {
 async fn tokens_grow_if_a_minority_restarts_empty_between_two_grants() {
     for (count, lost) in [(3, 1), (5, 2)] {
         let fixture = Fixture::new(count);
-        let redlock = fixture.fenced(LIMIT).await;
+        let redlock = fixture.fenced(NEVER).await;
         set_fences(&fixture, "a");
         let mut last = BASE;
-        for round in 0..24 {
+        for round in 0..quick_or_full(count + 1, 24) {
             fixture.all_vote(&redlock).await;
             let grant = acquire(&redlock, &fixed_claim("a", millis(30_000))).await;
             let token = grant.fencing_token.unwrap().value();
@@ -62,7 +63,7 @@ async fn tokens_grow_if_a_minority_restarts_empty_between_two_grants() {
 #[tokio::test]
 async fn tokens_grow_if_each_grant_has_a_different_majority() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.fenced(LIMIT).await;
+    let redlock = fixture.fenced(NEVER).await;
     set_fences(&fixture, "a");
     let mut last = BASE;
     for round in 0..9 {
@@ -90,7 +91,7 @@ async fn tokens_grow_if_each_grant_has_a_different_majority() {
 async fn a_claim_that_loses_its_votes_before_its_token_is_stored_gets_no_grant() {
     let ours = Fixture::new(3);
     let theirs = Fixture::on(Arc::clone(&ours.nodes));
-    let (a, b) = (Arc::new(ours.fenced(millis(2_000)).await), theirs.fenced(millis(2_000)).await);
+    let (a, b) = (Arc::new(ours.fenced(NEVER).await), theirs.fenced(NEVER).await);
     set_fences(&ours, "a");
     let held: Vec<_> = ours.proxies.iter().map(|proxy| proxy.when(minting("a")).hold_request()).collect();
     let acquiring = tokio::spawn({
@@ -117,11 +118,12 @@ async fn a_claim_that_loses_its_votes_before_its_token_is_stored_gets_no_grant()
 #[tokio::test]
 async fn the_later_of_two_simultaneous_holders_has_the_greater_token() {
     let fixture = Fixture::new(5);
-    for _ in 0..10 {
-        let redlock = fixture.fenced(LIMIT).await;
+    for _ in 0..quick_or_full(2, 10) {
+        let redlock = fixture.fenced(NEVER).await;
         set_fences(&fixture, "a");
         let older = acquire(&redlock, &fixed_claim("a", millis(30_000))).await;
         eventually("every node has voted", async || fixture.holding("a") == 5).await;
+        soon(redlock.close()).await.unwrap();
         // This is the state after nodes 1 to 3 have granted the lock to A, no request has reached nodes 4 and 5, and
         // node 3 has lost its data.
         (2..5).for_each(|node| fixture.delete(node, "a"));
@@ -138,7 +140,7 @@ async fn the_later_of_two_simultaneous_holders_has_the_greater_token() {
 #[tokio::test]
 async fn a_grant_whose_token_cannot_be_stored_is_undone() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.fenced(LIMIT).await;
+    let redlock = fixture.fenced(SHORT_LIMIT).await;
     let held: Vec<_> = fixture.proxies[1..].iter().map(|proxy| proxy.when(minting("a")).hold_request()).collect();
     let error = redlock.try_acquire(&fixed_claim("a", millis(60_000))).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);

@@ -11,12 +11,11 @@ use lock_testkit::RedisNodes;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{TEST_LIMIT, fixed_claim, soon};
 
-/// The limit per node, unless a test needs another. It is long enough for a node on a busy machine, and short enough
-/// for rounds whose nodes are silent.
-pub(crate) const LIMIT: Duration = millis(2_000);
+/// A time that outlasts every test. As the limit per node, it fails a test whose round waits for a silent node.
+pub(crate) const NEVER: Duration = millis(600_000);
 
-/// Longer than [`LIMIT`], because calls continue after their round has ended.
-const REQUEST_LIMIT: Duration = millis(4_000);
+/// The limit for a test in which some nodes must time out, and others must answer on a machine that stalls.
+pub(crate) const SHORT_LIMIT: Duration = millis(3_000);
 
 pub(crate) const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -43,12 +42,9 @@ impl Fixture {
     pub(crate) async fn redlock(&self, limit: Duration) -> Redlock {
         let urls: Vec<_> =
             self.nodes.iter().zip(&self.proxies).map(|(node, proxy)| node.url_at(proxy.addr())).collect();
-        let redlock = Redlock::connect_with(
-            &urls,
-            options(limit).with_connection(ConnectionOptions::new().with_request_limit(REQUEST_LIMIT)),
-        )
-        .await
-        .unwrap();
+        // The request limit is longer, because calls continue after their round has ended.
+        let connection = ConnectionOptions::new().with_request_limit(limit * 2);
+        let redlock = Redlock::connect_with(&urls, options(limit).with_connection(connection)).await.unwrap();
         self.all_vote(&redlock).await;
         redlock
     }
@@ -92,8 +88,14 @@ impl Fixture {
     }
 }
 
+/// Options whose only limit is that per node.
 pub(crate) fn options(limit: Duration) -> RedlockOptions {
-    RedlockOptions::new().with_node_limit(limit)
+    RedlockOptions::new().with_node_limit(limit).with_connection(ConnectionOptions::new().with_request_limit(NEVER))
+}
+
+/// As `Redlock::connect`, without its limits, which a busy machine exceeds.
+pub(crate) async fn connect<U: AsRef<str>>(urls: impl IntoIterator<Item = U>) -> lock_core::Result<Redlock> {
+    soon(Redlock::connect_with(urls, options(NEVER))).await
 }
 
 pub(crate) fn locks(redlock: Redlock, lease: Lease) -> Locks {
@@ -103,11 +105,4 @@ pub(crate) fn locks(redlock: Redlock, lease: Lease) -> Locks {
 /// Matches the requests about one lock.
 pub(crate) fn about(name: &str) -> Request {
     Request::any().with_argument(format!("hasp:{name}"))
-}
-
-/// The output of a future, and how long it took.
-pub(crate) async fn timed<T>(future: impl Future<Output = T>) -> (T, Duration) {
-    let start = Moment::now();
-    let output = soon(future).await;
-    (output, Moment::now().saturating_duration_since(start))
 }

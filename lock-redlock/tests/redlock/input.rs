@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Lease, Locks, Options, Release};
-use lock_redis::{Connection, ConnectionOptions};
+use lock_redis::Connection;
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_testkit::support::{acquire, fixed_claim};
 use lock_testkit::{RedisNodes, RedisServer};
 
-use crate::fixture::millis;
+use crate::fixture::{NEVER, connect, millis, options};
 
 async fn refused(urls: &[&str], options: RedlockOptions) -> lock_core::Error {
     let error = Redlock::connect_with(urls, options).await.unwrap_err();
@@ -34,9 +34,9 @@ async fn one_node_that_refuses_the_password_is_an_error() {
     let (open, locked) = (RedisNodes::start(2).unwrap(), RedisServer::builder().password("secret").start().unwrap());
     let mut urls = open.urls();
     urls.push(format!("redis://:wrong@{}", locked.addr()));
-    let error = Redlock::connect(urls).await.unwrap_err();
+    let error = connect(urls).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");
-    let redlock = Redlock::connect([locked.url()]).await.unwrap();
+    let redlock = connect([locked.url()]).await.unwrap();
     assert!(!format!("{redlock:?}").contains("secret"), "{redlock:?}");
 }
 
@@ -46,11 +46,11 @@ async fn one_node_is_enough_and_the_programs_own_connections_can_be_used() {
     for count in [1, 2] {
         let mut connections = Vec::new();
         for node in &nodes[..count] {
-            connections.push(Connection::connect_with(&node.url(), ConnectionOptions::new()).await.unwrap());
+            connections.push(Connection::connect_with(&node.url(), options(NEVER).connection).await.unwrap());
         }
-        let redlock = Redlock::from_connections(connections, RedlockOptions::new()).await.unwrap();
-        let grant = acquire(&redlock, &fixed_claim("a", millis(5_000))).await;
-        assert!(redlock.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap().is_none());
+        let redlock = Redlock::from_connections(connections, options(NEVER)).await.unwrap();
+        let grant = acquire(&redlock, &fixed_claim("a", NEVER)).await;
+        assert!(redlock.try_acquire(&fixed_claim("a", NEVER)).await.unwrap().is_none());
         assert_eq!(redlock.release(&grant).await.unwrap(), Release::Released);
     }
 }
@@ -59,13 +59,13 @@ async fn one_node_is_enough_and_the_programs_own_connections_can_be_used() {
 #[tokio::test]
 async fn locks_of_other_libraries_and_ours_exclude_each_other() {
     let nodes = RedisNodes::start(3).unwrap();
-    let options = RedlockOptions::new().with_prefix("");
-    let redlock = Redlock::connect_with(&nodes.urls(), options).await.unwrap();
+
+    let redlock = Redlock::connect_with(&nodes.urls(), options(NEVER).with_prefix("")).await.unwrap();
     for node in &nodes[..2] {
         node.command::<()>(&["SET", "a", "theirs", "NX", "PX", "60000"]).unwrap();
     }
-    assert!(redlock.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap().is_none());
-    let seen = redlock.inspect(&fixed_claim("a", millis(5_000)).key).await.unwrap();
+    assert!(redlock.try_acquire(&fixed_claim("a", NEVER)).await.unwrap().is_none());
+    let seen = redlock.inspect(&fixed_claim("a", NEVER).key).await.unwrap();
     assert_eq!(seen.holder.as_deref(), Some("theirs"));
     assert_eq!(redlock.list("").await.unwrap_err().kind(), ErrorKind::Unsupported);
 
@@ -77,7 +77,7 @@ async fn locks_of_other_libraries_and_ours_exclude_each_other() {
 #[tokio::test]
 async fn inspect_shows_the_holders_label() {
     let nodes = RedisNodes::start(3).unwrap();
-    let backend = Arc::new(Redlock::connect(nodes.urls()).await.unwrap());
+    let backend = Arc::new(connect(nodes.urls()).await.unwrap());
     let options = Options::new().with_label("web-1:4711").with_lease(Lease::fixed(millis(30_000)));
     let locks = Locks::with_options(Arc::clone(&backend) as Arc<dyn Backend>, options);
     let guard = locks.lock("a").unwrap().acquire().await.unwrap();

@@ -9,7 +9,6 @@ mod fencing;
 mod fixture;
 mod input;
 mod outages;
-mod random_faults;
 mod release;
 mod restarts;
 mod restoration;

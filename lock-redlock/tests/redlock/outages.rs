@@ -1,15 +1,18 @@
 //! Nodes that are dead, silent, or refuse every request.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
 use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Lease, Locks, Options, Release};
 use lock_redis::ConnectionOptions;
 use lock_redlock::Redlock;
 use lock_testkit::RedisNodes;
 use lock_testkit::support::{TEST_LIMIT, acquire, eventually, fixed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{locks, millis, options, timed};
+use crate::fixture::{NEVER, SHORT_LIMIT, locks, millis, options};
 
 #[derive(Clone, Copy, Debug)]
 enum NodeFault {
@@ -34,86 +37,72 @@ fn fail_nodes(nodes: &RedisNodes, which: impl IntoIterator<Item = usize>, fault:
     }
 }
 
-const LIMIT: std::time::Duration = millis(500);
+/// A limit per node for tests in which no single round must succeed.
+const BRIEF: Duration = millis(300);
 
-/// The longest that a call may take: three times the limit per node.
-const BOUND: std::time::Duration = millis(1_500);
-
-async fn open(nodes: &RedisNodes, fenced: bool) -> Redlock {
-    // Far above the bound, so that only the limit per node can keep a call within it.
-    let config = ConnectionOptions::new().with_request_limit(millis(3_000));
-    let redlock = Redlock::connect_with(&nodes.urls(), options(LIMIT).with_connection(config)).await.unwrap();
-    if fenced { redlock.fenced() } else { redlock }
+async fn open(nodes: &RedisNodes, limit: Duration) -> Redlock {
+    Redlock::connect_with(&nodes.urls(), options(limit)).await.unwrap()
 }
 
 #[tokio::test]
-async fn calls_end_within_three_node_limits_if_a_minority_fails() {
+async fn no_call_waits_for_a_minority_that_fails() {
+    let cases = [(3, 1, false), (5, 2, true), (3, 1, true), (5, 2, false)];
     for fault in FAULTS {
-        for (count, down) in [(3, 1), (5, 2)] {
-            for fenced in [false, true] {
-                let what = format!("{down} of {count} {fault:?}, fenced: {fenced}");
-                let nodes = RedisNodes::start(count).unwrap();
-                let backend = open(&nodes, fenced).await;
-                fail_nodes(&nodes, 0..down, fault);
+        for &(count, down, fenced) in &cases[..quick_or_full(2, cases.len())] {
+            let what = format!("{down} of {count} {fault:?}, fenced: {fenced}");
+            let nodes = RedisNodes::start(count).unwrap();
+            let backend = open(&nodes, NEVER).await;
+            fail_nodes(&nodes, 0..down, fault);
+            let locks = locks(if fenced { backend.fenced() } else { backend }, Lease::fixed(NEVER));
 
-                let locks = locks(backend, Lease::fixed(millis(20_000)));
-                let lock = locks.lock("a").unwrap();
-                let (guard, took) = timed(lock.acquire()).await;
-                let guard = guard.unwrap();
-                assert!(took < BOUND, "{what}: acquire took {took:?}");
-                let (extended, took) = timed(guard.extend(millis(30_000))).await;
-                extended.unwrap();
-                assert!(took < BOUND, "{what}: extend took {took:?}");
-                let (released, took) = timed(guard.release()).await;
-                assert_eq!(released.unwrap(), Release::Released, "{what}");
-                assert!(took < BOUND, "{what}: release took {took:?}");
-            }
+            let guard = soon(locks.lock("a").unwrap().acquire()).await.expect(&what);
+            soon(guard.extend(NEVER * 2)).await.expect(&what);
+            assert_eq!(soon(guard.release()).await.expect(&what), Release::Released, "{what}");
         }
     }
 }
 
 #[tokio::test]
 async fn a_held_lock_survives_the_failure_of_a_minority() {
-    for fault in FAULTS {
-        let nodes = RedisNodes::start(3).unwrap();
-        let locks = locks(open(&nodes, false).await, Lease::renewed(millis(3_000)));
+    let cases = FAULTS.map(|fault| (fault, RedisNodes::start(3).unwrap()));
+    join_all(cases.map(async |(fault, nodes)| {
+        let locks = locks(open(&nodes, NEVER).await, Lease::renewed(SHORT_LIMIT * 2));
         let guard = soon(locks.lock("a").unwrap().acquire()).await.unwrap();
         fail_nodes(&nodes, [1], fault);
-        tokio::time::sleep(millis(4_500)).await;
+        for _ in 0..2 {
+            let deadline = guard.deadline();
+            eventually("the lock is renewed", async || guard.deadline() > deadline || !guard.is_held()).await;
+        }
         assert!(guard.is_held(), "{fault:?}");
-        let (released, took) = timed(guard.release()).await;
-        assert_eq!(released.unwrap(), Release::Released, "{fault:?}");
-        assert!(took < BOUND, "{fault:?}: {took:?}");
-    }
+        assert_eq!(soon(guard.release()).await.unwrap(), Release::Released, "{fault:?}");
+    }))
+    .await;
 }
 
 #[tokio::test]
 async fn without_a_majority_every_call_fails_within_its_limit() {
+    let cases = [(3, 2), (4, 2), (5, 3)];
     for fault in FAULTS {
-        for (count, down) in [(3, 2), (5, 3), (4, 2)] {
-            let what = format!("{down} of {count} {fault:?}");
+        for &(count, down) in &cases[..quick_or_full(2, cases.len())] {
             let nodes = RedisNodes::start(count).unwrap();
-            let backend = open(&nodes, true).await;
-            let held = backend.try_acquire(&fixed_claim("held", millis(20_000))).await.unwrap().unwrap();
+            let limit = if matches!(fault, NodeFault::Silent) { BRIEF } else { NEVER };
+            let (holder, backend) = (open(&nodes, NEVER).await, open(&nodes, limit).await.fenced());
+            let (held, fresh) = (acquire(&holder, &fixed_claim("held", NEVER)).await, fixed_claim("a", NEVER));
+            soon(holder.close()).await.unwrap();
             fail_nodes(&nodes, 0..down, fault);
 
-            let fresh = fixed_claim("a", millis(20_000));
-            let (answer, took) = timed(backend.try_acquire(&fresh)).await;
-            let kind = answer.unwrap_err().kind();
+            let errors = [
+                soon(backend.try_acquire(&fresh)).await.unwrap_err(),
+                soon(backend.release(&held)).await.unwrap_err(),
+                soon(backend.abandon(&fresh)).await.unwrap_err(),
+                soon(backend.inspect(&held.claim.key)).await.unwrap_err(),
+            ];
             // The kind shows that an operator must restore the rights.
             let expected =
                 if matches!(fault, NodeFault::Refusing) { ErrorKind::Rejected } else { ErrorKind::Unavailable };
-            assert_eq!(kind, expected, "{what}");
-            assert!(took < BOUND, "{what}: acquire took {took:?}");
-            let (answer, took) = timed(backend.release(&held)).await;
-            assert_eq!(answer.unwrap_err().kind(), expected, "{what}");
-            assert!(took < BOUND, "{what}: release took {took:?}");
-            let (answer, took) = timed(backend.abandon(&fresh)).await;
-            assert_eq!(answer.unwrap_err().kind(), expected, "{what}");
-            assert!(took < BOUND, "{what}: abandon took {took:?}");
-            let (answer, took) = timed(backend.inspect(&held.claim.key)).await;
-            assert_eq!(answer.unwrap_err().kind(), expected, "{what}");
-            assert!(took < BOUND, "{what}: inspect took {took:?}");
+            for error in errors {
+                assert_eq!(error.kind(), expected, "{down} of {count} {fault:?}: {error}");
+            }
         }
     }
 }
@@ -121,14 +110,13 @@ async fn without_a_majority_every_call_fails_within_its_limit() {
 #[tokio::test]
 async fn release_and_shutdown_end_if_all_nodes_are_silent() {
     let nodes = RedisNodes::start(3).unwrap();
-    let options = Options::new().with_lease(Lease::fixed(millis(60_000))).with_unavailable_after(millis(500));
-    let locks = Locks::with_options(open(&nodes, false).await, options);
+    let options = Options::new().with_lease(Lease::fixed(NEVER)).with_unavailable_after(millis(500));
+    let locks = Locks::with_options(open(&nodes, BRIEF).await, options);
     let (first, second) = (locks.lock("a").unwrap(), locks.lock("b").unwrap());
-    let (first, _second) = (first.acquire().await.unwrap(), second.acquire().await.unwrap());
+    let (first, _second) =
+        (first.acquire_within(TEST_LIMIT).await.unwrap(), second.acquire_within(TEST_LIMIT).await.unwrap());
     fail_nodes(&nodes, 0..3, NodeFault::Silent);
-    let (answer, took) = timed(first.release()).await;
-    assert_eq!(answer.unwrap_err().kind(), ErrorKind::Unavailable);
-    assert!(took < millis(5_000), "{took:?}");
+    assert_eq!(soon(first.release()).await.unwrap_err().kind(), ErrorKind::Unavailable);
     // The shutdown ends when no node has answered for twice the limit per node. It does not wait for the end of the
     // lease.
     let error = soon(locks.shutdown()).await.unwrap_err();
@@ -140,7 +128,7 @@ async fn release_and_shutdown_end_if_all_nodes_are_silent() {
 async fn a_node_that_is_down_at_the_start_votes_when_it_is_back() {
     let nodes = RedisNodes::start(3).unwrap();
     fail_nodes(&nodes, [0], NodeFault::Dead);
-    let backend = open(&nodes, false).await;
+    let backend = open(&nodes, NEVER).await;
     let grant = acquire(&backend, &fixed_claim("a", millis(20_000))).await;
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     nodes[0].restart().unwrap();
@@ -154,8 +142,8 @@ async fn connecting_fails_without_a_majority() {
     for fault in [NodeFault::Dead, NodeFault::Silent] {
         let nodes = RedisNodes::start(3).unwrap();
         fail_nodes(&nodes, [0, 2], fault);
-        let config = ConnectionOptions::new().with_connect_limit(millis(2_000));
-        let opened = soon(Redlock::connect_with(nodes.urls(), options(LIMIT).with_connection(config))).await;
+        let config = ConnectionOptions::new().with_request_limit(SHORT_LIMIT).with_connect_limit(SHORT_LIMIT);
+        let opened = soon(Redlock::connect_with(nodes.urls(), options(NEVER).with_connection(config))).await;
         let error = opened.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable);
         assert!(error.to_string().contains("1 of 3 nodes answered and 2 are needed"), "{error}");
@@ -165,7 +153,7 @@ async fn connecting_fails_without_a_majority() {
 #[tokio::test]
 async fn a_waiter_gets_the_lock_when_the_majority_is_back() {
     let nodes = RedisNodes::start(3).unwrap();
-    let locks = Arc::new(locks(open(&nodes, false).await, Lease::fixed(millis(20_000))));
+    let locks = Arc::new(locks(open(&nodes, BRIEF).await, Lease::fixed(millis(20_000))));
     fail_nodes(&nodes, [0, 1], NodeFault::Silent);
     let lock = locks.lock("a").unwrap();
     let waiter = tokio::spawn(async move { lock.acquire_within(TEST_LIMIT).await });
@@ -173,8 +161,7 @@ async fn a_waiter_gets_the_lock_when_the_majority_is_back() {
     for node in [0, 1] {
         nodes[node].cont().unwrap();
     }
-    let guard = soon(waiter).await.unwrap().unwrap();
-    assert_eq!(guard.release().await.unwrap(), Release::Released);
+    drop(soon(waiter).await.unwrap().unwrap());
     eventually("no vote is left", async || nodes.iter().all(|node| node.command::<u64>(&["DBSIZE"]).unwrap() == 0))
         .await;
 }

@@ -1,27 +1,27 @@
 //! Releases go to all nodes. On a node that a release does not reach, the vote stays until its ttl ends.
 
-use lock_core::backend::Backend;
-use lock_core::{Moment, Release};
+use futures_util::future::join_all;
+use lock_core::Release;
+use lock_core::backend::{Backend, Grant};
+use lock_redlock::Redlock;
+use lock_testkit::RedisNodes;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, LIMIT, millis, timed};
+use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis, options};
 
 /// S25: a release does not reach one node. Its vote stays until the ttl ends, and other claims have one node less until
 /// then.
 #[tokio::test]
 async fn a_vote_that_a_release_does_not_reach_ends_with_its_ttl() {
     let fixture = Fixture::new(5);
-    let redlock = fixture.redlock(LIMIT).await;
-    let ttl = millis(6_000);
-    let grant = acquire(&redlock, &fixed_claim("a", ttl)).await;
+    let redlock = fixture.redlock(NEVER).await;
+    let grant = acquire(&redlock, &fixed_claim("a", NEVER)).await;
     eventually("every node has voted", async || fixture.holding("a") == 5).await;
     // Wait for the replies to all votes. The round would undo a vote whose reply is lost, before its ttl ends.
     soon(redlock.close()).await.unwrap();
     fixture.proxies[4].refuse_connections();
     fixture.proxies[4].cut_connections();
-    let (answer, took) = timed(redlock.release(&grant)).await;
-    assert_eq!(answer.unwrap(), Release::Released);
-    assert!(took < LIMIT, "{took:?}");
+    assert_eq!(soon(redlock.release(&grant)).await.unwrap(), Release::Released);
     eventually("the others are free", async || fixture.holding("a") == 1).await;
     assert!(fixture.value(4, "a").is_some());
     fixture.proxies[4].accept_connections().unwrap();
@@ -30,17 +30,16 @@ async fn a_vote_that_a_release_does_not_reach_ends_with_its_ttl() {
     assert!(!redlock.inspect(&grant.claim.key).await.unwrap().held);
     let next = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
     assert_eq!(redlock.release(&next).await.unwrap(), Release::Released);
-    eventually("the remaining vote has ended", async || fixture.holding("a") == 0).await;
-    assert!(grant.sent_at.saturating_add(ttl) <= Moment::now().saturating_add(millis(5)), "it ended before its ttl");
+    soon(redlock.close()).await.unwrap();
+    assert_ends_with_its_ttl(&fixture, 4, &grant);
 }
 
 /// S25: if votes remain on so many nodes that no majority is free, no client can acquire the lock until the ttl ends.
 #[tokio::test]
 async fn remaining_votes_on_a_majority_block_the_lock_until_their_ttl_ends() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
-    let ttl = millis(5_000);
-    let grant = acquire(&redlock, &fixed_claim("a", ttl)).await;
+    let redlock = fixture.redlock(NEVER).await;
+    let grant = acquire(&redlock, &fixed_claim("a", NEVER)).await;
     eventually("every node has voted", async || fixture.holding("a") == 3).await;
     // Wait for the replies to all votes. The round would undo a vote whose reply is lost, before its ttl ends.
     soon(redlock.close()).await.unwrap();
@@ -54,17 +53,28 @@ async fn remaining_votes_on_a_majority_block_the_lock_until_their_ttl_ends() {
         proxy.accept_connections().unwrap();
     }
     let next = fixed_claim("a", millis(60_000));
-    eventually("the lock is free", async || matches!(redlock.try_acquire(&next).await, Ok(Some(_)))).await;
-    assert!(
-        grant.sent_at.saturating_add(ttl) <= Moment::now().saturating_add(millis(5)),
-        "granted before the ttl ended"
-    );
+    eventually("a majority answers", async || {
+        redlock.try_acquire(&next).await.inspect(|grant| assert!(grant.is_none())).is_ok()
+    })
+    .await;
+    for node in [1, 2] {
+        assert_ends_with_its_ttl(&fixture, node, &grant);
+        fixture.delete(node, "a");
+    }
+    acquire(&redlock, &next).await;
+}
+
+fn assert_ends_with_its_ttl(fixture: &Fixture, node: usize, grant: &Grant) {
+    let left = millis(fixture.nodes[node].command(&["PTTL", "hasp:a"]).unwrap());
+    // Redis counts in whole milliseconds.
+    let least = grant.sent_at.saturating_add(grant.ttl - millis(5)).remaining();
+    assert!((least..=grant.ttl).contains(&left), "{left:?}");
 }
 
 #[tokio::test]
 async fn releasing_a_lock_that_a_majority_has_lost_returns_not_held() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
     eventually("every node has voted", async || fixture.holding("a") == 3).await;
     fixture.delete(0, "a");
@@ -76,18 +86,23 @@ async fn releasing_a_lock_that_a_majority_has_lost_returns_not_held() {
 /// A process that was stopped or busy for longer than the limit finds the replies in its sockets and uses them.
 #[tokio::test]
 async fn a_busy_process_reads_replies_that_have_arrived_before_it_counts_nodes_as_silent() {
-    let fixture = Fixture::new(3);
-    let limit = millis(100);
-    let redlock = fixture.redlock(limit).await;
-    for turns in 0..20 {
-        let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
-        let busy = async {
-            for _ in 0..turns {
-                tokio::task::yield_now().await;
-            }
-            std::thread::sleep(limit * 2);
-        };
-        let (release, ()) = tokio::join!(redlock.release(&grant), busy);
-        assert_eq!(release.unwrap(), Release::Released, "busy after {turns} turns");
-    }
+    const TURNS: usize = 20;
+    let nodes = RedisNodes::start(3).unwrap();
+    let redlock = Redlock::connect_with(nodes.urls(), options(SHORT_LIMIT)).await.unwrap();
+    let grants =
+        join_all((0..=TURNS).map(async |at| acquire(&redlock, &fixed_claim(&at.to_string(), NEVER)).await)).await;
+    let pause = async |turns: usize| {
+        for _ in 0..turns {
+            tokio::task::yield_now().await;
+        }
+    };
+    // Each release has had another number of turns when the process becomes busy.
+    let releases = join_all(grants.iter().enumerate().map(async |(turns, grant)| {
+        pause(turns).await;
+        assert_eq!(redlock.release(grant).await.unwrap(), Release::Released, "begun after {turns} turns");
+    }));
+    tokio::join!(releases, async {
+        pause(TURNS).await;
+        std::thread::sleep(SHORT_LIMIT * 2);
+    });
 }

@@ -6,17 +6,16 @@ use std::time::Duration;
 use lock_core::backend::{Backend, Grant, Renew};
 use lock_core::{ErrorKind, Moment, Release};
 use lock_redlock::Redlock;
-use lock_testkit::support::{TEST_LIMIT, acquire, eventually, fixed_claim};
+use lock_testkit::support::{TEST_LIMIT, acquire, fixed_claim};
 
-use crate::fixture::{Fixture, LIMIT, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis};
 
 /// A holds the lock on nodes 0 and 1, and A's request has not reached node 2. B reaches all three nodes.
 async fn held_by_a_bare_majority(ours: &Fixture, theirs: &Fixture, ttl: Duration) -> (Redlock, Grant, Redlock) {
-    let (a, b) = (ours.redlock(LIMIT).await, theirs.redlock(LIMIT).await);
+    let (a, b) = (ours.redlock(NEVER).await, theirs.redlock(NEVER).await);
     ours.proxies[2].refuse_connections();
     ours.proxies[2].cut_connections();
     let held = acquire(&a, &fixed_claim("a", ttl)).await;
-    eventually("A has two votes", async || ours.holding("a") == 2).await;
     (a, held, b)
 }
 
@@ -26,7 +25,7 @@ async fn held_by_a_bare_majority(ours: &Fixture, theirs: &Fixture, ttl: Duration
 async fn a_node_that_restarts_empty_can_vote_twice() {
     let ours = Fixture::new(3);
     let theirs = Fixture::on(Arc::clone(&ours.nodes));
-    let (a, held, b) = held_by_a_bare_majority(&ours, &theirs, millis(20_000)).await;
+    let (a, held, b) = held_by_a_bare_majority(&ours, &theirs, NEVER).await;
     ours.nodes[1].restart().unwrap();
     let limit = Moment::now().saturating_add(TEST_LIMIT);
     let second = loop {
@@ -58,7 +57,7 @@ async fn a_node_that_restarts_empty_can_vote_twice() {
 async fn a_node_that_restarts_after_the_ttl_cannot_vote_twice() {
     let ours = Fixture::new(3);
     let theirs = Fixture::on(Arc::clone(&ours.nodes));
-    let (_a, held, b) = held_by_a_bare_majority(&ours, &theirs, millis(2_000)).await;
+    let (_a, held, b) = held_by_a_bare_majority(&ours, &theirs, SHORT_LIMIT).await;
     ours.nodes[1].kill().unwrap();
     let limit = Moment::now().saturating_add(TEST_LIMIT);
     let mut restarted = false;

@@ -6,7 +6,7 @@ use lock_redlock::Redlock;
 use lock_testkit::fault::Request;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, LIMIT, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis};
 
 const TTL: std::time::Duration = millis(300_000);
 
@@ -21,7 +21,7 @@ fn restoration() -> Request {
 
 /// A grant that has lost the vote of node 2.
 async fn without_one_vote(fixture: &Fixture) -> (Redlock, Grant) {
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     let grant = acquire(&redlock, &fixed_claim("a", TTL)).await;
     eventually("every node has voted", async || fixture.holding("a") == 3).await;
     fixture.delete(2, "a");
@@ -33,7 +33,7 @@ async fn without_one_vote(fixture: &Fixture) -> (Redlock, Grant) {
 async fn a_refused_vote_is_restored_before_the_first_renewal() {
     let play = async |fenced: bool| {
         let fixture = Fixture::new(3);
-        let redlock = if fenced { fixture.fenced(LIMIT).await } else { fixture.redlock(LIMIT).await };
+        let redlock = if fenced { fixture.fenced(SHORT_LIMIT).await } else { fixture.redlock(SHORT_LIMIT).await };
         fixture.nodes[2].command::<()>(&["SET", "hasp:a", "the former holder"]).unwrap();
         let refusal = fixture.proxies[2].when(Request::command("EVALSHA").with_argument("hasp:a")).hold_reply();
         let grant = acquire(&redlock, &fixed_claim("a", TTL).with_label("host:1")).await;
@@ -44,7 +44,7 @@ async fn a_refused_vote_is_restored_before_the_first_renewal() {
         soon(redlock.close()).await.unwrap();
         assert!(fixture.value(2, "a").unwrap().ends_with(":host:1"));
         let left: u64 = fixture.nodes[2].command(&["PTTL", "hasp:a"]).unwrap();
-        assert!(millis(left) <= TTL - LIMIT / 2, "the vote outlives the lease: {left}");
+        assert!(millis(left) <= TTL - SHORT_LIMIT / 2, "the vote outlives the lease: {left}");
 
         fixture.nodes[0].kill().unwrap();
         renew(&redlock, &grant).await.unwrap();
@@ -56,7 +56,7 @@ async fn a_refused_vote_is_restored_before_the_first_renewal() {
 #[tokio::test]
 async fn a_lock_and_its_token_survive_if_all_nodes_restart_empty_in_turn() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.fenced(LIMIT).await;
+    let redlock = fixture.fenced(NEVER).await;
     let grant = acquire(&redlock, &fixed_claim("a", TTL)).await;
     eventually("every node has voted", async || fixture.holding("a") == 3).await;
     for node in fixture.nodes.iter() {

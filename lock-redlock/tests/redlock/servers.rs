@@ -4,12 +4,12 @@
 use lock_core::backend::Backend;
 use lock_core::{Effect, ErrorKind, Release};
 use lock_redis::{Connection, ConnectionOptions};
-use lock_redlock::{Redlock, RedlockOptions};
+use lock_redlock::Redlock;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisNodes, RedisServer};
 
-use crate::fixture::millis;
+use crate::fixture::{NEVER, SHORT_LIMIT, connect, millis, options};
 
 /// With a vote for each name, one server could be a majority.
 #[tokio::test]
@@ -22,7 +22,7 @@ async fn a_server_with_two_names_is_refused() {
         [format!("redis://127.0.0.1:{port}/0"), format!("redis://127.0.0.1:{port}/1")],
         [format!("redis://127.0.0.1:{port}"), nodes[0].unix_url()],
     ] {
-        let error = Redlock::connect([&one, &two, &other]).await.unwrap_err();
+        let error = connect([&one, &two, &other]).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None), "{error}");
         assert!(error.to_string().contains("each server has one vote; list each server once"), "{error}");
     }
@@ -32,8 +32,8 @@ async fn a_server_with_two_names_is_refused() {
 async fn without_info_servers_are_compared_by_address() {
     let nodes = [0; 2].map(|_| RedisServer::builder().config("rename-command", "INFO \"\"").start().unwrap());
     let url = |host: &str, node: usize| format!("redis://{host}:{}", nodes[node].port());
-    Redlock::connect([url("127.0.0.1", 0), url("127.0.0.1", 1)]).await.unwrap();
-    let error = Redlock::connect([url("127.0.0.1", 0), url("localhost", 0), url("127.0.0.1", 1)]).await.unwrap_err();
+    connect([url("127.0.0.1", 0), url("127.0.0.1", 1)]).await.unwrap();
+    let error = connect([url("127.0.0.1", 0), url("localhost", 0), url("127.0.0.1", 1)]).await.unwrap_err();
     assert!(error.to_string().contains("each server has one vote"), "{error}");
 }
 
@@ -41,7 +41,7 @@ async fn without_info_servers_are_compared_by_address() {
 #[tokio::test]
 async fn servers_are_compared_by_address_if_only_one_run_id_is_known() {
     let server = RedisServer::builder().config("user", "app on >secret ~* &* +@all -info").start().unwrap();
-    let error = Redlock::connect([server.url(), format!("redis://app:secret@{}", server.addr())]).await.unwrap_err();
+    let error = connect([server.url(), format!("redis://app:secret@{}", server.addr())]).await.unwrap_err();
     assert!(error.to_string().contains("each server has one vote"), "{error}");
 }
 
@@ -49,9 +49,9 @@ async fn servers_are_compared_by_address_if_only_one_run_id_is_known() {
 async fn two_connections_to_one_server_are_refused() {
     let nodes = RedisNodes::start(2).unwrap();
     let open =
-        async |node: usize| Connection::connect_with(&nodes[node].url(), ConnectionOptions::new()).await.unwrap();
+        async |node: usize| Connection::connect_with(&nodes[node].url(), options(NEVER).connection).await.unwrap();
     let connections = [open(0).await, open(0).await, open(1).await];
-    let error = Redlock::from_connections(connections, RedlockOptions::new()).await.unwrap_err();
+    let error = Redlock::from_connections(connections, options(NEVER)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
     assert!(error.to_string().contains("is the same server as"), "{error}");
 }
@@ -61,13 +61,7 @@ async fn nodes_with_a_movable_address() -> (RedisNodes, Proxy, Redlock) {
     let nodes = RedisNodes::start(3).unwrap();
     let address = Proxy::start(nodes[0].addr()).unwrap();
     let urls = [format!("redis://{}", address.addr()), nodes[1].url(), nodes[2].url()];
-    let options = RedlockOptions::new().with_node_limit(millis(5_000));
-    let redlock = Redlock::connect_with(
-        &urls,
-        options.with_connection(ConnectionOptions::new().with_request_limit(millis(5_000))),
-    )
-    .await
-    .unwrap();
+    let redlock = connect(&urls).await.unwrap();
     (nodes, address, redlock)
 }
 
@@ -79,7 +73,7 @@ async fn a_server_has_one_vote_if_two_addresses_lead_to_it_later() {
     soon(redlock.close()).await.unwrap();
     address.set_server(nodes[1].addr());
     address.cut_connections();
-    nodes[2].stop().unwrap();
+    nodes[2].kill().unwrap();
     for _ in 0..2 {
         let renewed = redlock.renew(&[lock_core::backend::Renew::new(&held, millis(600_000))]).await.remove(0);
         assert!(renewed.is_err(), "one server is a majority of three");
@@ -94,7 +88,6 @@ async fn a_server_has_one_vote_if_two_addresses_lead_to_it_later() {
         }
     };
     soon(failed).await;
-    nodes[2].cont().unwrap();
 }
 
 /// The address of a node may lead to another server for a moment, such as during a change of its DNS name.
@@ -120,10 +113,10 @@ fn a_runtime_that_is_not_driven_does_not_delay_another_runtime() {
     let redlock = running.block_on(async {
         let mut connections = Vec::new();
         for proxy in &proxies {
-            let config = ConnectionOptions::new().with_request_limit(millis(2_000));
+            let config = ConnectionOptions::new().with_request_limit(SHORT_LIMIT);
             connections.push(Connection::connect_with(&format!("redis://{}", proxy.addr()), config).await.unwrap());
         }
-        Redlock::from_connections(connections, RedlockOptions::new().with_node_limit(millis(5_000))).await.unwrap()
+        Redlock::from_connections(connections, options(millis(5_000))).await.unwrap()
     });
     let redlock = std::sync::Arc::new(redlock);
     proxies.iter().for_each(Proxy::black_hole);
@@ -140,13 +133,16 @@ fn a_runtime_that_is_not_driven_does_not_delay_another_runtime() {
 
 #[tokio::test]
 async fn a_fenced_lock_works_over_clusters() {
-    let clusters = [0; 2].map(|_| RedisCluster::start().unwrap());
+    let clusters = [0; 2].map(|_| {
+        let cluster = RedisCluster::start().unwrap();
+        cluster.set_automatic_failover(false).unwrap();
+        cluster
+    });
     let mut connections = Vec::new();
     for cluster in &clusters {
-        connections.push(Connection::connect_cluster(&cluster.urls(), ConnectionOptions::new()).await.unwrap());
+        connections.push(Connection::connect_cluster(&cluster.urls(), options(NEVER).connection).await.unwrap());
     }
-    let options = RedlockOptions::new().with_node_limit(millis(5_000));
-    let redlock = Redlock::from_connections(connections, options).await.unwrap().fenced();
+    let redlock = Redlock::from_connections(connections, options(NEVER)).await.unwrap().fenced();
     let grant = redlock.try_acquire(&fixed_claim("a", millis(60_000))).await.unwrap().unwrap();
     assert!(grant.fencing_token.is_some());
     assert_eq!(redlock.release(&grant).await.unwrap(), Release::Released);
@@ -156,7 +152,7 @@ async fn a_fenced_lock_works_over_clusters() {
 #[tokio::test]
 async fn connecting_fails_if_the_user_may_not_run_scripts() {
     let server = RedisServer::builder().config("user", "app on >secret ~* &* +@all -eval -evalsha").start().unwrap();
-    let error = Redlock::connect([format!("redis://app:secret@{}", server.addr())]).await.unwrap_err();
+    let error = connect([format!("redis://app:secret@{}", server.addr())]).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
     assert!(error.to_string().contains("'evalsha' command"), "{error}");
 }
@@ -164,7 +160,7 @@ async fn connecting_fails_if_the_user_may_not_run_scripts() {
 #[tokio::test]
 async fn a_key_that_another_program_has_replaced_is_not_held_and_not_changed() {
     let nodes = RedisNodes::start(1).unwrap();
-    let redlock = Redlock::connect([nodes[0].url()]).await.unwrap();
+    let redlock = connect([nodes[0].url()]).await.unwrap();
     let grant = redlock.try_acquire(&fixed_claim("a", millis(60_000))).await.unwrap().unwrap();
     nodes[0].command::<()>(&["DEL", "hasp:a"]).unwrap();
     nodes[0].command::<()>(&["LPUSH", "hasp:a", "theirs"]).unwrap();

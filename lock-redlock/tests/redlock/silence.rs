@@ -1,7 +1,5 @@
 //! No caller waits for a silent node for longer than the limit per node. All other limits outlast these tests.
 
-use std::time::Duration;
-
 use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew};
 use lock_core::{Lease, Locks, Release};
@@ -11,13 +9,7 @@ use lock_testkit::fault::Request;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 use lock_testkit::{RedisNodes, RedisServer};
 
-use crate::fixture::{Fixture, locks, millis, options};
-
-const NEVER: Duration = millis(3_600_000);
-
-fn with_only_a_node_limit() -> RedlockOptions {
-    options(millis(1_000)).with_connection(ConnectionOptions::new().with_request_limit(NEVER))
-}
+use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, locks, millis, options};
 
 async fn connect(nodes: &RedisNodes, options: RedlockOptions) -> Redlock {
     Redlock::connect_with(nodes.urls(), options).await.unwrap()
@@ -32,7 +24,7 @@ fn have_two_subscribers(node: &RedisServer, names: &[String]) -> bool {
 #[tokio::test]
 async fn every_operation_ends_although_a_node_is_silent() {
     let nodes = RedisNodes::start(3).unwrap();
-    let redlock = connect(&nodes, with_only_a_node_limit()).await.fenced();
+    let redlock = connect(&nodes, options(SHORT_LIMIT)).await.fenced();
     nodes[2].stop().unwrap();
     let grant = acquire(&redlock, &fixed_claim("a", NEVER)).await;
     soon(redlock.renew(&[Renew::new(&grant, NEVER)])).await.remove(0).unwrap();
@@ -51,7 +43,7 @@ async fn every_operation_ends_although_a_node_is_silent() {
 #[tokio::test]
 async fn waiters_that_ask_a_silent_node_get_the_lock() {
     let nodes = RedisNodes::start(3).unwrap();
-    let client = async || locks(connect(&nodes, with_only_a_node_limit()).await, Lease::fixed(NEVER));
+    let client = async || locks(connect(&nodes, options(SHORT_LIMIT)).await, Lease::fixed(NEVER));
     let (holder, first, second) = (client().await, client().await, client().await);
     nodes[2].stop().unwrap();
     let names: Vec<_> = (0..24).map(|number| format!("{number}")).collect();
@@ -70,19 +62,18 @@ async fn waiters_that_ask_a_silent_node_get_the_lock() {
 #[tokio::test]
 async fn a_slow_login_is_awaited_only_if_the_majority_needs_it() {
     let fixture = Fixture::new(3);
-    let request_limit = millis(1_000);
+    let request_limit = SHORT_LIMIT;
     let connection = ConnectionOptions::new().with_request_limit(request_limit).with_connect_limit(NEVER);
     let [needed, spare] = [1, 2].map(|node| fixture.proxies[node].when(Request::command("HELLO")).hold_reply());
     let urls = fixture.nodes.iter().zip(&fixture.proxies).map(|(node, proxy)| node.url_at(proxy.addr()));
     let slow_login = async {
         needed.seen().await;
-        tokio::time::sleep(request_limit * 3 / 2).await;
+        tokio::time::sleep(request_limit + millis(500)).await;
         needed.release();
     };
     let connecting = Redlock::connect_with(urls, options(request_limit).with_connection(connection));
     let redlock = soon(async { tokio::join!(connecting, slow_login) }).await.0.unwrap();
     acquire(&redlock, &fixed_claim("a", NEVER)).await;
-    soon(redlock.close()).await.unwrap();
     spare.release();
     fixture.all_vote(&redlock).await;
 }

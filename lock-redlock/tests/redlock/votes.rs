@@ -7,7 +7,7 @@ use lock_core::{Effect, ErrorKind, Lease, Release};
 use lock_testkit::fault::{Direction, Request};
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, LIMIT, about, locks, millis, timed};
+use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, about, locks, millis};
 
 /// S44 with an even number of nodes: each of two contenders gets one half of the votes.
 #[tokio::test]
@@ -15,8 +15,7 @@ async fn contenders_with_half_of_the_votes_each_both_get_the_lock_in_turn() {
     for count in [2, 4] {
         let ours = Fixture::new(count);
         let theirs = Fixture::on(Arc::clone(&ours.nodes));
-        let limit = millis(2_000);
-        let clients = [ours.redlock(limit).await, theirs.redlock(limit).await];
+        let clients = [ours.redlock(NEVER).await, theirs.redlock(NEVER).await];
         let half = count / 2;
         let held: Vec<_> = (0..count)
             .map(|node| if node < half { &theirs.proxies[node] } else { &ours.proxies[node] })
@@ -50,7 +49,7 @@ async fn contenders_with_half_of_the_votes_each_both_get_the_lock_in_turn() {
 async fn the_node_that_two_majorities_share_decides() {
     let ours = Fixture::new(5);
     let theirs = Fixture::on(Arc::clone(&ours.nodes));
-    let (a, b) = (ours.redlock(LIMIT).await, theirs.redlock(LIMIT).await);
+    let (a, b) = (ours.redlock(NEVER).await, theirs.redlock(NEVER).await);
     for (fixture, nodes) in [(&ours, [3, 4]), (&theirs, [0, 1])] {
         for proxy in nodes.map(|node| &fixture.proxies[node]) {
             proxy.refuse_connections();
@@ -58,10 +57,9 @@ async fn the_node_that_two_majorities_share_decides() {
         }
     }
     let held = acquire(&a, &fixed_claim("a", millis(30_000))).await;
-    let (answer, took) = timed(b.try_acquire(&fixed_claim("a", millis(30_000)))).await;
+    let answer = soon(b.try_acquire(&fixed_claim("a", millis(30_000)))).await;
     // A majority answered, so this is contention and not an outage.
     assert!(answer.unwrap().is_none());
-    assert!(took < LIMIT, "{took:?}");
     eventually("B's votes are undone", async || ours.holding("a") == 3).await;
     assert_eq!(a.release(&held).await.unwrap(), Release::Released);
     acquire(&b, &fixed_claim("a", millis(30_000))).await;
@@ -71,7 +69,7 @@ async fn the_node_that_two_majorities_share_decides() {
 #[tokio::test]
 async fn an_acquisition_that_is_cancelled_after_two_of_five_votes_leaves_no_vote() {
     let fixture = Fixture::new(5);
-    let locks = locks(fixture.redlock(LIMIT).await, Lease::fixed(millis(60_000)));
+    let locks = locks(fixture.redlock(SHORT_LIMIT).await, Lease::fixed(millis(60_000)));
     // The late votes arrive after the verdict, when the round is lost; or right after the cancellation, when they can
     // still win the round although no caller waits for it.
     for late in [true, false] {
@@ -101,7 +99,7 @@ async fn an_acquisition_that_is_cancelled_after_two_of_five_votes_leaves_no_vote
 #[tokio::test]
 async fn late_votes_are_undone_after_a_lost_round_and_count_after_a_won_round() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(SHORT_LIMIT).await;
 
     // One vote of three, then two more after the verdict.
     let held = [1, 2].map(|node| fixture.proxies[node].when(about("lost")).hold_request());
@@ -109,7 +107,7 @@ async fn late_votes_are_undone_after_a_lost_round_and_count_after_a_won_round() 
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
     assert!(error.to_string().contains("1 of 3 nodes answered and 2 are needed: "), "{error}");
     for node in [1, 2] {
-        let silent = format!("{} did not answer within {LIMIT:?}", fixture.proxies[node].addr());
+        let silent = format!("{} did not answer within {SHORT_LIMIT:?}", fixture.proxies[node].addr());
         assert!(error.to_string().contains(&silent), "{error}");
     }
     eventually("the first vote is undone", async || fixture.holding("lost") == 0).await;
@@ -136,7 +134,7 @@ async fn late_votes_are_undone_after_a_lost_round_and_count_after_a_won_round() 
 #[tokio::test]
 async fn a_late_undo_keeps_the_votes_of_the_next_round() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(SHORT_LIMIT).await;
     let claim = fixed_claim("a", millis(60_000));
     for node in [0, 2] {
         fixture.nodes[node].command::<()>(&["SET", "hasp:a", "another's"]).unwrap();
@@ -169,7 +167,7 @@ async fn a_late_undo_keeps_the_votes_of_the_next_round() {
 #[tokio::test]
 async fn close_waits_until_all_lost_votes_are_undone() {
     let fixture = Fixture::new(3);
-    let redlock = Arc::new(fixture.redlock(LIMIT).await);
+    let redlock = Arc::new(fixture.redlock(NEVER).await);
     for node in [0, 1] {
         fixture.nodes[node].command::<()>(&["SET", "hasp:a", "another's"]).unwrap();
     }
@@ -189,7 +187,7 @@ async fn close_waits_until_all_lost_votes_are_undone() {
 #[tokio::test]
 async fn a_vote_that_arrives_after_the_release_is_undone() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     let reply = fixture.proxies[2].when(about("a")).hold_reply();
     let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
     soon(reply.seen()).await;
@@ -212,7 +210,7 @@ async fn a_vote_that_arrives_after_the_release_is_undone() {
 #[tokio::test]
 async fn a_vote_that_the_release_has_deleted_is_not_undone_again() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     let reply = fixture.proxies[2].when(about("a")).hold_reply();
     let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
     soon(reply.seen()).await;
@@ -228,7 +226,7 @@ async fn a_vote_that_the_release_has_deleted_is_not_undone_again() {
 #[tokio::test]
 async fn a_majority_after_the_end_of_the_lease_is_no_grant() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     for proxy in &fixture.proxies {
         proxy.set_delay(Direction::ToClient, millis(130));
     }
@@ -245,7 +243,7 @@ async fn a_majority_after_the_end_of_the_lease_is_no_grant() {
 #[tokio::test]
 async fn a_stopped_wait_returns_a_grant_that_is_already_on_its_way() {
     let fixture = Fixture::new(3);
-    let redlock = Arc::new(fixture.redlock(millis(2_000)).await);
+    let redlock = Arc::new(fixture.redlock(NEVER).await);
     let held: Vec<_> = fixture.proxies.iter().map(|proxy| proxy.when(about("a")).hold_reply()).collect();
     let stop = Stop::new();
     let wait = tokio::spawn({

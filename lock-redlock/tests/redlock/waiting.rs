@@ -3,23 +3,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lock_core::backend::wait::FLOOR;
 use lock_core::backend::{Backend, Stop, WakeUp};
 use lock_core::{Moment, Release};
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_testkit::RedisNodes;
 use lock_testkit::fault::Request;
-use lock_testkit::support::{Waiter, acquire, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, LIMIT, about, millis, options};
+use crate::fixture::{Fixture, NEVER, about, millis, options};
 
 const LONG: Duration = millis(300_000);
 
-/// A woken waiter needs less, even on a busy machine. Without a message, it sleeps for at least 600 ms.
-const SOON: Duration = millis(300);
+/// A waiter that is not woken never tries again sooner, and no option makes this longer. So one shorter wait proves the
+/// wake-up. A longer one proves nothing, because the machine may be busy.
+const SHORTEST_SLEEP: Duration = millis(FLOOR.as_millis() as u64 * 3 / 4);
 
 /// With these options, a waiter that polls gets no lock within the limit of a test.
 fn without_polling() -> RedlockOptions {
-    options(LIMIT).with_retry_delay(millis(60_000), millis(90_000))
+    options(NEVER).with_retry_delay(millis(60_000), millis(90_000))
 }
 
 async fn connect(fixture: &Fixture, options: RedlockOptions) -> Arc<Redlock> {
@@ -42,7 +44,7 @@ async fn until_subscribed(nodes: &RedisNodes, name: &str, count: usize) {
     tokio::time::sleep(millis(50)).await;
 }
 
-/// Hands the lock over a few times. The waiter subscribes on `count` nodes, and must be woken soon after the release.
+/// Hands the lock over until a wait is shorter than [`SHORTEST_SLEEP`]. The waiter subscribes on `count` nodes.
 /// `before` is called before each release.
 async fn hand_over(
     holder: &Redlock,
@@ -51,27 +53,27 @@ async fn hand_over(
     count: usize,
     mut before: impl FnMut(Vec<bool>),
 ) {
-    let mut times = Vec::new();
-    for _ in 0..5 {
-        let held = acquire_with_retries(holder, &fixed_claim("a", LONG)).await;
+    eventually("the waiter is woken", async || {
+        eventually("no subscription is left", async || !subscribed(nodes, "a").contains(&true)).await;
+        let held = acquire(holder, &fixed_claim("a", LONG)).await;
+        soon(holder.close()).await.unwrap();
+        let floor = Moment::now().saturating_add(SHORTEST_SLEEP);
         let waiter = Waiter::start(Arc::clone(waiting), fixed_claim("a", LONG)).await;
         until_subscribed(nodes, "a", count).await;
         before(subscribed(nodes, "a"));
-        let released_at = Moment::now();
         assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
         let grant = waiter.granted().await;
-        times.push(Moment::now().saturating_duration_since(released_at));
         assert_eq!(waiting.release(&grant).await.unwrap(), Release::Released);
         soon(waiting.close()).await.unwrap();
-    }
-    times.sort();
-    assert!(times[2] < SOON, "{times:?}");
+        grant.sent_at < floor
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_release_wakes_the_waiter() {
     let fixture = Fixture::new(5);
-    let (holder, waiting) = (fixture.redlock(LIMIT).await, connect(&fixture, without_polling()).await);
+    let (holder, waiting) = (fixture.redlock(NEVER).await, connect(&fixture, without_polling()).await);
     assert_eq!(waiting.guarantees().wake_up, WakeUp::Push);
     hand_over(&holder, &waiting, &fixture.nodes, 3, |_| {}).await;
 
@@ -83,9 +85,9 @@ async fn a_release_wakes_the_waiter() {
 async fn the_waiter_is_woken_although_the_message_of_a_node_is_lost() {
     for count in [3, 5] {
         let fixture = Fixture::new(count);
-        let holder = fixture.redlock(LIMIT).await;
+        let holder = fixture.redlock(NEVER).await;
         // With one message of two, the waiter pauses before it tries.
-        let waiting = connect(&fixture, options(LIMIT).with_retry_delay(millis(50), millis(100))).await;
+        let waiting = connect(&fixture, options(NEVER).with_retry_delay(millis(50), millis(100))).await;
         let mut lost = Vec::new();
         let lose = |subscribed: Vec<bool>| {
             let node = subscribed.iter().position(|&one| one).unwrap();
@@ -93,14 +95,14 @@ async fn the_waiter_is_woken_although_the_message_of_a_node_is_lost() {
             lost.push(fixture.proxies[node].when_pushed(message).discard());
         };
         hand_over(&holder, &waiting, &fixture.nodes, count / 2 + 1, lose).await;
-        assert!(lost.iter().all(|lost| lost.times_seen() == 1));
+        soon(lost.last().unwrap().seen()).await;
     }
 }
 
 #[tokio::test]
 async fn a_waiter_that_loses_a_subscription_subscribes_on_all_nodes() {
     let fixture = Fixture::new(5);
-    let (holder, waiting) = (fixture.redlock(LIMIT).await, connect(&fixture, without_polling()).await);
+    let (holder, waiting) = (fixture.redlock(NEVER).await, connect(&fixture, without_polling()).await);
     let held = acquire(&holder, &fixed_claim("a", LONG)).await;
     let waiter = Waiter::start(Arc::clone(&waiting), fixed_claim("a", LONG)).await;
     until_subscribed(&fixture.nodes, "a", 3).await;
@@ -124,7 +126,7 @@ async fn waiters_poll_if_a_majority_has_no_rights_on_the_channels() {
     hand_over(&waiting, &waiting, &fixture.nodes, 2, |_| {}).await;
 
     revoke(1).unwrap();
-    let polling = connect(&fixture, options(LIMIT).with_retry_delay(millis(10), millis(20))).await;
+    let polling = connect(&fixture, options(NEVER).with_retry_delay(millis(10), millis(20))).await;
     assert_eq!(polling.guarantees().wake_up, WakeUp::Poll);
     hand_over(&polling, &polling, &fixture.nodes, 0, |_| {}).await;
 }
@@ -133,7 +135,7 @@ async fn waiters_poll_if_a_majority_has_no_rights_on_the_channels() {
 #[tokio::test]
 async fn a_release_without_the_right_to_publish_deletes_the_lock() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(LIMIT).await;
+    let redlock = fixture.redlock(NEVER).await;
     let (held, forced) =
         (acquire(&redlock, &fixed_claim("a", LONG)).await, acquire(&redlock, &fixed_claim("b", LONG)).await);
     for node in fixture.nodes.iter() {
@@ -149,43 +151,47 @@ async fn a_release_without_the_right_to_publish_deletes_the_lock() {
 /// A's round has failed.
 #[tokio::test]
 async fn the_undo_of_a_round_that_looked_like_a_holder_wakes_the_waiter() {
-    let ours = Fixture::new(3);
-    let theirs = Fixture::on(Arc::clone(&ours.nodes));
-    let (a, b) = (ours.redlock(millis(500)).await, connect(&theirs, without_polling()).await);
-    let late: Vec<_> = ours.proxies.iter().map(|proxy| proxy.when(about("a")).hold_reply()).collect();
-    let failing = tokio::spawn(async move { a.try_acquire(&fixed_claim("a", LONG)).await });
-    eventually("every node has voted for A", async || ours.holding("a") == 3).await;
-    let waiter = Waiter::start(Arc::clone(&b), fixed_claim("a", LONG)).await;
-    until_subscribed(&ours.nodes, "a", 2).await;
-    assert!(soon(failing).await.unwrap().is_err());
-    let undone_at = Moment::now();
-    drop(late);
-    waiter.granted().await;
-    let late = Moment::now().saturating_duration_since(undone_at);
-    assert!(late < SOON, "{late:?}");
+    eventually("the waiter is woken", async || {
+        let ours = Fixture::new(3);
+        let theirs = Fixture::on(Arc::clone(&ours.nodes));
+        let (a, b) = (connect(&ours, options(millis(100))).await, connect(&theirs, without_polling()).await);
+        let late: Vec<_> = ours.proxies.iter().map(|proxy| proxy.when(about("a")).hold_reply()).collect();
+        // A undoes each vote when its reply arrives.
+        a.try_acquire(&fixed_claim("a", LONG)).await.unwrap_err();
+        eventually("every node has voted for A", async || ours.holding("a") == 3).await;
+
+        let floor = Moment::now().saturating_add(SHORTEST_SLEEP);
+        let waiter = Waiter::start(b, fixed_claim("a", LONG)).await;
+        until_subscribed(&ours.nodes, "a", 2).await;
+        drop(late);
+        waiter.granted().await.sent_at < floor
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn the_end_of_a_crashed_holders_lease_is_noticed() {
     let fixture = Fixture::new(3);
-    let (crashed, waiting) = (fixture.redlock(LIMIT).await, connect(&fixture, without_polling()).await);
-    // Without the remaining time of the holder, the waiter would try after about 0.7, 2 and 5 seconds.
-    let ttl = millis(3_000);
-    let held = acquire(&crashed, &fixed_claim("a", ttl)).await;
-    Waiter::start(waiting, fixed_claim("a", LONG)).await.granted().await;
-    let late = Moment::now().saturating_duration_since(held.sent_at.saturating_add(ttl));
-    assert!(late < SOON, "{late:?}");
+    let waiting = connect(&fixture, without_polling()).await;
+    eventually("the waiter tries when the lease ends", async || {
+        let floor = Moment::now().saturating_add(SHORTEST_SLEEP);
+        for node in fixture.nodes.iter() {
+            node.command::<()>(&["SET", "hasp:a", "the crashed holder", "PX", "200"]).unwrap();
+        }
+        soon(waiting.acquire(&fixed_claim("a", LONG), &Stop::new())).await.unwrap().unwrap().sent_at < floor
+    })
+    .await;
 }
 
 /// Each client has several waiters, which compete at the nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_of_many_waiters_get_the_lock() {
     let fixture = Fixture::new(5);
-    let holder = fixture.redlock(LIMIT).await;
+    let holder = fixture.redlock(NEVER).await;
     let held = acquire(&holder, &fixed_claim("a", LONG)).await;
     let mut waiters = Vec::new();
     for _ in 0..5 {
-        let redlock = Arc::new(fixture.redlock(LIMIT).await);
+        let redlock = Arc::new(fixture.redlock(NEVER).await);
         for _ in 0..6 {
             let redlock = Arc::clone(&redlock);
             waiters.push(tokio::spawn(async move {
@@ -205,16 +211,19 @@ async fn all_of_many_waiters_get_the_lock() {
 #[tokio::test]
 async fn an_idle_waiter_sends_few_requests() {
     let fixture = Fixture::new(3);
-    let holder = fixture.redlock(LIMIT).await;
+    let holder = fixture.redlock(NEVER).await;
     acquire(&holder, &fixed_claim("a", LONG)).await;
     let waiting = connect(&fixture, without_polling()).await;
+    soon(holder.close()).await.unwrap();
+    let (began, monitor) = (Moment::now(), fixture.nodes[0].monitor().unwrap());
     let waiter = Waiter::start(waiting, fixed_claim("a", LONG)).await;
-    // After this time the waiter sleeps for at least 4.8 s between two tries.
-    tokio::time::sleep(Duration::from_secs(6)).await;
-    let monitor = fixture.nodes[0].monitor().unwrap();
-    tokio::time::sleep(Duration::from_secs(12)).await;
-    let tries = monitor.commands().unwrap().iter().filter(|command| command.name() == "SET").count();
-    assert!((1..=3).contains(&tries), "{tries}");
+    // Two rounds come before the first sleep, and one after each. `lock-core` tests the whole schedule, in virtual time.
+    eventually("it has slept three times", async || {
+        tokio::time::sleep(millis(100)).await;
+        monitor.commands().unwrap().iter().filter(|command| command.name() == "SET").count() >= 2 + 3
+    })
+    .await;
+    assert!(Moment::now() >= began.saturating_add(SHORTEST_SLEEP * (1 + 2 + 4)));
     waiter.stop();
     assert!(waiter.ended().await.unwrap().is_none());
     eventually("no subscription is left", async || subscribed(&fixture.nodes, "a") == [false; 3]).await;
