@@ -4,17 +4,16 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, WakeUp};
 use lock_core::{ErrorKind, LockKey, Release};
-use lock_redis::{Connection, ConnectionOptions, Reentrant, Token, TokenOptions, Unlock};
+use lock_redis::{Connection, Token, TokenOptions, Unlock};
 use lock_testkit::RedisServer;
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, millis, renewed};
+use crate::fixture::{Fixture, long_limit, millis, pool, reentrant_at, renewed, token_at};
 
 async fn acquires_and_releases(url: &str) {
-    for backend in [
-        Arc::new(Token::connect(url).await.unwrap()) as Arc<dyn Backend>,
-        Arc::new(Reentrant::connect(url).await.unwrap()),
-    ] {
+    for backend in
+        [Arc::new(token_at(url).await.unwrap()) as Arc<dyn Backend>, Arc::new(reentrant_at(url).await.unwrap())]
+    {
         let guard = renewed(&backend, millis(30_000)).lock("a").unwrap().acquire().await.unwrap();
         assert_eq!(guard.release().await.unwrap(), Release::Released);
     }
@@ -29,9 +28,8 @@ async fn a_unix_socket_works() {
 #[tokio::test]
 async fn client_list_shows_the_name_of_the_program() {
     let server = RedisServer::start().unwrap();
-    let named =
-        Connection::connect_with(&server.url(), ConnectionOptions::new().with_client_name("billing")).await.unwrap();
-    let backend = Token::connect(&server.url()).await.unwrap();
+    let named = Connection::connect_with(&server.url(), long_limit().with_client_name("billing")).await.unwrap();
+    let backend = token_at(&server.url()).await.unwrap();
     let clients: String = server.command(&["CLIENT", "LIST"]).unwrap();
     assert!(clients.contains("name=billing ") && clients.contains("name=hasp "), "{clients}");
     drop((named, backend));
@@ -52,9 +50,9 @@ async fn an_acl_user_with_the_documented_rights_and_a_database_work() {
     let server =
         RedisServer::builder().config("user", &format!("app on >secret {keys} {rights} {basic}")).start().unwrap();
     let url = format!("redis://app:secret@{}/3", server.addr());
-    let token: Arc<dyn Backend> = Arc::new(Token::connect(&url).await.unwrap());
+    let token: Arc<dyn Backend> = Arc::new(token_at(&url).await.unwrap());
     assert_eq!(token.guarantees().wake_up, WakeUp::Push);
-    let grant = acquire_with_retries(&*token, &fixed_claim("a", millis(30_000))).await;
+    let grant = acquire(&*token, &fixed_claim("a", millis(30_000))).await;
     assert_eq!(server.command::<u64>(&["DBSIZE"]).unwrap(), 0, "the lock is in database 3");
     token.renew(&[lock_core::backend::Renew::new(&grant, millis(30_000))]).await.remove(0).unwrap();
     let waiting = renewed(&token, millis(5_000));
@@ -70,13 +68,12 @@ async fn an_acl_user_with_the_documented_rights_and_a_database_work() {
 async fn a_user_without_rights_on_the_channel_polls_and_never_publishes() {
     let server = RedisServer::builder().config("user", "app on >secret ~* resetchannels +@all").start().unwrap();
     let url = format!("redis://app:secret@{}", server.addr());
-    for backend in [
-        Arc::new(Token::connect(&url).await.unwrap()) as Arc<dyn Backend>,
-        Arc::new(Reentrant::connect(&url).await.unwrap()),
-    ] {
+    for backend in
+        [Arc::new(token_at(&url).await.unwrap()) as Arc<dyn Backend>, Arc::new(reentrant_at(&url).await.unwrap())]
+    {
         assert_eq!(backend.guarantees().wake_up, WakeUp::Poll);
         let monitor = server.monitor().unwrap();
-        let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(30_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("a", millis(30_000))).await;
         let waiting = renewed(&backend, millis(5_000));
         let waiter = tokio::spawn(async move { waiting.lock("a").unwrap().acquire().await });
         tokio::time::sleep(millis(300)).await;
@@ -85,7 +82,7 @@ async fn a_user_without_rights_on_the_channel_polls_and_never_publishes() {
         let guard = soon(waiter).await.unwrap().unwrap();
         assert_eq!(guard.release().await.unwrap(), Release::Released);
         let key = LockKey::new("b").unwrap();
-        acquire_with_retries(&*backend, &fixed_claim("b", millis(30_000))).await;
+        acquire(&*backend, &fixed_claim("b", millis(30_000))).await;
         assert_eq!(backend.force_release(&key).await.unwrap(), Release::Released);
         let commands = monitor.commands().unwrap();
         let channels = ["PUBLISH", "SUBSCRIBE"];
@@ -96,7 +93,7 @@ async fn a_user_without_rights_on_the_channel_polls_and_never_publishes() {
 #[tokio::test]
 async fn a_missing_right_to_run_scripts_is_reported_at_connect() {
     let server = RedisServer::builder().config("user", "app on >secret ~* &* +@all -@scripting").start().unwrap();
-    let error = Token::connect(&format!("redis://app:secret@{}", server.addr())).await.unwrap_err();
+    let error = token_at(&format!("redis://app:secret@{}", server.addr())).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected);
     assert!(error.to_string().contains("'evalsha' command"), "{error}");
 }
@@ -110,13 +107,11 @@ async fn locks_work_without_the_rights_to_script_and_info() {
 #[tokio::test]
 async fn unlocking_by_watch_does_not_release_the_lock_of_the_next_holder() {
     let fixture = Fixture::new();
-    let pool = deadpool_redis::Config::from_url(fixture.proxy_url());
-    let pool = pool.create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-    let connection =
-        Connection::connect_with(&fixture.server.url(), ConnectionOptions::new()).await.unwrap().with_pool(pool);
+    let pool = pool(&fixture.proxy_url());
+    let connection = Connection::connect_with(&fixture.server.url(), long_limit()).await.unwrap().with_pool(pool);
     let backend = Token::from_connection(connection, TokenOptions::new().with_unlock(Unlock::Watch)).await.unwrap();
     // The proxy holds the transaction while the lock changes hands after the WATCH.
-    let old = acquire_with_retries(&backend, &fixed_claim("a", millis(30_000))).await;
+    let old = acquire(&backend, &fixed_claim("a", millis(30_000))).await;
     let transaction = fixture.proxy.when(lock_testkit::fault::Request::command("MULTI")).hold_request();
     let backend = Arc::new(backend);
     let unlocking = tokio::spawn({
@@ -125,7 +120,7 @@ async fn unlocking_by_watch_does_not_release_the_lock_of_the_next_holder() {
     });
     soon(transaction.seen()).await;
     fixture.server.command::<()>(&["DEL", "hasp:a"]).unwrap();
-    let next = acquire_with_retries(&*backend, &fixed_claim("a", millis(30_000))).await;
+    let next = acquire(&*backend, &fixed_claim("a", millis(30_000))).await;
     transaction.release();
     assert_eq!(soon(unlocking).await.unwrap().unwrap(), Release::NotHeld);
     assert!(fixture.exists("hasp:a"));
@@ -151,16 +146,16 @@ async fn tls_works_and_an_unknown_certificate_is_refused() {
     let url = server.tls_url().unwrap();
     let trusted = redis::TlsCertificates { client_tls: None, root_cert: Some(certificates.authority().into()) };
     let client = redis::Client::build_with_tls(url.as_str(), trusted).unwrap();
-    let options = ConnectionOptions::new().with_request_limit(TEST_LIMIT);
+    let options = long_limit();
     let connection = Connection::from_client(client, options).await.unwrap();
     let backend: Arc<dyn Backend> = Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap());
     assert_eq!(backend.guarantees().wake_up, WakeUp::Push);
-    let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(30_000))).await;
+    let grant = acquire(&*backend, &fixed_claim("a", millis(30_000))).await;
     assert!(server.command::<bool>(&["EXISTS", "hasp:a"]).unwrap());
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
 
     // The system does not trust the authority.
-    let error = Token::connect(&url).await.unwrap_err();
+    let error = token_at(&url).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, lock_core::Effect::None), "{error:?}");
     assert!(error.to_string().contains("trust the server's authority"), "{error}");
 }

@@ -2,17 +2,12 @@
 
 use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Release};
-use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions};
+use lock_redis::{Connection, Token, TokenOptions};
 use lock_testkit::fault::Proxy;
-use lock_testkit::support::{acquire_with_retries, eventually, fixed_claim};
+use lock_testkit::support::{acquire, acquire_with_retries, eventually, fixed_claim};
 use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
 
-use crate::fixture::millis;
-
-/// A request limit that is long enough for a busy machine.
-fn long_limit() -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(millis(10_000))
-}
+use crate::fixture::{long_limit, millis, replace_master, start_cluster, start_sentinel};
 
 fn proxies<'a>(servers: impl IntoIterator<Item = &'a RedisServer>) -> Vec<Proxy> {
     servers.into_iter().map(|server| Proxy::start(server.addr()).unwrap()).collect()
@@ -33,7 +28,7 @@ async fn announce(cluster: &RedisCluster, endpoint: &str, hosts: &[String]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_nodes_of_a_cluster_are_reached_at_the_translated_address() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     for endpoint in ["hostname", "unknown-endpoint"] {
         let is_named = endpoint == "hostname";
         let hosts: Vec<_> =
@@ -53,13 +48,13 @@ async fn the_nodes_of_a_cluster_are_reached_at_the_translated_address() {
         let connection = Connection::connect_cluster(&[seed], options).await.unwrap();
         let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
         for name in ["a", "b", "c", "d", "e", "f", "g", "h"] {
-            let grant = acquire_with_retries(&backend, &fixed_claim(name, millis(60_000))).await;
+            let grant = acquire(&backend, &fixed_claim(name, millis(60_000))).await;
             assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
         }
         assert!(proxies[..3].iter().all(|proxy| proxy.count("EVALSHA") > 0), "every master has had locks");
 
         // MOVED contains the announced address of the new master, like CLUSTER SLOTS.
-        let grant = acquire_with_retries(&backend, &fixed_claim("a", millis(60_000))).await;
+        let grant = acquire(&backend, &fixed_claim("a", millis(60_000))).await;
         let slot = cluster.slot("hasp:a").unwrap();
         let to = (cluster.master_of(slot).unwrap() + 1) % 3;
         cluster.move_slot(slot, to).unwrap();
@@ -81,7 +76,7 @@ async fn the_nodes_of_a_cluster_are_reached_at_the_translated_address() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_master_under_sentinel_is_reached_at_the_translated_address() {
-    let redis = RedisSentinel::start().unwrap();
+    let redis = start_sentinel();
     let [first, second] = redis.servers() else { panic!("there are two") };
     let proxies = proxies(redis.servers());
     let [from, to] = [[first.port(), second.port()], [proxies[0].addr().port(), proxies[1].addr().port()]];
@@ -92,11 +87,13 @@ async fn the_master_under_sentinel_is_reached_at_the_translated_address() {
     let master = format!("redis://{}", RedisSentinel::NAME);
     let connection = Connection::connect_sentinel(&redis.urls(), &master, options).await.unwrap();
     let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
-    for (proxy, server) in proxies.iter().zip([first, second]) {
-        eventually("the server is the master", async || redis.master().unwrap().addr() == server.addr()).await;
+    let assert_lock_passes = async |proxy: &Proxy| {
         let grant = acquire_with_retries(&backend, &fixed_claim("a", millis(60_000))).await;
         assert!(proxy.count("EVALSHA") > 0, "{:?}", proxy.counts());
         assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
-        server.kill().unwrap();
-    }
+    };
+    assert_lock_passes(&proxies[0]).await;
+    first.kill().unwrap();
+    replace_master(&redis).await;
+    assert_lock_passes(&proxies[1]).await;
 }

@@ -7,14 +7,15 @@ use futures_util::FutureExt;
 use futures_util::future::{join, join_all};
 use lock_core::backend::{Backend, Claim, Grant, Renew};
 use lock_core::{Effect, ErrorKind, Moment, Release, Result};
-use lock_redis::{Call, Connection, ConnectionOptions, Script, Token, TokenOptions};
+use lock_redis::{Call, Connection, Script, Token, TokenOptions};
 use lock_testkit::fault::Request;
 use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 use proptest::collection::vec;
-use proptest::test_runner::TestRunner;
+use proptest::test_runner::{Config, TestRunner};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::fixture::{Fixture, fixed, key_of, millis, open};
+use crate::fixture::{Fixture, SHORT_LIMIT, fixed, key_of, long_limit, open};
 
 pub(crate) const TTL: Duration = Duration::from_secs(600);
 
@@ -84,7 +85,7 @@ async fn the_keeper_releases_dropped_guards_in_batches() {
 #[tokio::test]
 async fn batches_can_be_turned_off() {
     let fixture = Fixture::new();
-    let options = ConnectionOptions::new().with_request_limit(TEST_LIMIT).with_batches(false);
+    let options = long_limit().with_batches(false);
     let connection = Connection::connect_with(&fixture.proxy_url(), options).await.unwrap();
     let token = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
     assert_eq!(counted(&fixture, acquire_all(&token, &claims(9))).await.1, 9);
@@ -238,7 +239,7 @@ async fn a_cancelled_caller_loses_only_its_own_lock() {
 fn a_call_ends_at_its_limit_although_another_runtime_has_stopped() {
     for moves in [false, true] {
         let (fixture, running, stopped) = (Fixture::new(), runtime(), runtime());
-        let (backend, claims) = (running.block_on(fixture.token(millis(2_000))), claims(3));
+        let (backend, claims) = (running.block_on(fixture.token(SHORT_LIMIT)), claims(3));
         fixture.proxy.black_hole();
         let mut calls: Vec<_> = claims.iter().map(|claim| backend.try_acquire(claim)).collect();
         for (call, runtime) in
@@ -265,7 +266,7 @@ async fn tasks_of_several_threads_never_get_the_answer_of_another() {
             }
         })
     };
-    soon(join_all((0..200).map(task))).await.into_iter().for_each(|ended| ended.unwrap());
+    soon(join_all((0..quick_or_full(70, 200)).map(task))).await.into_iter().for_each(|ended| ended.unwrap());
 }
 
 #[test]
@@ -276,7 +277,8 @@ fn a_script_gets_the_keys_and_arguments_of_each_call_unchanged() {
     assert!(runtime.block_on(connection.enable_batches("", &mut [&mut echo])));
     assert_eq!(fixture.server.command::<u64>(&["DBSIZE"]).unwrap(), 0, "the test of the server leaves no key");
     let word = "[=+é'\r\n]?";
-    let outcome = TestRunner::default().run(&vec((vec(word, 0..3), vec(word, 0..3)), 0..30), |calls| {
+    let mut runner = TestRunner::new(Config::with_cases(quick_or_full(64, 256)));
+    let outcome = runner.run(&vec((vec(word, 0..3), vec(word, 0..3)), 0..30), |calls| {
         let echoed = join_all(calls.iter().map(async |(keys, args)| {
             let [keys, args] = [keys, args].map(|words| Vec::from_iter(words.iter().map(String::as_str)));
             let call = Call { keys: &keys, args: &args };

@@ -1,16 +1,16 @@
 //! Checks with the real server that the ttl of a lock is above zero, and never more than the client asked for.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::Renew;
 use lock_core::{ErrorKind, Lease, LossReason, Release};
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, fixed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, acquire, fixed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestRunner};
 
-use crate::fixture::{Fixture, fixed, key_of, millis, renewed};
+use crate::fixture::{Fixture, LONG, SHORT_TTL, fixed, key_of, millis, renewed, requests, with_each_strategy};
 
 /// Ttls from the minimum to the maximum, with every order of magnitude equally likely.
 fn ttls() -> impl Strategy<Value = Duration> {
@@ -32,7 +32,7 @@ fn the_ttl_on_the_server_is_above_zero_and_at_most_the_requested_one() {
     for backend in runtime.block_on(fixture.each(TEST_LIMIT)) {
         let cases = Cell::new(0);
         TestRunner::new(ProptestConfig {
-            cases: 200,
+            cases: quick_or_full(40, 200),
             rng_seed: RngSeed::Fixed(1),
             failure_persistence: None,
             ..ProptestConfig::default()
@@ -42,7 +42,7 @@ fn the_ttl_on_the_server_is_above_zero_and_at_most_the_requested_one() {
             let name = format!("p{}", cases.get());
             let key = key_of(&*backend, &name);
             runtime.block_on(async {
-                let mut grant = acquire_with_retries(&*backend, &fixed_claim(&name, first)).await;
+                let mut grant = acquire(&*backend, &fixed_claim(&name, first)).await;
                 let read = fixture.pttl(&key);
                 prop_assert!(within(read, grant.ttl) || has_expired(read, grant.ttl), "{read} of {:?}", grant.ttl);
                 prop_assert!(grant.ttl >= first && grant.ttl < first + millis(1));
@@ -71,9 +71,9 @@ fn the_ttl_on_the_server_is_above_zero_and_at_most_the_requested_one() {
 /// A key with a shorter ttl may have expired before the test reads it, on a busy machine.
 const SHORT: Duration = Duration::from_secs(10);
 
-/// Whether the key has expired, which only a short ttl allows.
+/// Whether the key has expired or is in its last millisecond, which only a short ttl allows.
 fn has_expired(pttl: i64, ttl: Duration) -> bool {
-    pttl == -2 && ttl < SHORT
+    matches!(pttl, -2 | 0) && ttl < SHORT
 }
 
 fn within(pttl: i64, ttl: Duration) -> bool {
@@ -81,11 +81,11 @@ fn within(pttl: i64, ttl: Duration) -> bool {
 }
 
 #[tokio::test]
-async fn extending_a_hundred_times_never_exceeds_the_ttl() {
+async fn extending_many_times_never_exceeds_the_ttl() {
     let fixture = Fixture::new();
     for backend in fixture.each(TEST_LIMIT).await {
         let guard = fixed(&backend, millis(20_000)).lock("a").unwrap().acquire().await.unwrap();
-        for _ in 0..100 {
+        for _ in 0..quick_or_full(10, 100) {
             guard.extend(millis(20_000)).await.unwrap();
             assert!(within(fixture.pttl(&key_of(&*backend, "a")), millis(20_000)));
             assert!(guard.remaining() <= millis(20_000));
@@ -102,7 +102,7 @@ async fn extending_a_lost_lock_does_not_create_it_again() {
         let locks = fixed(&backend, millis(30_000));
         let guard = locks.lock("a").unwrap().acquire().await.unwrap();
         fixture.server.command::<()>(&["DEL", &key]).unwrap();
-        let other = acquire_with_retries(&*backend, &fixed_claim("a", millis(30_000))).await;
+        let other = acquire(&*backend, &fixed_claim("a", millis(30_000))).await;
         assert_eq!(backend.release(&other).await.unwrap(), Release::Released);
         assert_eq!(guard.extend(millis(30_000)).await.unwrap_err().kind(), ErrorKind::Lost);
         assert!(!fixture.exists(&key));
@@ -112,28 +112,27 @@ async fn extending_a_lost_lock_does_not_create_it_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_extension_during_a_renewal_never_exceeds_the_ttl_on_the_server() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(TEST_LIMIT).await {
-        let key = key_of(&*backend, "a");
-        let guard = Arc::new(renewed(&backend, millis(900)).lock("a").unwrap().acquire().await.unwrap());
-        for round in 0..60_u64 {
-            // Extends around the moment at which a renewal is due, with one of two ttls.
-            tokio::time::sleep(millis(round * 7 % 40)).await;
-            guard.extend(millis(if round % 2 == 0 { 900 } else { 1_500 })).await.unwrap();
-            // The server is read first, so the time that passes between the two reads only makes its value smaller.
-            let on_server = fixture.pttl(&key);
-            let in_guard = i64::try_from(guard.remaining().as_millis()).unwrap();
+    with_each_strategy(TEST_LIMIT, async |fixture, backend| {
+        let renewal = fixture.proxy.when(requests(&*backend).renew).hold_reply();
+        let guard = renewed(&backend, SHORT_TTL).lock("a").unwrap().acquire().await.unwrap();
+        soon(renewal.seen()).await;
+        for ttl in [LONG, TEST_LIMIT, LONG * 2] {
+            tokio::join!(guard.extend(ttl), async { renewal.release() }).0.unwrap();
+            // In this order, a pause between the readings only makes the guard's value smaller.
+            let (deadline, on_server) = (guard.deadline(), fixture.pttl(&key_of(&*backend, "a")));
+            let in_guard = i64::try_from(deadline.remaining().as_millis()).unwrap();
             assert!(in_guard <= on_server, "{in_guard} ms remain for the guard, and {on_server} ms on the server");
         }
         assert!(guard.is_held());
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_late_renewal_with_a_shorter_ttl_does_not_shorten_the_lease() {
     let fixture = Fixture::new();
     for backend in fixture.each(TEST_LIMIT).await {
-        let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(30_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("a", millis(30_000))).await;
         backend.renew(&[Renew::new(&grant, millis(60_000))]).await.remove(0).unwrap();
         backend.renew(&[Renew::new(&grant, millis(30_000))]).await.remove(0).unwrap();
         assert!(fixture.pttl(&key_of(&*backend, "a")) > 45_000);
@@ -153,7 +152,7 @@ async fn a_ttl_out_of_range_is_refused_without_a_request() {
             assert_eq!(fixture.proxy.count("EVALSHA"), asked);
         }
         assert!(fixture.keys().is_empty());
-        let grant = acquire_with_retries(&*backend, &fixed_claim("b", millis(30_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("b", millis(30_000))).await;
         let error = backend.renew(&[Renew::new(&grant, Duration::ZERO)]).await.remove(0).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
         assert!(fixture.pttl(&key_of(&*backend, "b")) > 0);

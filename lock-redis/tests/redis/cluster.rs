@@ -7,20 +7,25 @@ use std::time::Duration;
 use lock_core::backend::{Backend, Renew, Stop, WakeUp};
 use lock_core::{Effect, ErrorKind, Lease, Locks, LossReason, Options, Release};
 use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
-use lock_testkit::support::{Waiter, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{Waiter, acquire, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 use lock_testkit::{RedisCluster, RedisServer};
 
-use crate::fixture::{connections, key_of, millis};
-
-/// A request limit that is long enough for a busy machine. A request to a silent node takes this long.
-const LIMIT: Duration = Duration::from_secs(5);
+use crate::fixture::{LONG, SHORT_LIMIT, connections, key_of, long_limit, millis, start_cluster, token_at};
 
 async fn connect(cluster: &RedisCluster) -> Connection {
-    Connection::connect_cluster(&cluster.urls(), ConnectionOptions::new().with_request_limit(LIMIT)).await.unwrap()
+    Connection::connect_cluster(&cluster.urls(), long_limit()).await.unwrap()
 }
 
 pub(crate) async fn token(cluster: &RedisCluster) -> Arc<dyn Backend> {
     Arc::new(Token::from_connection(connect(cluster).await, TokenOptions::new()).await.unwrap())
+}
+
+/// A client whose requests to a silent node end soon.
+async fn token_with_short_limit(cluster: &RedisCluster) -> Arc<dyn Backend> {
+    let options = ConnectionOptions::new().with_request_limit(SHORT_LIMIT);
+    let connection = Connection::connect_cluster(&cluster.urls(), options).await.unwrap();
+    Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap())
 }
 
 async fn both(cluster: &RedisCluster) -> [Arc<dyn Backend>; 2] {
@@ -56,19 +61,19 @@ async fn release(backend: &dyn Backend, grant: &lock_core::backend::Grant) -> Re
 
 #[tokio::test]
 async fn a_batch_of_renewals_may_contain_locks_of_all_slots() {
-    let cluster = RedisCluster::start().unwrap();
+    let (cluster, count) = (start_cluster(), quick_or_full(40, 300));
     for backend in both(&cluster).await {
         let mut grants = Vec::new();
-        for number in 0..300 {
-            grants.push(acquire_with_retries(&*backend, &fixed_claim(&number.to_string(), millis(60_000))).await);
+        for number in 0..count {
+            grants.push(acquire(&*backend, &fixed_claim(&number.to_string(), millis(60_000))).await);
         }
         let held = backend.list("").await.unwrap();
-        assert_eq!(held.len(), 300, "the list has the locks of all masters");
+        assert_eq!(held.len(), count, "the list has the locks of all masters");
         assert_eq!(backend.release(&grants[7]).await.unwrap(), Release::Released);
         for node in cluster.iter() {
             node.command::<()>(&["SCRIPT", "FLUSH"]).unwrap();
         }
-        let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, millis(90_000))).collect();
+        let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, LONG)).collect();
         for (number, answer) in backend.renew(&batch).await.into_iter().enumerate() {
             if number == 7 {
                 assert_eq!(answer.unwrap_err().kind(), ErrorKind::Lost);
@@ -88,11 +93,11 @@ async fn a_batch_of_renewals_may_contain_locks_of_all_slots() {
 
 #[tokio::test]
 async fn waiters_subscribe_only_at_the_node_of_their_slot_and_are_woken() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     let (holder, waiting) = (token(&cluster).await, token(&cluster).await);
     assert_eq!(waiting.guarantees().wake_up, WakeUp::Push);
     for name in ["a", "b", "c", "d"] {
-        let grant = acquire_with_retries(&*holder, &fixed_claim(name, millis(300_000))).await;
+        let grant = acquire(&*holder, &fixed_claim(name, millis(300_000))).await;
         let waiter = {
             let waiting = Arc::clone(&waiting);
             tokio::spawn(async move { waiting.acquire(&fixed_claim(name, millis(5_000)), &Stop::new()).await })
@@ -111,17 +116,16 @@ async fn waiters_subscribe_only_at_the_node_of_their_slot_and_are_woken() {
 /// before 7.0.
 #[tokio::test]
 async fn waiters_are_woken_over_plain_channels_if_there_are_no_sharded_ones() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     for node in cluster.iter() {
         node.command::<()>(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-info"]).unwrap();
     }
     // One node is enough to find the others.
     let url = format!("redis://app:secret@{}", cluster[1].addr());
-    let connection =
-        Connection::connect_cluster(&[url], ConnectionOptions::new().with_request_limit(LIMIT)).await.unwrap();
+    let connection = Connection::connect_cluster(&[url], long_limit()).await.unwrap();
     let backend: Arc<dyn Backend> = Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap());
     for name in ["a", "b", "c", "d"] {
-        let grant = acquire_with_retries(&*backend, &fixed_claim(name, millis(300_000))).await;
+        let grant = acquire(&*backend, &fixed_claim(name, millis(300_000))).await;
         let waiter = {
             let backend = Arc::clone(&backend);
             tokio::spawn(async move { backend.acquire(&fixed_claim(name, millis(5_000)), &Stop::new()).await })
@@ -141,14 +145,14 @@ async fn waiters_are_woken_over_plain_channels_if_there_are_no_sharded_ones() {
 /// A subscription is ended in a transaction, which a full server refuses.
 #[tokio::test]
 async fn subscriptions_on_a_full_node_end_when_it_has_memory_again() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     let limit_memory = |bytes: &str| {
         for node in cluster.iter() {
             node.command::<()>(&["CONFIG", "SET", "maxmemory", bytes]).unwrap();
         }
     };
     let backend = token(&cluster).await;
-    let _held = acquire_with_retries(&*backend, &fixed_claim("a", Duration::from_secs(600))).await;
+    let _held = acquire(&*backend, &fixed_claim("a", Duration::from_secs(600))).await;
     let stop = Stop::new();
     let waiter = tokio::spawn({
         let (backend, stop) = (Arc::clone(&backend), stop.clone());
@@ -156,9 +160,10 @@ async fn subscriptions_on_a_full_node_end_when_it_has_memory_again() {
     });
     let node = &cluster[master_of(&cluster, &*backend, "a")];
     eventually("the waiter is subscribed", async || subscribers(node, "a") == 1).await;
-    limit_memory("1");
     stop.fire();
     assert!(soon(waiter).await.unwrap().unwrap().is_none());
+    // The client keeps the subscription for another second.
+    limit_memory("1");
     // Valkey 9.1 accepts the transaction.
     eventually("the server has answered the request to unsubscribe", async || {
         node.command::<String>(&["INFO", "errorstats"]).unwrap().contains("OOM") || subscribers(node, "a") == 0
@@ -172,9 +177,9 @@ async fn subscriptions_on_a_full_node_end_when_it_has_memory_again() {
 #[tokio::test]
 async fn a_subscription_ends_although_its_node_redirects_the_request() {
     for fails_over in [true, false] {
-        let cluster = RedisCluster::start().unwrap();
+        let cluster = start_cluster();
         let backend = token(&cluster).await;
-        let _held = acquire_with_retries(&*backend, &fixed_claim("a", Duration::from_secs(600))).await;
+        let _held = acquire(&*backend, &fixed_claim("a", Duration::from_secs(600))).await;
         let waiter = Waiter::start(Arc::clone(&backend), fixed_claim("a", millis(60_000))).await;
         let at = master_of(&cluster, &*backend, "a");
         eventually("the waiter is subscribed", async || subscribers(&cluster[at], "a") == 1).await;
@@ -193,14 +198,14 @@ async fn a_subscription_ends_although_its_node_redirects_the_request() {
 /// A subscription is ended in a transaction, so a user without that right does not subscribe.
 #[tokio::test]
 async fn without_the_right_to_transactions_waiters_poll() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     for (refused, wake_up) in [("+multi", WakeUp::Push), ("-multi", WakeUp::Poll), ("-exec", WakeUp::Poll)] {
         for node in cluster.iter() {
             let rights = ["ACL", "SETUSER", "app", "reset", "on", ">secret", "~*", "&*", "+@all", refused];
             node.command::<()>(&rights).unwrap();
         }
         let url = format!("redis://app:secret@{}", cluster[0].addr());
-        let options = ConnectionOptions::new().with_request_limit(LIMIT);
+        let options = long_limit();
         let connection = Connection::connect_cluster(&[url], options).await.unwrap();
         // The second strategy uses the same connection after the test of the first.
         for _ in 0..2 {
@@ -213,10 +218,10 @@ async fn without_the_right_to_transactions_waiters_poll() {
 #[test]
 fn the_connections_work_after_their_runtime_has_ended() {
     let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     let (first, second) = (runtime(), runtime());
     let backend = first.block_on(token(&cluster));
-    let grant = first.block_on(acquire_with_retries(&*backend, &fixed_claim("a", millis(300_000))));
+    let grant = first.block_on(acquire(&*backend, &fixed_claim("a", millis(300_000))));
     first.block_on(async {
         let (claim, stop) = (fixed_claim("a", millis(5_000)), Stop::new());
         assert!(tokio::time::timeout(millis(100), backend.acquire(&claim, &stop)).await.is_err());
@@ -234,9 +239,9 @@ fn the_connections_work_after_their_runtime_has_ended() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_subscribes_at_the_new_node_when_its_slot_moves() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     let (holder, waiting) = (token(&cluster).await, token(&cluster).await);
-    let grant = acquire_with_retries(&*holder, &fixed_claim("a", millis(300_000))).await;
+    let grant = acquire(&*holder, &fixed_claim("a", millis(300_000))).await;
     let waiter = {
         let waiting = Arc::clone(&waiting);
         tokio::spawn(async move {
@@ -276,14 +281,14 @@ pub(crate) fn move_keys(cluster: &RedisCluster, key: &str) -> (String, usize, us
 /// The keys of a lock may move one by one. Meanwhile its requests go to the new node, or are refused for now.
 #[tokio::test]
 async fn a_lock_is_found_while_its_slot_moves() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     for backend in both(&cluster).await {
-        let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("a", millis(60_000))).await;
         let (slot_text, from, to) = move_keys(&cluster, &key_of(&*backend, "a"));
         let id = |node: usize| cluster[node].command::<String>(&["CLUSTER", "MYID"]).unwrap();
 
         assert!(backend.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap().is_none());
-        backend.renew(&[Renew::new(&grant, millis(90_000))]).await.remove(0).unwrap();
+        backend.renew(&[Renew::new(&grant, LONG)]).await.remove(0).unwrap();
         assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
         // Only some of the keys for a new lock exist on the node. Redis refuses the script until the slot has moved.
         let error = backend.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap_err();
@@ -291,7 +296,7 @@ async fn a_lock_is_found_while_its_slot_moves() {
         for node in [to, from] {
             cluster[node].command::<()>(&["CLUSTER", "SETSLOT", &slot_text, "NODE", &id(to)]).unwrap();
         }
-        let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("a", millis(60_000))).await;
         assert!(backend.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap().is_none());
         assert_eq!(release(&*backend, &grant).await, Release::Released);
     }
@@ -301,7 +306,7 @@ async fn a_lock_is_found_while_its_slot_moves() {
 /// that is reported in time. At the end every lock can be acquired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn fifty_locks_stay_usable_while_slots_move_and_a_master_fails() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     let ttl = millis(4_000);
     let options = Options::new().with_lease(Lease::renewed(ttl)).with_unavailable_after(millis(60_000));
     let locks = Locks::with_options(token(&cluster).await, options);
@@ -337,10 +342,12 @@ async fn fifty_locks_stay_usable_while_slots_move_and_a_master_fails() {
     let before = held.load(Ordering::Relaxed);
     eventually("the workers go on", async || held.load(Ordering::Relaxed) >= before + 100).await;
     cluster[1].kill().unwrap();
+    cluster.set_automatic_failover(true).unwrap();
     eventually("its replica is the master", async || {
         cluster[4].command::<Vec<redis::Value>>(&["ROLE"]).is_ok_and(|role| format!("{role:?}").contains("master"))
     })
     .await;
+    cluster.set_automatic_failover(false).unwrap();
     let before = held.load(Ordering::Relaxed);
     eventually("the workers go on", async || held.load(Ordering::Relaxed) >= before + 200).await;
     stop.store(true, Ordering::Relaxed);
@@ -359,14 +366,14 @@ async fn fifty_locks_stay_usable_while_slots_move_and_a_master_fails() {
 /// The rights of a user may differ from node to node, and so may the server version during an upgrade.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_refuses_subscriptions_does_not_affect_waiters_at_other_nodes() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     let backend = token(&cluster).await;
     let [bad, good] = [1, 2]
         .map(|node| (0..).map(|n| format!("{n}")).find(|name| master_of(&cluster, &*backend, name) == node).unwrap());
     cluster[1].command::<()>(&["ACL", "SETUSER", "default", "-ssubscribe"]).unwrap();
     let mut waiters = Vec::new();
     for name in [&bad, &good] {
-        acquire_with_retries(&*backend, &fixed_claim(name, millis(600_000))).await;
+        acquire(&*backend, &fixed_claim(name, millis(600_000))).await;
         waiters.push(Waiter::start(Arc::clone(&backend), fixed_claim(name, millis(5_000))).await);
     }
     eventually("the other waiter is subscribed", async || subscribers(&cluster[2], &good) == 1).await;
@@ -378,9 +385,13 @@ async fn a_node_that_refuses_subscriptions_does_not_affect_waiters_at_other_node
             rejected.unwrap().parse::<u64>().unwrap()
         })
     };
-    let before = refused(&cluster[1]);
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    assert!(refused(&cluster[1]) - before <= 4, "the node gets too many subscription requests");
+    let (began, before) = (std::time::Instant::now(), refused(&cluster[1]));
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    // The pause doubles from 100 ms to 3 s.
+    assert!(
+        refused(&cluster[1]) - before <= 5 + began.elapsed().as_secs() / 3,
+        "the node gets too many subscription requests"
+    );
     assert_eq!(subscribers(&cluster[2], &good), 1);
     for waiter in waiters {
         waiter.stop();
@@ -391,8 +402,8 @@ async fn a_node_that_refuses_subscriptions_does_not_affect_waiters_at_other_node
 /// The client also asks the masters that it knows only from the slots, and has never sent a request to.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_slots_are_found_after_the_only_seed_has_failed() {
-    let cluster = RedisCluster::start().unwrap();
-    let config = ConnectionOptions::new().with_request_limit(LIMIT);
+    let cluster = start_cluster();
+    let config = long_limit();
     let connection = Connection::connect_cluster(&cluster.urls()[..1], config).await.unwrap();
     let backend: Arc<dyn Backend> = Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap());
     let name = (0..).map(|n| format!("{n}")).find(|name| master_of(&cluster, &*backend, name) == 0).unwrap();
@@ -405,41 +416,46 @@ async fn the_slots_are_found_after_the_only_seed_has_failed() {
 /// Without a waiter there is no subscription to restore, even if its server is down.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_without_waiters_does_not_reconnect_to_a_dead_master() {
-    let cluster = RedisCluster::start().unwrap();
-    for node in cluster.iter() {
-        node.command::<()>(&["CONFIG", "SET", "cluster-node-timeout", "600000"]).unwrap();
-    }
+    let cluster = start_cluster();
     let backend = token(&cluster).await;
     let name = (0..).map(|n| format!("{n}")).find(|name| master_of(&cluster, &*backend, name) == 0).unwrap();
-    acquire_with_retries(&*backend, &fixed_claim(&name, millis(600_000))).await;
+    acquire(&*backend, &fixed_claim(&name, millis(600_000))).await;
     let claim = fixed_claim(&name, millis(5_000));
     let waiting = Arc::clone(&backend);
     let waiter = tokio::spawn(async move { waiting.acquire(&claim, &Stop::new()).await });
     eventually("the waiter is subscribed", async || subscribers(&cluster[0], &name) == 1).await;
     cluster[0].kill().unwrap();
     assert!(soon(waiter).await.unwrap().is_err());
-    // The last request under way ends within the request limit.
-    tokio::time::sleep(LIMIT).await;
-    let before = connections(&cluster[1]);
-    tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(connections(&cluster[1]) - before, 1, "the connection of this query itself");
+    // A request may still be under way.
+    eventually("the client stays quiet", async || {
+        let before = connections(&cluster[1]);
+        // Longer than the longest pause between two attempts to subscribe.
+        tokio::time::sleep(millis(3_500)).await;
+        // The query itself opens a connection.
+        connections(&cluster[1]) - before == 1
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_master_delays_only_its_own_locks_and_is_replaced() {
-    let cluster = RedisCluster::start().unwrap();
-    let backend = token(&cluster).await;
+    let cluster = start_cluster();
+    let backend = token_with_short_limit(&cluster).await;
     let name_at = |node: usize| (0..).map(|n| format!("{n}")).find(|name| master_of(&cluster, &*backend, name) == node);
     let [here, there] = [0, 1].map(|node| name_at(node).unwrap());
-    let grant = acquire_with_retries(&*backend, &fixed_claim(&here, millis(60_000))).await;
-    eventually("the replica has the lock", async || cluster[3].command::<u64>(&["DBSIZE"]).unwrap() >= 2).await;
+    let grant = acquire(&*backend, &fixed_claim(&here, millis(60_000))).await;
+    eventually("the replica has the lock", async || {
+        !cluster[3].command::<Vec<String>>(&["KEYS", &key_of(&*backend, &here)]).unwrap().is_empty()
+    })
+    .await;
     cluster[0].stop().unwrap();
     let error = backend.try_acquire(&fixed_claim(&here, millis(5_000))).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error}");
     for _ in 0..20 {
-        let grant = acquire_with_retries(&*backend, &fixed_claim(&there, millis(60_000))).await;
+        let grant = acquire(&*backend, &fixed_claim(&there, millis(60_000))).await;
         assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     }
+    cluster[3].command::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
     // The replica has the lock, and gets the request as soon as it is the master.
     assert_eq!(release(&*backend, &grant).await, Release::Released);
     cluster[0].cont().unwrap();
@@ -448,10 +464,10 @@ async fn a_silent_master_delays_only_its_own_locks_and_is_replaced() {
 /// A master that does not answer is suspected at once, so the next request first asks the other nodes for the slots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_request_without_a_reply_is_enough_to_look_for_the_new_master() {
-    let cluster = RedisCluster::start().unwrap();
-    let backend = token(&cluster).await;
+    let cluster = start_cluster();
+    let backend = token_with_short_limit(&cluster).await;
     let name = (0..).map(|n| format!("{n}")).find(|name| master_of(&cluster, &*backend, name) == 0).unwrap();
-    let grant = acquire_with_retries(&*backend, &fixed_claim(&name, millis(60_000))).await;
+    let grant = acquire(&*backend, &fixed_claim(&name, millis(60_000))).await;
     assert_eq!(release(&*backend, &grant).await, Release::Released);
     cluster[0].stop().unwrap();
     cluster[3].command::<()>(&["CLUSTER", "FAILOVER", "TAKEOVER"]).unwrap();
@@ -467,7 +483,7 @@ async fn one_request_without_a_reply_is_enough_to_look_for_the_new_master() {
     eventually("the other nodes know the new master", async || cluster[1..].iter().all(knows)).await;
     let error = backend.try_acquire(&fixed_claim(&name, millis(60_000))).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error}");
-    assert!(error.to_string().contains("not answer within 5s"), "{error}");
+    assert!(error.to_string().contains("not answer within 3s"), "{error}");
     assert!(backend.try_acquire(&fixed_claim(&name, millis(60_000))).await.unwrap().is_some());
     cluster[0].cont().unwrap();
 }
@@ -475,9 +491,9 @@ async fn one_request_without_a_reply_is_enough_to_look_for_the_new_master() {
 /// Connections to a node without slots are closed. Otherwise they would accumulate with every failover.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_to_a_former_master_are_closed() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     // Only node 1 is a seed, and connections to seeds stay open.
-    let config = ConnectionOptions::new().with_request_limit(LIMIT);
+    let config = long_limit();
     let connection = Connection::connect_cluster(&[cluster[1].url()], config).await.unwrap();
     let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
     let name = (0..).map(|n| format!("{n}")).find(|name| master_of(&cluster, &backend, name) == 0).unwrap();
@@ -504,7 +520,7 @@ async fn connections_to_a_former_master_are_closed() {
 
 #[tokio::test]
 async fn min_replicas_work_in_a_cluster() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     let reentrant = ReentrantOptions::new().with_min_replicas(1, millis(10_000));
     let backends: [Arc<dyn Backend>; 2] = [
         Arc::new(
@@ -517,16 +533,16 @@ async fn min_replicas_work_in_a_cluster() {
     for backend in &backends {
         let mut grants = Vec::new();
         for number in 0..30 {
-            grants.push(acquire_with_retries(&**backend, &fixed_claim(&number.to_string(), millis(60_000))).await);
+            grants.push(acquire(&**backend, &fixed_claim(&number.to_string(), millis(60_000))).await);
         }
-        let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, millis(90_000))).collect();
+        let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, LONG)).collect();
         for answer in backend.renew(&batch).await {
             answer.unwrap();
         }
         let slot = cluster.slot(&key_of(&**backend, "1")).unwrap();
         cluster.move_slot(slot, (master_of(&cluster, &**backend, "1") + 1) % 3).unwrap();
         let renewing = async {
-            while let Err(error) = backend.renew(&[Renew::new(&grants[1], millis(90_000))]).await.remove(0) {
+            while let Err(error) = backend.renew(&[Renew::new(&grants[1], LONG)]).await.remove(0) {
                 assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
             }
         };
@@ -537,20 +553,20 @@ async fn min_replicas_work_in_a_cluster() {
 #[tokio::test]
 async fn options_that_do_not_work_with_a_cluster_are_refused_at_connect() {
     let none: [&str; 0] = [];
-    let error = Connection::connect_cluster(&none, ConnectionOptions::new()).await.unwrap_err();
+    let error = Connection::connect_cluster(&none, long_limit()).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None));
-    let error = Connection::connect_cluster(&["redis+unix:///a"], ConnectionOptions::new()).await.unwrap_err();
+    let error = Connection::connect_cluster(&["redis+unix:///a"], long_limit()).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None));
     let single = RedisServer::start().unwrap();
-    let error = Connection::connect_cluster(&[single.url()], ConnectionOptions::new()).await.unwrap_err();
+    let error = Connection::connect_cluster(&[single.url()], long_limit()).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unsupported, Effect::None), "{error}");
 
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     let watch = TokenOptions::new().with_unlock(Unlock::Watch);
     let error = Token::from_connection(connect(&cluster).await, watch).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unsupported, Effect::None));
     // A connection to one node, as to a single server, fails with advice.
-    let alone = Token::connect(&cluster[0].url()).await;
+    let alone = token_at(&cluster[0].url()).await;
     let error = match alone {
         Err(error) => error,
         Ok(token) => {

@@ -3,22 +3,24 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use futures_util::stream::{self, Stream, StreamExt};
 use lock_core::backend::Backend;
 use lock_core::{Effect, ErrorKind, Release};
 use lock_redis::{Connection, ConnectionOptions, Credentials, Token, TokenOptions};
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
-use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::{RedisSentinel, RedisServer};
 use redis::RedisResult;
 use redis::auth::{BasicAuth, StreamingCredentialsProvider};
 
-use crate::fixture::{millis, renewed};
+use crate::fixture::{
+    LONG, SHORT_LIMIT, SHORT_TTL, long_limit, millis, renewed, start_cluster, start_sentinel, until_promoted,
+    until_renewed,
+};
 
 /// The provider, and a request limit that is long enough for a busy machine.
 fn with_provider(credentials: &Credentials) -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(millis(10_000)).with_credentials(credentials.clone())
+    long_limit().with_credentials(credentials.clone())
 }
 
 async fn token(connection: Connection) -> Arc<dyn Backend> {
@@ -49,28 +51,19 @@ async fn until_all_are(server: &RedisServer, user: &str) {
     eventually("every connection has the new user", async || sessions(server).iter().all(|(_, is)| is == user)).await;
 }
 
-async fn until_renewed(server: &RedisServer, key: &str) {
-    let mut last = i64::MAX;
-    let mut is_renewed = || {
-        let left = server.command::<i64>(&["PTTL", key]).unwrap();
-        left > std::mem::replace(&mut last, left)
-    };
-    eventually("the lock is renewed", async || is_renewed()).await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_is_held_while_the_password_changes_and_every_connection_is_killed() {
     let server = RedisServer::start().unwrap();
     set_user(&server, "app", "first");
     let credentials = Credentials::new("app", "first");
     let backend = token(Connection::connect_with(&server.url(), with_provider(&credentials)).await.unwrap()).await;
-    let locks = renewed(&backend, millis(3_000));
+    let locks = renewed(&backend, SHORT_TTL);
     let guard = locks.lock("held").unwrap().acquire().await.unwrap();
     for password in ["second", "third"] {
         set_user(&server, "app", password);
         credentials.replace("app", password);
         assert_eq!(server.command::<u64>(&["CLIENT", "KILL", "USER", "app"]).unwrap(), 1);
-        until_renewed(&server, "hasp:held").await;
+        until_renewed(&guard).await;
         let next = locks.lock("next").unwrap().acquire().await.unwrap();
         assert_eq!(next.release().await.unwrap(), Release::Released);
     }
@@ -84,7 +77,7 @@ async fn a_connection_changes_its_user_before_the_old_one_is_deleted() {
     set_user(&server, "old", "secret");
     let credentials = Credentials::new("old", "secret");
     let backend = token(Connection::connect_with(&server.url(), with_provider(&credentials)).await.unwrap()).await;
-    let guard = renewed(&backend, millis(3_000)).lock("held").unwrap().acquire().await.unwrap();
+    let guard = renewed(&backend, SHORT_TTL).lock("held").unwrap().acquire().await.unwrap();
     let before = sessions(&server);
     assert!(before.len() == 1 && before[0].1 == "old", "{before:?}");
 
@@ -98,44 +91,34 @@ async fn a_connection_changes_its_user_before_the_old_one_is_deleted() {
     set_user(&server, "new", "secret");
     until_all_are(&server, "new").await;
     delete_user(&server, "old");
-    until_renewed(&server, "hasp:held").await;
+    until_renewed(&guard).await;
     assert!(backend.try_acquire(&fixed_claim("next", millis(5_000))).await.unwrap().is_some());
     assert_eq!(sessions(&server), [(before[0].0.clone(), "new".to_owned())], "the same connection");
     assert_eq!(guard.release().await.unwrap(), Release::Released);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lock_is_held_with_tokens_that_live_for_two_seconds() {
-    const LIFE: Duration = Duration::from_secs(2);
+async fn a_lock_is_held_and_no_request_fails_while_tokens_replace_each_other() {
+    let server = RedisServer::start().unwrap();
+    set_user(&server, "token-0", "secret");
+    let credentials = Credentials::new("token-0", "secret");
+    let backend = token(Connection::connect_with(&server.url(), with_provider(&credentials)).await.unwrap()).await;
+    let guard = renewed(&backend, LONG).lock("held").unwrap().acquire().await.unwrap();
+    let id = sessions(&server).remove(0).0;
 
-    let server = Arc::new(RedisServer::start().unwrap());
-    let issue = |number: usize| {
+    for number in 1..=7 {
         let user = format!("token-{number}");
         set_user(&server, &user, "secret");
-        let server = Arc::clone(&server);
-        let deleted = user.clone();
-        tokio::spawn(async move {
-            tokio::time::sleep(LIFE).await;
-            delete_user(&server, &deleted);
-        });
-        user
-    };
-    let credentials = Credentials::new(issue(0), "secret");
-    let backend = token(Connection::connect_with(&server.url(), with_provider(&credentials)).await.unwrap()).await;
-    let guard = renewed(&backend, millis(1_500)).lock("held").unwrap().acquire().await.unwrap();
-    let before = sessions(&server);
-    for number in 1..=7 {
-        let next = tokio::time::Instant::now() + LIFE / 2;
-        credentials.replace(issue(number), "secret");
-        while tokio::time::Instant::now() < next {
-            let grant =
-                backend.try_acquire(&fixed_claim("other", millis(5_000))).await.unwrap().expect("the lock is free");
+        credentials.replace(user.clone(), "secret");
+        eventually("the same connection has the new user", async || {
+            let grant = acquire(&*backend, &fixed_claim("other", LONG)).await;
             assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
-            tokio::time::sleep(millis(10)).await;
-        }
-        assert!(guard.is_held());
+            sessions(&server) == [(id.clone(), user.clone())]
+        })
+        .await;
+        delete_user(&server, &format!("token-{}", number - 1));
+        guard.extend(LONG).await.unwrap();
     }
-    assert_eq!(sessions(&server)[0].0, before[0].0, "the same connection");
     assert_eq!(guard.release().await.unwrap(), Release::Released);
 }
 
@@ -159,14 +142,14 @@ async fn an_acquisition_waits_until_the_provider_has_the_new_password() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_to_every_node_of_a_cluster_change_the_user() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     cluster.iter().for_each(|node| set_user(node, "old", "secret"));
     let credentials = Credentials::new("old", "secret");
     let backend =
         token(Connection::connect_cluster(&cluster.urls()[..1], with_provider(&credentials)).await.unwrap()).await;
     let names = ["a", "b", "c", "d"];
     for name in names {
-        acquire_with_retries(&*backend, &fixed_claim(name, millis(60_000))).await;
+        acquire(&*backend, &fixed_claim(name, millis(60_000))).await;
     }
     cluster.iter().for_each(|node| set_user(node, "new", "secret"));
     credentials.replace("new", "secret");
@@ -186,15 +169,15 @@ async fn connections_to_every_node_of_a_cluster_change_the_user() {
 /// This includes the connections that wait for replicas.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connections_to_the_master_under_sentinel_change_the_user_also_after_a_failover() {
-    let redis = RedisSentinel::start().unwrap();
+    let redis = start_sentinel();
     let [first, second] = redis.servers() else { panic!("there are two") };
     redis.servers().iter().for_each(|server| set_user(server, "old", "secret"));
     let credentials = Credentials::new("old", "secret");
     let master = format!("redis://{}", RedisSentinel::NAME);
     let connection = Connection::connect_sentinel(&redis.urls(), &master, with_provider(&credentials)).await.unwrap();
-    let options = TokenOptions::new().with_min_replicas(1, millis(3_000));
+    let options = TokenOptions::new().with_min_replicas(1, TEST_LIMIT);
     let backend: Arc<dyn Backend> = Arc::new(Token::from_connection(connection, options).await.unwrap());
-    let guard = renewed(&backend, millis(20_000)).lock("held").unwrap().acquire().await.unwrap();
+    let guard = renewed(&backend, LONG).lock("held").unwrap().acquire().await.unwrap();
     let before = sessions(first);
     assert_eq!(before.len(), 2, "one is for requests, and one waits for replicas: {before:?}");
 
@@ -207,9 +190,11 @@ async fn connections_to_the_master_under_sentinel_change_the_user_also_after_a_f
     assert_eq!(ids(sessions(first)), ids(before), "the same connections");
 
     redis.fail_over().unwrap();
-    eventually("the replica is the master", async || redis.master().unwrap().addr() == second.addr()).await;
+    until_promoted(&redis).await;
+    // The sentinels would do this some seconds later.
+    first.command::<()>(&["REPLICAOF", "127.0.0.1", &second.port().to_string()]).unwrap();
     let extending = async {
-        while let Err(error) = guard.extend(millis(40_000)).await {
+        while let Err(error) = guard.extend(LONG * 2).await {
             assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         }
     };
@@ -262,7 +247,8 @@ async fn a_provider_that_fails_is_named_and_no_password_is_shown() {
         ),
     ];
     for (values, message) in table {
-        let options = ConnectionOptions::new().with_connect_limit(millis(2_000)).with_credentials(Provider(values));
+        let limit = if values.is_empty() { millis(2_000) } else { TEST_LIMIT };
+        let options = ConnectionOptions::new().with_connect_limit(limit).with_credentials(Provider(values));
         let shown = format!("{options:?}");
         let error = Connection::connect_with(&server.url(), options).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
@@ -291,10 +277,10 @@ impl StreamingCredentialsProvider for OneToken {
 async fn a_provider_whose_stream_has_ended_is_subscribed_to_again() {
     let server = Arc::new(RedisServer::start().unwrap());
     let provider = OneToken(Arc::clone(&server), AtomicUsize::new(0));
-    let options = ConnectionOptions::new().with_request_limit(millis(10_000)).with_credentials(provider);
+    let options = long_limit().with_credentials(provider);
     let backend = token(Connection::connect_with(&server.url(), options).await.unwrap()).await;
     delete_user(&server, "token-0");
-    drop(soon(renewed(&backend, millis(3_000)).lock("a").unwrap().acquire()).await.unwrap());
+    drop(soon(renewed(&backend, SHORT_TTL).lock("a").unwrap().acquire()).await.unwrap());
 }
 
 /// Ends without any credentials.
@@ -309,7 +295,7 @@ impl StreamingCredentialsProvider for Empty {
 #[tokio::test]
 async fn a_provider_that_ends_without_credentials_is_reported() {
     let server = RedisServer::start().unwrap();
-    let options = ConnectionOptions::new().with_request_limit(millis(10_000)).with_credentials(Empty);
+    let options = long_limit().with_credentials(Empty);
     let error = Connection::connect_with(&server.url(), options).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.to_string().contains("the credentials provider ended without returning any"), "{error}");
@@ -322,7 +308,7 @@ fn credentials_change_while_the_runtime_of_the_first_connection_is_stopped() {
     let credentials = Credentials::new("old", "secret");
     let stopped = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     // The connection of the stopped runtime does not answer, and is replaced after this limit.
-    let options = with_provider(&credentials).with_request_limit(millis(1_000));
+    let options = with_provider(&credentials).with_request_limit(SHORT_LIMIT);
     let backend =
         stopped.block_on(async { token(Connection::connect_with(&server.url(), options).await.unwrap()).await });
     set_user(&server, "new", "secret");
@@ -330,7 +316,7 @@ fn credentials_change_while_the_runtime_of_the_first_connection_is_stopped() {
     delete_user(&server, "old");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
-        drop(renewed(&backend, millis(3_000)).lock("a").unwrap().acquire_within(TEST_LIMIT).await.unwrap());
+        drop(renewed(&backend, SHORT_TTL).lock("a").unwrap().acquire_within(TEST_LIMIT).await.unwrap());
     });
 }
 
@@ -350,7 +336,7 @@ fn a_provider_that_always_has_another_value_does_not_block_its_thread() {
     let (connected, is_connected) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let options = ConnectionOptions::new().with_request_limit(millis(10_000)).with_credentials(Endless);
+        let options = long_limit().with_credentials(Endless);
         connected.send(runtime.block_on(Connection::connect_with(&server.url(), options)).map(drop)).unwrap();
     });
     is_connected.recv_timeout(TEST_LIMIT).expect("connecting ends").unwrap();

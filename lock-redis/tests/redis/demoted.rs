@@ -5,15 +5,16 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, Renew};
 use lock_core::{ErrorKind, LockGuard, Mode, Release};
-use lock_redis::{
-    Connection, ConnectionOptions, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock,
-};
-use lock_testkit::fault::Proxy;
+use lock_redis::{Connection, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
+use lock_testkit::fault::{Proxy, WrongAddress};
 use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually, fixed_claim, soon};
-use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
+use lock_testkit::{RedisSentinel, RedisServer};
 use tokio::task::JoinHandle;
 
-use crate::fixture::{connections, millis, open, renewed};
+use crate::fixture::{
+    SHORT_TTL, connections, long_limit, millis, open, pool, reentrant_at, renewed, start_cluster, start_sentinel,
+    token_at, until_renewed,
+};
 use crate::holds::{self, permit};
 
 /// A master and its replica, and an address that leads to the master.
@@ -51,30 +52,27 @@ fn message(server: &RedisServer, what: &str) -> bool {
 
 /// Holds a lock, renews it and waits for it through a failover.
 async fn assert_survives_failover(pair: &Pair, backend: Arc<dyn Backend>) {
-    let locks = renewed(&backend, millis(6_000));
+    let locks = renewed(&backend, SHORT_TTL * 2);
     let held = locks.lock("held").unwrap().acquire().await.unwrap();
-    pair.master.command::<u64>(&["WAIT", "1", "10000"]).unwrap();
-    let waiting = renewed(&backend, millis(6_000));
+    eventually("the replica has the lock", async || pair.replica.command(&["EXISTS", "hasp:held"]).unwrap()).await;
+    let waiting = renewed(&backend, SHORT_TTL * 2);
     let waiter = tokio::spawn(async move { waiting.lock("held").unwrap().acquire().await });
     // The connections must be older than a second, because the client keeps newer ones even to a replica.
     tokio::time::sleep(millis(1_100)).await;
     pair.fail_over();
     let guard = soon(locks.lock("new").unwrap().acquire()).await.unwrap();
     assert_eq!(guard.release().await.unwrap(), Release::Released);
-    // Longer than the lease, so the lock has been renewed at the new master.
-    tokio::time::sleep(millis(7_000)).await;
-    assert!(held.is_held(), "{}", backend.name());
+    until_renewed(&held).await;
     assert_eq!(held.release().await.unwrap(), Release::Released);
     drop(soon(waiter).await.unwrap().unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pool_reconnects_when_its_master_is_demoted() {
-    for has_pubsub in [false, true] {
+    let play = async |has_pubsub: bool| {
         let pair = Pair::new().await;
-        let pool = deadpool_redis::Config::from_url(pair.url());
-        let pool = pool.create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-        let mut connection = Connection::from_pool(pool, ConnectionOptions::new()).await.unwrap();
+        let pool = pool(&pair.url());
+        let mut connection = Connection::from_pool(pool, long_limit()).await.unwrap();
         if has_pubsub {
             connection = connection.with_pubsub(redis::Client::open(pair.url()).unwrap());
         }
@@ -83,13 +81,14 @@ async fn a_pool_reconnects_when_its_master_is_demoted() {
             Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap()),
         )
         .await;
-    }
+    };
+    tokio::join!(play(false), play(true));
 }
 
 #[tokio::test]
 async fn a_server_that_stays_a_replica_gets_at_most_one_reconnect_per_second() {
     let pair = Pair::new().await;
-    let backend = Token::connect(&pair.url()).await.unwrap();
+    let backend = token_at(&pair.url()).await.unwrap();
     pair.master.command::<()>(&["REPLICAOF", "127.0.0.1", &pair.replica.port().to_string()]).unwrap();
     tokio::time::sleep(millis(1_100)).await;
     let (before, began) = (connections(&pair.master), std::time::Instant::now());
@@ -107,12 +106,13 @@ async fn a_server_that_stays_a_replica_gets_at_most_one_reconnect_per_second() {
 #[tokio::test]
 async fn a_replica_that_lags_does_not_report_a_lock_as_lost() {
     let pair = Pair::new().await;
-    pair.replica.command::<()>(&["REPLICAOF", "127.0.0.1", "1"]).unwrap();
-    let pool = deadpool_redis::Config::from_url(pair.url()).create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-    let pooled = Connection::from_pool(pool, ConnectionOptions::new()).await.unwrap();
+    let closed = WrongAddress::closed().unwrap();
+    pair.replica.command::<()>(&["REPLICAOF", "127.0.0.1", &closed.addr().port().to_string()]).unwrap();
+    let pool = pool(&pair.url());
+    let pooled = Connection::from_pool(pool, long_limit()).await.unwrap();
     for backend in [
-        Arc::new(Token::connect(&pair.url()).await.unwrap()) as Arc<dyn Backend>,
-        Arc::new(Reentrant::connect(&pair.url()).await.unwrap()),
+        Arc::new(token_at(&pair.url()).await.unwrap()) as Arc<dyn Backend>,
+        Arc::new(reentrant_at(&pair.url()).await.unwrap()),
         Arc::new(Token::from_connection(pooled, TokenOptions::new().with_unlock(Unlock::Watch)).await.unwrap()),
     ] {
         let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
@@ -144,7 +144,8 @@ async fn a_replica_reports_no_hold_as_lost_and_the_new_master_continues_the_grou
     let fair = holds::fair(&pair.url()).await;
     let copied = [acquire(&fair, &permit(3)).await, acquire(&fair, &permit(3)).await];
     eventually("the replica has both holds", async || holds::end_of(&pair.replica, &copied[1].claim).is_some()).await;
-    pair.replica.command::<()>(&["REPLICAOF", "127.0.0.1", "1"]).unwrap();
+    let closed = WrongAddress::closed().unwrap();
+    pair.replica.command::<()>(&["REPLICAOF", "127.0.0.1", &closed.addr().port().to_string()]).unwrap();
     let missing = acquire(&fair, &permit(3)).await;
     let other = acquire(&fair, &fixed_claim("b", millis(60_000)).with_mode(Mode::Shared)).await;
     pair.address.set_server(pair.replica.addr());
@@ -168,8 +169,8 @@ async fn a_replica_reports_no_hold_as_lost_and_the_new_master_continues_the_grou
 async fn a_replica_is_refused_at_connect() {
     let pair = Pair::new().await;
     for error in [
-        Token::connect(&pair.replica.url()).await.map(drop).unwrap_err(),
-        Reentrant::connect(&pair.replica.url()).await.map(drop).unwrap_err(),
+        token_at(&pair.replica.url()).await.map(drop).unwrap_err(),
+        reentrant_at(&pair.replica.url()).await.map(drop).unwrap_err(),
     ] {
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, lock_core::Effect::None));
         assert!(error.to_string().contains("it is a replica, so connect to the master"), "{error}");
@@ -206,7 +207,7 @@ async fn until_queued(server: &RedisServer, waiters: u64) {
 async fn a_hand_over_right_after_a_failover_makes_one_holder() {
     let pair = Pair::new().await;
     let client = async || fair(open(&pair.url(), TEST_LIMIT).await).await;
-    let held = acquire_with_retries(&*client().await, &fixed_claim("{a}", millis(600_000))).await;
+    let held = acquire(&*client().await, &fixed_claim("{a}", millis(600_000))).await;
     let waiters = [acquiring(&client().await), acquiring(&client().await)];
     until_queued(&pair.replica, 2).await;
     pair.fail_over();
@@ -257,8 +258,8 @@ async fn subscriptions_leave_a_demoted_server() {
 #[tokio::test]
 async fn subscriptions_beside_a_pool_leave_a_demoted_server() {
     let pair = Pair::new().await;
-    let pool = deadpool_redis::Config::from_url(pair.url()).create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-    let connection = Connection::from_pool(pool.clone(), ConnectionOptions::new()).await.unwrap();
+    let pool = pool(&pair.url());
+    let connection = Connection::from_pool(pool.clone(), long_limit()).await.unwrap();
     let connection = connection.with_pubsub(redis::Client::open(pair.url()).unwrap());
     assert_subscriptions_move(connection, &pair.master, &pair.replica, async || {
         pair.fail_over();
@@ -270,10 +271,10 @@ async fn subscriptions_beside_a_pool_leave_a_demoted_server() {
 
 #[tokio::test]
 async fn subscriptions_under_sentinel_leave_a_demoted_server() {
-    let redis = RedisSentinel::start().unwrap();
+    let redis = start_sentinel();
     let [old, new] = redis.servers() else { panic!("a master and its replica") };
     let master = format!("redis://{}", RedisSentinel::NAME);
-    let connection = Connection::connect_sentinel(&redis.urls(), &master, ConnectionOptions::new()).await.unwrap();
+    let connection = Connection::connect_sentinel(&redis.urls(), &master, long_limit()).await.unwrap();
     // A sentinel that fails over by itself closes the connections.
     assert_subscriptions_move(connection, old, new, async || {
         for sentinel in redis.sentinels() {
@@ -293,12 +294,12 @@ async fn subscriptions_under_sentinel_leave_a_demoted_server() {
 async fn subscriptions_in_a_cluster_leave_a_demoted_node() {
     // Without INFO a client does not use sharded channels.
     for right in ["+info", "-info"] {
-        let cluster = RedisCluster::start().unwrap();
+        let cluster = start_cluster();
         for node in cluster.iter() {
             node.command::<()>(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", right]).unwrap();
         }
         let urls = cluster.iter().map(|node| format!("redis://app:secret@{}", node.addr()));
-        let connection = Connection::connect_cluster(urls, ConnectionOptions::new()).await.unwrap();
+        let connection = Connection::connect_cluster(urls, long_limit()).await.unwrap();
         let old = &cluster[cluster.master_of(cluster.slot("a").unwrap()).unwrap()];
         let new = cluster.iter().find(|node| message(node, &format!("master_port:{}\r", old.port()))).unwrap();
         assert_subscriptions_move(connection, old, new, async || new.command(&["CLUSTER", "FAILOVER"]).unwrap()).await;

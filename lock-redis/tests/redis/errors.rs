@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew};
 use lock_core::{Effect, Error, ErrorKind};
 use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
 use lock_testkit::fault::{Proxy, WrongAddress};
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, fixed_claim};
-use lock_testkit::{EtcdCluster, RedisCluster, RedisSentinel, RedisServer, ZooKeeperEnsemble};
+use lock_testkit::support::{acquire, fixed_claim};
+use lock_testkit::{EtcdCluster, RedisSentinel, RedisServer, ZooKeeperEnsemble};
 
-use crate::fixture::millis;
+use crate::fixture::{LONG, SHORT_LIMIT, long_limit, manager_config, millis, pool, start_cluster, token_at};
 
 /// The password in every URL. No error may contain it.
 const PASSWORD: &str = "hunter2";
@@ -20,21 +21,12 @@ fn short_limit() -> ConnectionOptions {
     ConnectionOptions::new().with_request_limit(millis(300)).with_connect_limit(millis(400))
 }
 
-/// A request limit that is long enough for a busy machine.
-fn long_limit() -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(TEST_LIMIT)
-}
-
 fn url(addr: impl std::fmt::Display) -> String {
     format!("redis://:{PASSWORD}@{addr}")
 }
 
-fn pool(url: &str) -> deadpool_redis::Pool {
-    deadpool_redis::Config::from_url(url).create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap()
-}
-
 fn lazy_manager(url: &str) -> redis::aio::ConnectionManager {
-    let config = redis::aio::ConnectionManagerConfig::new().set_number_of_retries(0).set_response_timeout(None);
+    let config = manager_config().set_number_of_retries(0);
     let client = redis::Client::open(url).unwrap();
     redis::aio::ConnectionManager::new_lazy_with_config(client, config).unwrap()
 }
@@ -91,7 +83,8 @@ async fn every_constructor_names_the_server_that_it_cannot_reach() {
             "refused the connection; check that the server is up and the address is right",
         ),
         (url(&silent), short_limit(), silent.to_string(), "within"),
-        (url("no.such.host.invalid:7000"), long_limit(), "no.such.host.invalid:7000".to_owned(), "the host name of"),
+        // The empty label fails without a query, so no name server can delay the answer.
+        (url("no..host.invalid:7000"), long_limit(), "no..host.invalid:7000".to_owned(), "the host name of"),
     ];
     for (url, config, server, message) in table {
         for error in every_constructor(&url, &config).await {
@@ -121,25 +114,24 @@ async fn no_error_shows_the_password_if_the_server_does_not_know_hello() {
     for error in every_constructor(&url(server.addr()), &long_limit()).await {
         check(&error, error.kind(), &[&addr]);
     }
-    let error = Token::connect(&url(server.addr())).await.unwrap_err();
+    let error = token_at(&url(server.addr())).await.unwrap_err();
     check(&error, ErrorKind::Unsupported, &[&addr, "does not speak RESP3"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_is_not_redis_is_reported() {
-    let etcd = EtcdCluster::start().unwrap();
-    let zookeeper = ZooKeeperEnsemble::start(1).unwrap();
-    let http = WrongAddress::http().unwrap();
-    let tls = WrongAddress::tls().unwrap();
-    for addr in [etcd.members()[0].addr(), zookeeper.addr(0), http.addr(), tls.addr()] {
-        let error = Token::connect(&url(addr)).await.unwrap_err();
-        check(&error, error.kind(), &[&addr.to_string(), "that a Redis server listens on this port"]);
-        assert_eq!(error.effect(), Effect::None, "{error}");
-    }
-    for other in [http, tls] {
-        let error = Token::connect(&url(&other)).await.unwrap_err();
+    for other in [WrongAddress::http().unwrap(), WrongAddress::tls().unwrap()] {
+        let error = not_redis(other.addr()).await;
         check(&error, ErrorKind::Backend, &["does not answer like a Redis server", "rediss:// if it expects TLS"]);
     }
+}
+
+/// The error of a connection to a server that is not Redis.
+async fn not_redis(addr: std::net::SocketAddr) -> Error {
+    let error = token_at(&url(addr)).await.unwrap_err();
+    check(&error, error.kind(), &[&addr.to_string(), "that a Redis server listens on this port"]);
+    assert_eq!(error.effect(), Effect::None, "{error}");
+    error
 }
 
 #[cfg(feature = "tls")]
@@ -157,7 +149,7 @@ async fn a_server_without_tls_is_reported() {
 #[tokio::test]
 async fn an_unencoded_at_sign_may_be_part_of_the_password() {
     let server = RedisServer::builder().password("p@ss").start().unwrap();
-    Token::connect(&format!("redis://:p@ss@{}", server.addr())).await.unwrap();
+    token_at(&format!("redis://:p@ss@{}", server.addr())).await.unwrap();
 }
 
 /// The error of each operation.
@@ -190,7 +182,7 @@ async fn every_operation_names_the_server_whose_connection_fails() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
     let url = server.url_at(proxy.addr());
-    let limit = ConnectionOptions::new().with_request_limit(millis(1_000));
+    let limit = ConnectionOptions::new().with_request_limit(SHORT_LIMIT);
     let by_watch = TokenOptions::new().with_unlock(Unlock::Watch);
     let opened = Connection::connect_with(&url, limit.clone()).await.unwrap();
     let backends: [Arc<dyn Backend>; 5] = [
@@ -214,25 +206,27 @@ async fn every_operation_names_the_server_whose_connection_fails() {
             .unwrap(),
         ),
     ];
+    let mut held = Vec::new();
     for (at, backend) in backends.iter().enumerate() {
-        let grant = acquire_with_retries(&**backend, &fixed_claim(&format!("key-{at}"), millis(60_000))).await;
-        proxy.black_hole();
-        for error in every_operation(&**backend, &grant).await {
-            check(&error, ErrorKind::Unavailable, &[&proxy.addr().to_string(), "within"]);
-        }
-        proxy.heal();
-        proxy.refuse_connections();
-        proxy.cut_connections();
-        for error in every_operation(&**backend, &grant).await {
-            check(&error, ErrorKind::Unavailable, &[&proxy.addr().to_string()]);
-        }
-        proxy.accept_connections().unwrap();
+        held.push((&**backend, acquire(&**backend, &fixed_claim(&format!("key-{at}"), LONG)).await));
+    }
+    let errors = || join_all(held.iter().map(|(backend, grant)| every_operation(*backend, grant)));
+
+    proxy.black_hole();
+    for error in errors().await.iter().flatten() {
+        check(error, ErrorKind::Unavailable, &[&proxy.addr().to_string(), "within"]);
+    }
+    proxy.refuse_connections();
+    proxy.cut_connections();
+    for error in errors().await.iter().flatten() {
+        check(error, ErrorKind::Unavailable, &[&proxy.addr().to_string()]);
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn under_sentinel_every_server_that_failed_is_named() {
     let redis = RedisSentinel::builder().password("right").start().unwrap();
+    redis.set_automatic_failover(false).unwrap();
     let closed = [(); 2].map(|()| WrongAddress::closed().unwrap());
     let master = format!("redis://:{PASSWORD}@{}", RedisSentinel::NAME);
     let error = Connection::connect_sentinel(&closed.each_ref().map(url), &master, long_limit()).await.unwrap_err();
@@ -254,7 +248,7 @@ async fn under_sentinel_every_server_that_failed_is_named() {
 
     // All servers and sentinels fail after the connection was made.
     let master = format!("redis://:right@{}", RedisSentinel::NAME);
-    let connection = Connection::connect_sentinel(&redis.urls(), &master, ConnectionOptions::new()).await.unwrap();
+    let connection = Connection::connect_sentinel(&redis.urls(), &master, long_limit()).await.unwrap();
     let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
     for server in redis.servers().iter().chain(redis.sentinels()) {
         server.kill().unwrap();
@@ -267,11 +261,11 @@ async fn under_sentinel_every_server_that_failed_is_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn in_a_cluster_the_node_that_failed_is_named() {
-    let cluster = RedisCluster::start().unwrap();
-    let connection = Connection::connect_cluster(&cluster.urls(), ConnectionOptions::new()).await.unwrap();
+    let cluster = start_cluster();
+    let connection = Connection::connect_cluster(&cluster.urls(), long_limit()).await.unwrap();
     let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
     let at = cluster.master_of(cluster.slot("hasp:a").unwrap()).unwrap();
-    acquire_with_retries(&backend, &fixed_claim("a", millis(60_000))).await;
+    acquire(&backend, &fixed_claim("a", millis(60_000))).await;
     cluster[at].kill().unwrap();
     for _ in 0..3 {
         let error = backend.try_acquire(&fixed_claim("a", millis(60_000))).await.unwrap_err();
@@ -291,4 +285,16 @@ async fn too_few_replicas_are_reported_with_the_name_of_the_master() {
     let backend = Token::from_connection(connection, options).await.unwrap();
     let error = backend.try_acquire(&fixed_claim("a", millis(60_000))).await.unwrap_err();
     check(&error, ErrorKind::Unavailable, &["too few replicas", &server.addr().to_string(), "0 of 1"]);
+}
+
+mod full {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_of_another_store_is_reported() {
+        let (etcd, zookeeper) = (EtcdCluster::start().unwrap(), ZooKeeperEnsemble::start(1).unwrap());
+        for addr in [etcd.members()[0].addr(), zookeeper.addr(0)] {
+            not_redis(addr).await;
+        }
+    }
 }

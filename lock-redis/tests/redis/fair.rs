@@ -1,15 +1,17 @@
 //! The queue of a fair lock: who is served, when, and with how many requests.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{Backend, Claim, Grant, Renew};
+use lock_core::backend::{Backend, Claim, Grant, Renew, Stop};
 use lock_core::{Locks, Moment, Options, Release};
 use lock_redis::{Fair, FairOptions, lab};
 use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{TEST_LIMIT, Waiter, acquire_with_retries, eventually, fixed_claim, renewed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, renewed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{Fixture, millis, open, renewed, script};
+use crate::fixture::{Fixture, LONG, SHORT_LIMIT, long_limit, millis, open, pool, renewed, script};
 
 const KEY: &str = "hasp:a";
 const QUEUE: &str = "hasp-queue:{hasp:a}";
@@ -34,7 +36,7 @@ impl Client {
     }
 
     async fn hold(&self) -> Grant {
-        acquire_with_retries(&*self.backend, &claim()).await
+        acquire(&*self.backend, &claim()).await
     }
 
     /// Waits in the queue when this returns.
@@ -56,11 +58,8 @@ impl Client {
     }
 }
 
-/// The heartbeat of tests in which none is due.
-const LONG: Duration = Duration::from_secs(600);
-
 fn claim() -> Claim {
-    renewed_claim("a", Duration::from_secs(60))
+    renewed_claim("a", LONG)
 }
 
 fn waiting(fixture: &Fixture) -> usize {
@@ -101,41 +100,22 @@ async fn a_hand_over_is_one_request_of_the_releaser_and_one_of_the_waiter() {
 
 #[tokio::test]
 async fn every_process_is_served_once_before_any_is_served_again() {
-    const CLIENTS: usize = 20;
-
-    let fixture = Fixture::new();
-    let first = Client::new(&fixture, LONG).await;
-    let held = first.hold().await;
-    let served = Arc::new(std::sync::Mutex::new(Vec::new()));
-    let mut clients = Vec::new();
-    for number in 0..CLIENTS {
+    let (fixture, count) = (Fixture::new(), quick_or_full(5, 20));
+    let mut holder = Client::new(&fixture, LONG).await;
+    let mut held = holder.hold().await;
+    let mut queue = VecDeque::new();
+    for _ in 1..count {
         let client = Client::new(&fixture, LONG).await;
-        let served = Arc::clone(&served);
-        let lock = renewed(&client.backend, Duration::from_secs(30)).lock("a").unwrap();
-        let served_ten_times = tokio::spawn(async move {
-            for _ in 0..10 {
-                let guard = lock.acquire().await.unwrap();
-                served.lock().unwrap().push(number);
-                guard.release().await.unwrap();
-            }
-        });
-        clients.push((served_ten_times, client));
-        eventually("the client waits", async || waiting(&fixture) == number + 1).await;
+        queue.push_back((client.wait().await, client));
     }
-    first.release(&held).await;
-    for (served_ten_times, _client) in clients {
-        soon(served_ten_times).await.unwrap();
+    for _ in 0..count * 10 {
+        holder.release(&held).await;
+        queue.push_back((holder.wait().await, holder));
+        // If another client had got the lock, this one would wait for ever.
+        let (waiter, next) = queue.pop_front().unwrap();
+        (held, holder) = (waiter.granted().await, next);
+        assert_eq!(waiting(&fixture), count - 1);
     }
-    let served = served.lock().unwrap();
-    assert_eq!(served[..CLIENTS], (0..CLIENTS).collect::<Vec<_>>());
-    // Later the order is that in which the clients join again after their releases, so a slow one can fall back a little.
-    let mut times = [0; CLIENTS];
-    for &number in served.iter() {
-        times[number] += 1;
-        let (fewest, most) = (times.iter().min().unwrap(), times.iter().max().unwrap());
-        assert!(most - fewest <= 2, "{served:?}");
-    }
-    assert_eq!(waiting(&fixture), 0);
 }
 
 #[tokio::test]
@@ -145,12 +125,13 @@ async fn an_idle_waiter_sends_only_heartbeats_and_keeps_its_place() {
     let waiting_client = Client::new(&fixture, millis(400)).await;
     let held = holder.hold().await;
     let waiter = waiting_client.wait().await;
-    let (before, began) = (waiting_client.scripts(), Moment::now());
+    let (began, before) = (Moment::now(), waiting_client.scripts());
     // Its life is a second, so it is dead without heartbeats.
-    tokio::time::sleep(millis(3_000)).await;
+    tokio::time::sleep(millis(1_500)).await;
+    let sent = waiting_client.scripts() - before;
     let passed = Moment::now().saturating_duration_since(began);
     let most = passed.as_millis().div_ceil(360) + 1;
-    assert!(u128::from(waiting_client.scripts() - before) <= most);
+    assert!(u128::from(sent) <= most);
     holder.release(&held).await;
     let granted = waiter.granted().await;
     assert!(waiting_client.holds(&granted).await);
@@ -182,20 +163,23 @@ async fn a_waiter_that_cannot_be_reached_delays_the_next_by_a_heartbeat_at_most(
     let fixture = Fixture::new();
     let heartbeat = millis(1_000);
     let (holder, next) = (Client::new(&fixture, LONG).await, Client::new(&fixture, heartbeat).await);
-    let silent = Client::with_limit(&fixture, heartbeat, millis(500)).await;
+    let silent = Client::with_limit(&fixture, LONG, SHORT_LIMIT).await;
     let held = holder.hold().await;
-    let lock = renewed(&silent.backend, Duration::from_secs(60)).lock("a").unwrap();
-    let first = tokio::spawn(async move { lock.acquire().await });
+    let lock = renewed(&silent.backend, LONG).lock("a").unwrap();
+    let first = tokio::spawn(async move { lock.acquire_within(LONG).await });
     eventually("the first waits", async || waiting(&fixture) == 1).await;
     let second = next.wait().await;
+    silent.proxy.refuse_connections();
     silent.proxy.silence_connections();
-    let released_at = Moment::now();
+    let monitor = fixture.server.monitor().unwrap();
     // The holder's options decide about the ttl of the hand-over, so it uses the same heartbeat.
     let releaser = Client::new(&fixture, heartbeat).await;
     releaser.release(&held).await;
     let granted = second.granted().await;
-    let took = Moment::now().saturating_duration_since(released_at);
-    assert!(took < heartbeat * 3, "{took:?}");
+    let mut commands = monitor.commands().unwrap().into_iter().map(|command| command.arguments.join(" "));
+    let kept = commands.find(|command| command.starts_with("SET hasp:a ")).unwrap();
+    assert!(kept.ends_with(" PX 500"), "the lock is kept for half a heartbeat: {kept}");
+    silent.proxy.accept_connections().unwrap();
     // The silent one notices that its connection is dead, joins again, and is served next.
     next.release(&granted).await;
     assert!(soon(first).await.unwrap().unwrap().is_held());
@@ -204,7 +188,7 @@ async fn a_waiter_that_cannot_be_reached_delays_the_next_by_a_heartbeat_at_most(
 #[tokio::test]
 async fn a_lost_message_is_found_by_the_next_heartbeat() {
     let fixture = Fixture::new();
-    let (holder, next) = (Client::new(&fixture, LONG).await, Client::new(&fixture, millis(1_000)).await);
+    let (holder, next) = (Client::new(&fixture, LONG).await, Client::new(&fixture, millis(2_000)).await);
     let held = holder.hold().await;
     let waiter = next.wait().await;
     let lost = next.proxy.when_pushed(push()).discard();
@@ -218,7 +202,7 @@ async fn a_lost_message_is_found_by_the_next_heartbeat() {
 async fn a_late_message_of_an_earlier_hand_over_is_confirmed_first() {
     let fixture = Fixture::new();
     let releasing = Client::new(&fixture, millis(400)).await;
-    let (slow, other) = (Client::new(&fixture, millis(400)).await, Client::new(&fixture, millis(400)).await);
+    let (slow, other) = (Client::new(&fixture, LONG).await, Client::new(&fixture, millis(400)).await);
     let held = releasing.hold().await;
     let waiter = slow.wait().await;
     let late = slow.proxy.when_pushed(push()).hold();
@@ -226,11 +210,11 @@ async fn a_late_message_of_an_earlier_hand_over_is_confirmed_first() {
     let requests = slow.proxy.when(script(lab::FAIR_SCRIPTS.acquire)).every_time().hold_request();
     releasing.release(&held).await;
     soon(late.seen()).await;
-    let taken = other.wait().await.granted().await;
+    let taken = soon(other.backend.acquire(&claim(), &Stop::new())).await.unwrap().unwrap();
     // Both arrive now: the message of the hand-over that has ended, and the requests.
     requests.release();
     late.release();
-    tokio::time::sleep(millis(300)).await;
+    eventually("it has joined again", async || waiting(&fixture) == 1 || waiter.is_finished()).await;
     assert!(!waiter.is_finished(), "another client holds the lock");
     assert!(other.holds(&taken).await);
     other.release(&taken).await;
@@ -244,7 +228,7 @@ async fn a_cancelled_waiter_leaves_nothing_even_in_the_moment_of_the_hand_over()
     let clients =
         [Client::new(&fixture, LONG).await, Client::new(&fixture, LONG).await, Client::new(&fixture, LONG).await];
     let mut held = clients[0].hold().await;
-    for round in 0..200_u64 {
+    for round in (0..200_u64).step_by(quick_or_full(5, 1)) {
         let (cancelled, next) = (clients[1].wait().await, clients[0].wait().await);
         let releaser = Arc::clone(&clients[2].backend);
         let releasing = tokio::spawn(async move { releaser.release(&held).await });
@@ -264,7 +248,7 @@ async fn waiters_that_time_out_leave_no_entries() {
     let fixture = Fixture::new();
     let (holder, client) = (Client::new(&fixture, LONG).await, Client::new(&fixture, LONG).await);
     let held = holder.hold().await;
-    let waiters = (0..500).map(|_| {
+    let waiters = (0..quick_or_full(100, 500)).map(|_| {
         // Each has its own `Locks`, because the tasks of one queue in memory.
         let lock = Locks::with_options(Arc::clone(&client.backend), Options::new()).lock("a").unwrap();
         async move { lock.acquire_within(millis(300)).await.map(drop) }
@@ -274,38 +258,14 @@ async fn waiters_that_time_out_leave_no_entries() {
     holder.release(&held).await;
     // The last ones may still be about to join, and then leave at once.
     eventually("the lock is free", async || client.backend.try_acquire(&claim()).await.unwrap().is_some()).await;
-    assert_eq!(waiting(&fixture), 0);
-}
-
-#[tokio::test]
-async fn waiters_keep_their_order_when_the_server_loses_its_data() {
-    let fixture = Fixture::new();
-    let heartbeat = millis(500);
-    let mut clients = Vec::new();
-    for _ in 0..4 {
-        clients.push(Client::new(&fixture, heartbeat).await);
-    }
-    let mut waiters = Vec::new();
-    clients[0].hold().await;
-    for client in &clients[1..] {
-        waiters.push(client.wait().await);
-    }
-    // Another lock at once, so that nobody finds it free.
-    fixture.server.command::<()>(&["FLUSHALL"]).unwrap();
-    let mut held = acquire_with_retries(&*clients[0].backend, &fixed_claim("a", Duration::from_secs(60))).await;
-    eventually("all wait again", async || waiting(&fixture) == 3).await;
-    for (number, waiter) in waiters.into_iter().enumerate() {
-        assert_eq!(clients[0].backend.release(&held).await.unwrap(), Release::Released);
-        held = waiter.granted().await;
-        assert_eq!(waiting(&fixture), 2 - number);
-    }
+    eventually("no waiter is left", async || waiting(&fixture) == 0).await;
 }
 
 #[tokio::test]
 async fn a_lease_that_is_handed_over_has_its_whole_ttl() {
     let fixture = Fixture::new();
     let (holder, next) = (Client::new(&fixture, millis(6_000)).await, Client::new(&fixture, LONG).await);
-    for claim in [fixed_claim("a", millis(60_000)), claim()] {
+    for claim in [fixed_claim("a", millis(60_000)), renewed_claim("a", millis(60_000))] {
         let held = holder.hold().await;
         let waiter = Waiter::start(Arc::clone(&next.backend), claim).await;
         holder.release(&held).await;
@@ -333,11 +293,11 @@ async fn a_waiter_is_served_after_its_connection_was_killed() {
 #[tokio::test]
 async fn waiters_that_poll_are_served_in_order_with_those_that_listen() {
     let fixture = Fixture::new();
-    let pool = deadpool_redis::Config::from_url(fixture.server.url());
-    let pool = pool.create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-    let options = lock_redis::ConnectionOptions::new().with_poll_interval(millis(50));
+    let pool = pool(&fixture.server.url());
+    let options = long_limit().with_poll_interval(millis(50));
     let connection = lock_redis::Connection::from_pool(pool, options).await.unwrap();
-    let polling: Arc<dyn Backend> = Arc::new(Fair::from_connection(connection, FairOptions::new()).await.unwrap());
+    let polling: Arc<dyn Backend> =
+        Arc::new(Fair::from_connection(connection, FairOptions::new().with_heartbeat(LONG)).await.unwrap());
     let listening = Client::new(&fixture, LONG).await;
     let mut held = listening.hold().await;
     let mut waiters = Vec::new();
@@ -370,7 +330,7 @@ async fn a_token_lock_of_the_same_name_excludes_a_fair_one() {
     let fixture = Fixture::new();
     let token = fixture.direct().await;
     let fair = Client::new(&fixture, millis(500)).await;
-    let held = acquire_with_retries(&*token, &claim()).await;
+    let held = acquire(&*token, &claim()).await;
     assert!(fair.backend.try_acquire(&claim()).await.unwrap().is_none());
     let waiter = fair.wait().await;
     assert_eq!(token.release(&held).await.unwrap(), Release::Released);

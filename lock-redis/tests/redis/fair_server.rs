@@ -2,14 +2,15 @@
 //! missing rights.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::{Backend, Renew, Stop, WakeUp};
 use lock_core::{Effect, ErrorKind, Release};
-use lock_redis::{Connection, ConnectionOptions, Fair, FairOptions, lab};
+use lock_redis::{Connection, Fair, FairOptions, lab};
 use lock_testkit::RedisServer;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_claim, soon};
 
-use crate::fixture::millis;
+use crate::fixture::{LONG, fair_at, long_limit, millis, pool};
 use crate::idle::calls;
 use crate::rights::server_for;
 
@@ -50,14 +51,21 @@ impl Claim {
 
     fn run(&self, server: &RedisServer, script: &str, more: &[&str]) -> Vec<i64> {
         let keys = ["EVAL", script, "4", LOCK, FENCE, QUEUE, ALIVE];
-        let args = [&*self.id, &self.entry, "86400000", "PUBLISH", "hasp-granted:", "3000"];
+        let args = [&*self.id, &self.entry, "86400000", "PUBLISH", "hasp-granted:", "30000"];
         server.command(&[&keys[..], &args, more].concat()).unwrap()
     }
 }
 
-async fn fair(server: &RedisServer, options: FairOptions) -> Arc<Fair> {
-    let connection = Connection::connect_with(&server.url(), ConnectionOptions::new()).await.unwrap();
-    Arc::new(Fair::from_connection(connection, options).await.unwrap())
+async fn fair(server: &RedisServer, heartbeat: Duration) -> Arc<Fair> {
+    let connection = Connection::connect_with(&server.url(), long_limit()).await.unwrap();
+    Arc::new(Fair::from_connection(connection, FairOptions::new().with_heartbeat(heartbeat)).await.unwrap())
+}
+
+/// Makes each waiter ask again, as at its heartbeat. With a short heartbeat, a slow waiter would lose its turn.
+fn wake_all(server: &RedisServer) {
+    for channel in server.command::<Vec<String>>(&["PUBSUB", "CHANNELS", "hasp-granted:*"]).unwrap() {
+        server.command::<()>(&["PUBLISH", &channel, "0"]).unwrap();
+    }
 }
 
 fn waiting(server: &RedisServer) -> u64 {
@@ -68,7 +76,7 @@ fn waiting(server: &RedisServer) -> u64 {
 #[tokio::test]
 async fn a_waiter_with_a_short_life_does_not_shorten_the_queue() {
     let server = RedisServer::start().unwrap();
-    let fair = fair(&server, FairOptions::new()).await;
+    let fair = fair(&server, LONG).await;
     acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
     let long = Claim::polling(1, 60_000);
     for claim in [&long, &Claim::polling(2, 100), &long, &Claim::polling(2, 100)] {
@@ -83,7 +91,7 @@ async fn a_waiter_with_a_short_life_does_not_shorten_the_queue() {
 #[tokio::test]
 async fn dead_waiters_leave_the_queue_while_the_lock_is_held() {
     let server = RedisServer::start().unwrap();
-    let fair = fair(&server, FairOptions::new().with_heartbeat(millis(200))).await;
+    let fair = fair(&server, millis(200)).await;
     let held = acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
     // The first one keeps the queue.
     for number in 0..100 {
@@ -101,7 +109,7 @@ async fn dead_waiters_leave_the_queue_while_the_lock_is_held() {
 #[tokio::test]
 async fn a_lock_that_is_handed_over_is_acquired_without_its_fence() {
     let server = RedisServer::start().unwrap();
-    let fair = fair(&server, FairOptions::new()).await;
+    let fair = fair(&server, LONG).await;
     let held = acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
     let next = Claim::polling(1, 60_000);
     assert_eq!(next.join(&server, 0)[0], 0);
@@ -138,7 +146,7 @@ async fn repeated_and_late_requests_count_once() {
 #[tokio::test]
 async fn a_full_server_hands_the_lock_over_and_refuses_new_waiters() {
     let server = RedisServer::start().unwrap();
-    let fair = fair(&server, FairOptions::new().with_heartbeat(millis(400))).await;
+    let fair = fair(&server, LONG).await;
     let held = acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
     let waiters = [(); 3].map(|()| Waiter::start(Arc::clone(&fair), renewed_claim("a", millis(60_000))));
     let [second, third, fourth] = waiters;
@@ -158,6 +166,7 @@ async fn a_full_server_hands_the_lock_over_and_refuses_new_waiters() {
     let third = third.granted().await;
     // The holder disappears, so the next waiter finds the free lock with its own request.
     server.command::<()>(&["DEL", LOCK]).unwrap();
+    wake_all(&server);
     let fourth = fourth.granted().await;
     assert!(fourth.fencing_token > third.fencing_token);
     assert_eq!(fair.release(&fourth).await.unwrap(), Release::Released);
@@ -167,7 +176,7 @@ async fn a_full_server_hands_the_lock_over_and_refuses_new_waiters() {
 async fn data_of_another_program_is_named_and_does_not_prevent_the_release() {
     for key in [LOCK, FENCE, QUEUE, ALIVE] {
         let server = RedisServer::start().unwrap();
-        let fair = fair(&server, FairOptions::new()).await;
+        let fair = fair(&server, LONG).await;
         let held = acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
         Claim::polling(1, 60_000).join(&server, 0);
         server.command::<()>(&["DEL", key]).unwrap();
@@ -196,13 +205,13 @@ async fn data_of_another_program_is_named_and_does_not_prevent_the_release() {
 #[tokio::test]
 async fn waiters_keep_their_order_when_the_server_loses_its_data() {
     let server = RedisServer::start().unwrap();
-    let fair = fair(&server, FairOptions::new().with_heartbeat(millis(200))).await;
+    let fair = fair(&server, LONG).await;
     acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
     let mut waiters = Vec::new();
     for _ in 0..5 {
         waiters.push(Waiter::start(Arc::clone(&fair), renewed_claim("a", millis(60_000))).await);
     }
-    let order = || server.command::<Vec<String>>(&["ZRANGE", QUEUE, "0", "-1"]).unwrap();
+    let order = || server.command::<Vec<(String, String)>>(&["ZRANGE", QUEUE, "0", "-1", "WITHSCORES"]).unwrap();
     let before = order();
     assert_eq!(before.len(), 5);
     // The lock stays held, so that the waiters can join again before one of them gets it.
@@ -211,11 +220,13 @@ async fn waiters_keep_their_order_when_the_server_loses_its_data() {
         ["redis.call('FLUSHALL')", &format!("redis.call('DEL', '{QUEUE}')"), &format!("redis.call('DEL', '{ALIVE}')")]
     {
         server.command::<()>(&["EVAL", &format!("{loss} {held}"), "0"]).unwrap();
+        wake_all(&server);
         let has_all = || server.command::<u64>(&["ZCARD", ALIVE]).unwrap() == 5 && order().len() == 5;
         eventually("all waiters have joined again", async || has_all()).await;
         assert_eq!(order(), before, "{loss}");
     }
     server.command::<()>(&["DEL", LOCK]).unwrap();
+    wake_all(&server);
     let mut last = None;
     for waiter in waiters {
         let granted = waiter.granted().await;
@@ -228,7 +239,7 @@ async fn waiters_keep_their_order_when_the_server_loses_its_data() {
 #[tokio::test]
 async fn any_label_can_wait() {
     let server = RedisServer::start().unwrap();
-    let fair = fair(&server, FairOptions::new()).await;
+    let fair = fair(&server, LONG).await;
     for label in ["", ":", "7", ":7:", "a\nb\r\n", "%d%", "host name:7", "schlüssel 🔒", "\0", "\0a"] {
         let held = acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
         let claim = renewed_claim("a", millis(60_000)).with_label(label);
@@ -246,19 +257,19 @@ async fn each_missing_command_is_named_at_connect() {
     let of_queue = ["exists", "zadd", "zrem", "zscore", "zrange", "zrevrange", "zrangebyscore", "zrank"];
     for command in of_token.into_iter().chain(of_queue) {
         let (_server, url) = server_for(&format!("~* &* +@all -{command}"));
-        let error = Fair::connect(&url).await.expect_err(command);
+        let error = fair_at(&url).await.expect_err(command);
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
         assert!(error.to_string().to_lowercase().contains(command), "{command} is missing: {error}");
     }
     // Only `inspect` counts the waiters.
     let (_server, url) = server_for("~* &* +@all -zcount");
-    let error = Fair::connect(&url).await.unwrap().inspect(&renewed_claim("a", millis(500)).key).await.unwrap_err();
+    let error = fair_at(&url).await.unwrap().inspect(&renewed_claim("a", millis(500)).key).await.unwrap_err();
     assert!(error.to_string().contains("(ZCOUNT on the key `hasp-alive:"), "{error}");
     for key in ["hasp-queue", "hasp-alive"] {
         let keys = ["hasp", "hasp-fence", "hasp-queue", "hasp-alive"].into_iter().filter(|other| *other != key);
         let keys: String = keys.map(|key| format!("~{key}:* ")).collect();
         let (_server, url) = server_for(&format!("{keys} &* +@all"));
-        let error = Fair::connect(&url).await.expect_err(key);
+        let error = fair_at(&url).await.expect_err(key);
         assert!(error.to_string().contains(&format!("the key `{key}:")), "{error}");
     }
 }
@@ -270,7 +281,7 @@ async fn a_user_with_the_documented_rights_can_wait() {
                   +exists +zadd +zrem +zscore +zrange +zrevrange +zrangebyscore +zrank +zcount +hello +select +info +client";
     let keys = "~hasp:* ~hasp-fence:* ~hasp-queue:* ~hasp-alive:* resetchannels &hasp-granted:*";
     let (_server, url) = server_for(&format!("{keys} {rights}"));
-    let fair = Arc::new(Fair::connect(&url).await.unwrap());
+    let fair = Arc::new(fair_at(&url).await.unwrap());
     assert_eq!(fair.guarantees().wake_up, WakeUp::Queue);
     let held = acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
     let waiter = Waiter::start(Arc::clone(&fair), renewed_claim("a", millis(60_000))).await;
@@ -283,9 +294,8 @@ async fn a_user_with_the_documented_rights_can_wait() {
 #[tokio::test]
 async fn a_waiter_that_polls_asks_in_time() {
     let server = RedisServer::start().unwrap();
-    let pool = deadpool_redis::Config::from_url(server.url());
-    let pool = pool.create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-    let options = ConnectionOptions::new().with_poll_interval(TEST_LIMIT * 2);
+    let pool = pool(&server.url());
+    let options = long_limit().with_poll_interval(TEST_LIMIT * 2);
     let connection = Connection::from_pool(pool, options).await.unwrap();
     let options = FairOptions::new().with_heartbeat(millis(400));
     let fair = Arc::new(Fair::from_connection(connection, options).await.unwrap());
@@ -302,21 +312,12 @@ async fn a_thousand_dead_waiters_need_no_long_script() {
     const MOST: u64 = 250;
 
     let server = RedisServer::start().unwrap();
-    let fair = fair(&server, FairOptions::new()).await;
-    let silent = format!(
-        "for _, w in ipairs(redis.call('ZRANGE', '{ALIVE}', 0, -1)) do redis.call('ZADD', '{ALIVE}', 1, w) end"
-    );
+    let fair = fair(&server, LONG).await;
     for is_silent in [true, false] {
-        let held = acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
-        for number in 0..1_000 {
-            // No client has subscribed to the channels of these claims.
-            Claim::new(number, "push", 60_000).join(&server, 0);
-        }
-        if is_silent {
-            server.command::<()>(&["EVAL", &silent, "0"]).unwrap();
-        }
+        let held = acquire(&*fair, &renewed_claim("a", LONG)).await;
+        add_closed_waiters(&server, 1_000, is_silent);
         server.command::<()>(&["CONFIG", "RESETSTAT"]).unwrap();
-        let live = Waiter::start(Arc::clone(&fair), renewed_claim("a", millis(60_000))).await;
+        let live = Waiter::start(Arc::clone(&fair), renewed_claim("a", LONG)).await;
         fair.release(&held).await.unwrap();
         let granted = live.granted().await;
         assert_eq!(waiting(&server), 0);
@@ -330,19 +331,26 @@ async fn a_thousand_dead_waiters_need_no_long_script() {
 #[tokio::test]
 async fn a_client_that_polls_passes_over_all_dead_waiters_at_once() {
     let server = RedisServer::start().unwrap();
-    let pool = deadpool_redis::Config::from_url(server.url());
-    let pool = pool.create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-    let rarely = ConnectionOptions::new().with_poll_interval(TEST_LIMIT * 5);
+    let pool = pool(&server.url());
+    let rarely = long_limit().with_poll_interval(TEST_LIMIT * 5);
     let connection = Connection::from_pool(pool, rarely).await.unwrap();
     let options = FairOptions::new().with_heartbeat(TEST_LIMIT * 20);
     let polling = Fair::from_connection(connection, options).await.unwrap();
     acquire(&polling, &renewed_claim("a", millis(60_000))).await;
-    for number in 0..200 {
-        Claim::new(number, "push", 60_000).join(&server, 0);
-    }
+    add_closed_waiters(&server, 200, false);
     server.command::<()>(&["DEL", LOCK]).unwrap();
     let granted = soon(polling.acquire(&renewed_claim("a", millis(60_000)), &Stop::new())).await.unwrap();
     assert!(granted.is_some());
+}
+
+/// Adds waiters to whose channels no client has subscribed. The life of silent ones has also ended.
+fn add_closed_waiters(server: &RedisServer, count: u64, are_silent: bool) {
+    let entries: Vec<_> = (0..count).map(|number| Claim::new(number, "push", 0).entry).collect();
+    for (key, score) in [(QUEUE, "1"), (ALIVE, if are_silent { "1" } else { "1e15" })] {
+        let mut add = vec!["ZADD", key];
+        add.extend(entries.iter().flat_map(|entry| [score, entry.as_str()]));
+        server.command::<()>(&add).unwrap();
+    }
 }
 
 /// The number of commands that the server has run, with those inside scripts.
@@ -357,7 +365,7 @@ async fn a_revoked_right_leaves_nothing_without_a_ttl() {
     let commands = ["get", "set", "del", "pttl", "pexpire", "exists", "zadd", "zrem", "zscore", "zrange", "zrank"];
     for command in commands {
         let (server, url) = server_for("~* &* +@all");
-        let fair = Arc::new(Fair::connect(&url).await.unwrap());
+        let fair = Arc::new(fair_at(&url).await.unwrap());
         let held = acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
         server.command::<()>(&["ACL", "SETUSER", "app", &format!("-{command}")]).unwrap();
         let stop = Stop::new();

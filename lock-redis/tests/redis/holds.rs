@@ -7,13 +7,14 @@ use futures_util::future::join_all;
 use lock_core::backend::{Backend, Claim, Grant, Renew, Stop};
 use lock_core::{Effect, ErrorKind, Mode, Release, Result};
 use lock_redis::lab::{self, Scripts};
-use lock_redis::{Fair, FairOptions, Reentrant, Token, TokenOptions};
+use lock_redis::{Fair, FairOptions, Token, TokenOptions};
+use lock_testkit::RedisServer;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_claim, soon};
-use lock_testkit::{RedisCluster, RedisServer};
+use lock_testkit::tier::quick_or_full;
 
 use crate::cluster;
 use crate::fair_messages::RELEASE_OF_0_1_0;
-use crate::fixture::{Fixture, millis, open, script};
+use crate::fixture::{Fixture, millis, open, reentrant_at, script, start_cluster, token_at};
 use crate::rights::server_for;
 
 pub(crate) const LOCK: &str = "hasp:a";
@@ -109,7 +110,8 @@ async fn admitting_readers_costs_the_same_for_each_of_them() {
     let server = RedisServer::start().unwrap();
     let fair = Arc::new(fair(&server.url()).await);
     let mut costs = Vec::new();
-    for readers in [100, 1_000] {
+    let most = quick_or_full(300, 1_000);
+    for readers in [most / 10, most] {
         let held = acquire(&*fair, &writer()).await;
         let waiters = join_all((0..readers).map(|_| Waiter::start(Arc::clone(&fair), reader()))).await;
         let before = server.commands_processed().unwrap();
@@ -119,7 +121,7 @@ async fn admitting_readers_costs_the_same_for_each_of_them() {
         assert_eq!(fair.inspect(&held.claim.key).await.unwrap().holders, Some(readers));
         fair.force_release(&held.claim.key).await.unwrap();
     }
-    assert!(costs[1] < 15 * costs[0] && costs[1] < 40_000, "{costs:?}");
+    assert!(costs[1] < 15 * costs[0] && costs[1] < 40 * most as u64, "{costs:?}");
 }
 
 #[tokio::test]
@@ -128,14 +130,14 @@ async fn a_group_is_a_foreign_holder_to_the_other_strategies() {
     let fair = fair(&server.url()).await;
     let held = acquire(&fair, &reader()).await;
     for options in [TokenOptions::new(), TokenOptions::new().without_fencing()] {
-        let token = Token::connect_with(&server.url(), options).await.unwrap();
+        let token = Token::from_connection(open(&server.url(), TEST_LIMIT).await, options).await.unwrap();
         assert!(token.try_acquire(&writer()).await.unwrap().is_none());
         assert_eq!(token.inspect(&held.claim.key).await.unwrap().holders, Some(1));
         // Both strategies count the same holds.
         assert!(token.try_acquire(&permit(1)).await.unwrap().is_none());
     }
     // `Reentrant` has no prefix, and refuses every string.
-    let reentrant = Reentrant::connect(&server.url()).await.unwrap();
+    let reentrant = reentrant_at(&server.url()).await.unwrap();
     let error = reentrant.try_acquire(&renewed_claim(LOCK, millis(60_000))).await.unwrap_err();
     assert!(error.to_string().contains("holds data of another program"), "{error}");
     assert_eq!(fair.release(&held).await.unwrap(), Release::Released);
@@ -215,7 +217,8 @@ async fn a_writer_learns_that_the_group_now_ends_with_a_dead_reader() {
 async fn a_permit_for_a_stopped_waiter_is_kept_for_half_a_heartbeat() {
     let fixture = Fixture::new();
     let options = FairOptions::new().with_heartbeat(millis(400));
-    let releasing = Arc::new(Fair::connect_with(&fixture.server.url(), options).await.unwrap());
+    let releasing =
+        Arc::new(Fair::from_connection(open(&fixture.server.url(), TEST_LIMIT).await, options).await.unwrap());
     let held = [acquire(&*releasing, &permit(2)).await, acquire(&*releasing, &permit(2)).await];
     let stopped = Waiter::start(fair(&fixture.proxy_url()).await, permit(2)).await;
     let next = Waiter::start(Arc::clone(&releasing), permit(2)).await;
@@ -269,7 +272,7 @@ async fn a_full_server_serves_holders_and_waiters_and_refuses_new_claims() {
 
 #[tokio::test]
 async fn holds_are_renewed_and_released_while_their_slot_moves() {
-    let cluster = RedisCluster::start().unwrap();
+    let cluster = start_cluster();
     let token = cluster::token(&cluster).await;
     let held = [acquire(&*token, &permit(2)).await, acquire(&*token, &permit(2)).await];
     let (_, _, to) = cluster::move_keys(&cluster, LOCK);
@@ -289,11 +292,8 @@ const OF_FAIR: &str = "~hasp-queue:* ~hasp-alive:* &hasp-granted:* +exists +zadd
 async fn the_documented_rights_are_enough() {
     for of_token in ["", "&hasp-released:*"] {
         let (server, url) = server_for(&format!("{OF_TOKEN} {OF_FAIR} {of_token}"));
-        let backend: Arc<dyn Backend> = if of_token.is_empty() {
-            Arc::new(fair(&url).await)
-        } else {
-            Arc::new(Token::connect(&url).await.unwrap())
-        };
+        let backend: Arc<dyn Backend> =
+            if of_token.is_empty() { Arc::new(fair(&url).await) } else { Arc::new(token_at(&url).await.unwrap()) };
         let held = [acquire(&*backend, &permit(2)).await, acquire(&*backend, &permit(2)).await];
         let waiter = Waiter::start(Arc::clone(&backend), permit(2)).await;
         renew(&*backend, &held[0], 600_000).await.unwrap();
@@ -308,7 +308,7 @@ async fn the_documented_rights_are_enough() {
 #[tokio::test]
 async fn token_needs_the_rights_of_fair_only_for_permits_and_to_count_them() {
     let (server, url) = server_for(&format!("{OF_TOKEN} &hasp-released:* +pubsub +scan"));
-    let (token, fair) = (Token::connect(&url).await.unwrap(), fair(&server.url()).await);
+    let (token, fair) = (token_at(&url).await.unwrap(), fair(&server.url()).await);
     let held = acquire(&token, &writer()).await;
     let key = &held.claim.key;
     assert_eq!(token.inspect(key).await.unwrap().holders, None);

@@ -8,9 +8,9 @@ use lock_core::{Effect, ErrorKind, LockKey, Release};
 use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions, Unlock};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, fixed_claim};
+use lock_testkit::support::{TEST_LIMIT, acquire, fixed_claim};
 
-use crate::fixture::{Fixture, key_of, millis};
+use crate::fixture::{Fixture, key_of, long_limit, manager, millis, pool, reentrant_at, token_at};
 
 #[tokio::test]
 async fn an_unknown_scheme_is_refused_with_the_valid_ones() {
@@ -30,7 +30,7 @@ async fn an_unknown_scheme_is_refused_with_the_valid_ones() {
 async fn an_address_without_a_server_is_unavailable() {
     let closed = WrongAddress::closed().unwrap();
     for url in [format!("redis://{closed}"), "redis+unix:///nowhere/redis.sock".to_owned()] {
-        let error = Reentrant::connect(&url).await.unwrap_err();
+        let error = reentrant_at(&url).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
         assert!(error.to_string().contains("check that the server is up"), "{error}");
     }
@@ -40,12 +40,12 @@ async fn an_address_without_a_server_is_unavailable() {
 async fn a_wrong_password_is_rejected_and_never_shown() {
     let server = RedisServer::builder().password("right").start().unwrap();
     let url = |password: &str| format!("redis://:{password}@{}", server.addr());
-    let error = Token::connect(&url("hunter2")).await.unwrap_err();
+    let error = token_at(&url("hunter2")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");
     assert!(error.to_string().contains("check user and password in the URL"), "{error}");
     assert!(!format!("{error:?}{error}").contains("hunter2"));
 
-    let error = Token::connect(&format!("redis://{}", server.addr())).await.unwrap_err();
+    let error = token_at(&format!("redis://{}", server.addr())).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");
     assert!(error.to_string().contains("NOAUTH"), "{error}");
 }
@@ -53,15 +53,12 @@ async fn a_wrong_password_is_rejected_and_never_shown() {
 #[tokio::test]
 async fn debug_shows_no_password() {
     let server = RedisServer::builder().password("hunter2").start().unwrap();
-    let pool = || {
-        let config = deadpool_redis::Config::from_url(server.url());
-        config.create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap()
-    };
-    let manager = redis::Client::open(server.url()).unwrap().get_connection_manager().await.unwrap();
+
+    let manager = manager(&server.url()).await;
     let connections = [
-        Connection::connect_with(&server.url(), ConnectionOptions::new()).await.unwrap().with_pool(pool()),
-        Connection::from_manager(manager, ConnectionOptions::new()).await.unwrap(),
-        Connection::from_pool(pool(), ConnectionOptions::new()).await.unwrap(),
+        Connection::connect_with(&server.url(), long_limit()).await.unwrap().with_pool(pool(&server.url())),
+        Connection::from_manager(manager, long_limit()).await.unwrap(),
+        Connection::from_pool(pool(&server.url()), long_limit()).await.unwrap(),
     ];
     for connection in connections {
         let token = Token::from_connection(connection.clone(), TokenOptions::new()).await.unwrap();
@@ -116,7 +113,7 @@ async fn a_forced_release_does_not_delete_a_hash_that_is_not_a_lock() {
         assert!(fixture.exists("orders"));
     }
     fixture.server.command::<()>(&["DEL", "orders"]).unwrap();
-    acquire_with_retries(&*backend, &fixed_claim("orders", millis(30_000))).await;
+    acquire(&*backend, &fixed_claim("orders", millis(30_000))).await;
     assert_eq!(backend.force_release(&orders).await.unwrap(), Release::Released);
     fixture.server.command::<()>(&["HSET", "orders", "2b3c8f0e-6f0f-4b0e-9a3b-1c2d3e4f5a6b:47", "1"]).unwrap();
     assert_eq!(backend.force_release(&orders).await.unwrap(), Release::Released, "a lock of Redisson");
@@ -138,7 +135,7 @@ async fn a_fence_of_another_type_leaves_no_lock_behind() {
 #[tokio::test]
 async fn invalid_options_are_refused_at_connect() {
     let fixture = Fixture::new();
-    let connection = Connection::connect_with(&fixture.server.url(), ConnectionOptions::new()).await.unwrap();
+    let connection = Connection::connect_with(&fixture.server.url(), long_limit()).await.unwrap();
     let watch = TokenOptions::new().with_unlock(Unlock::Watch);
     let error = Token::from_connection(connection.clone(), watch).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported);
@@ -147,9 +144,9 @@ async fn invalid_options_are_refused_at_connect() {
     assert_eq!(error.kind(), ErrorKind::InvalidInput);
     for (config, message) in [
         (ConnectionOptions::new().with_request_limit(Duration::ZERO), "is zero"),
-        (ConnectionOptions::new().with_poll_interval(Duration::ZERO), "is zero"),
-        (ConnectionOptions::new().with_pinned_connections(0), "is zero"),
-        (ConnectionOptions::new().with_client_name("two words"), "without spaces"),
+        (long_limit().with_poll_interval(Duration::ZERO), "is zero"),
+        (long_limit().with_pinned_connections(0), "is zero"),
+        (long_limit().with_client_name("two words"), "without spaces"),
     ] {
         let error = Connection::connect_with(&fixture.server.url(), config).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
@@ -160,7 +157,7 @@ async fn invalid_options_are_refused_at_connect() {
 #[tokio::test]
 async fn a_name_that_is_reserved_for_the_fence_of_another_lock_is_refused() {
     let fixture = Fixture::new();
-    let connection = Connection::connect_with(&fixture.server.url(), ConnectionOptions::new()).await.unwrap();
+    let connection = Connection::connect_with(&fixture.server.url(), long_limit()).await.unwrap();
     let token: Arc<dyn Backend> =
         Arc::new(Token::from_connection(connection.clone(), TokenOptions::new().with_prefix("")).await.unwrap());
     let reentrant: Arc<dyn Backend> =
@@ -170,7 +167,7 @@ async fn a_name_that_is_reserved_for_the_fence_of_another_lock_is_refused() {
         assert_eq!(error.kind(), ErrorKind::InvalidInput);
         assert!(error.to_string().contains("reserved"), "{error}");
         // A name that is only similar is valid.
-        let grant = acquire_with_retries(&*backend, &fixed_claim("hasp-fences", millis(30_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("hasp-fences", millis(30_000))).await;
         assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     }
 }

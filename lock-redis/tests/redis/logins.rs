@@ -1,5 +1,7 @@
 //! Servers that log clients in slowly, or not at all, and servers that keep refusing requests.
 
+#![allow(clippy::future_not_send, reason = "a test is not spawned")]
+
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +11,13 @@ use lock_core::ErrorKind;
 use lock_core::backend::{Backend, Grant, Renew};
 use lock_redis::{Connection, ConnectionOptions, Credentials, Token, TokenOptions};
 use lock_testkit::fault::{Proxy, Request, WrongAddress};
-use lock_testkit::support::{acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 
-use crate::fixture::{Fixture, millis, open};
+use crate::fixture::{Fixture, in_time, long_limit, millis, open, pool, start_cluster, start_sentinel, token_at};
 use crate::server::{bulk, responder};
 
 const LIMIT: Duration = Duration::from_millis(600);
@@ -68,8 +70,13 @@ struct Holder {
 }
 
 impl Holder {
-    async fn new(way: &'static str, network: Network, connection: Connection, options: TokenOptions) -> Self {
-        let backend = Token::from_connection(connection, options).await.expect(way);
+    async fn new(
+        way: &'static str,
+        network: Network,
+        connect: impl AsyncFn(&Network) -> lock_core::Result<Connection>,
+        options: TokenOptions,
+    ) -> Self {
+        let backend = in_time(async || Token::from_connection(connect(&network).await?, options.clone()).await).await;
         let grant = acquire_with_retries(&backend, &fixed_claim(way, TTL)).await;
         Self { way, network, backend, grant }
     }
@@ -79,20 +86,23 @@ impl Holder {
         let master = sentinel.master().unwrap();
         let direct = async |way, options| {
             let network = Network::to([master], login);
-            let connection = Connection::connect_with(&network.url(master), network.options()).await.expect(way);
-            Self::new(way, network, connection, options).await
+            let connect =
+                async |network: &Network| Connection::connect_with(&network.url(master), network.options()).await;
+            Self::new(way, network, connect, options).await
         };
         let under_sentinel = async {
             let network = Network::to(sentinel.servers().iter().chain(sentinel.sentinels()), login);
             let urls: Vec<_> = sentinel.sentinels().iter().map(|sentinel| network.url(sentinel)).collect();
             let name = format!("redis://{}", RedisSentinel::NAME);
-            let connection = Connection::connect_sentinel(urls, &name, network.options()).await.unwrap();
-            Self::new("sentinel", network, connection, TokenOptions::new()).await
+            let connect = async |network: &Network| Connection::connect_sentinel(&urls, &name, network.options()).await;
+            Self::new("sentinel", network, connect, TokenOptions::new()).await
         };
         let in_cluster = async {
             let network = Network::to(cluster.iter(), login);
-            let connection = Connection::connect_cluster([network.url(&cluster[0])], network.options()).await.unwrap();
-            Self::new("cluster", network, connection, TokenOptions::new()).await
+            let connect = async |network: &Network| {
+                Connection::connect_cluster([network.url(&cluster[0])], network.options()).await
+            };
+            Self::new("cluster", network, connect, TokenOptions::new()).await
         };
         let with_replica = direct("min-replicas", TokenOptions::new().with_min_replicas(1, LIMIT));
         tokio::join!(direct("direct", TokenOptions::new()), with_replica, under_sentinel, in_cluster).into()
@@ -118,7 +128,7 @@ impl Holder {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_connection_that_was_silent_renews_again_if_the_server_accepts_no_other() {
-    let (sentinel, cluster) = (RedisSentinel::start().unwrap(), RedisCluster::start().unwrap());
+    let (sentinel, cluster) = (start_sentinel(), start_cluster());
     let holders = Holder::each(&sentinel, &cluster, Duration::ZERO).await;
     join_all(holders.iter().map(async |holder| {
         // The sentinels stay reachable, because they must confirm the master.
@@ -136,8 +146,8 @@ async fn a_connection_that_was_silent_renews_again_if_its_password_has_expired()
     server.command::<()>(&["ACL", "SETUSER", "app", "on", ">old", "~*", "&*", "+@all"]).unwrap();
     let network = Network::to([&server], Duration::ZERO);
     let options = options().with_credentials(Credentials::new("app", "old"));
-    let connection = Connection::connect_with(&network.url(&server), options).await.unwrap();
-    let holder = Holder::new("credentials", network, connection, TokenOptions::new()).await;
+    let connect = async |network: &Network| Connection::connect_with(&network.url(&server), options.clone()).await;
+    let holder = Holder::new("credentials", network, connect, TokenOptions::new()).await;
     server.command::<()>(&["ACL", "SETUSER", "app", "resetpass", ">new"]).unwrap();
     holder.stall().await;
     holder.until_renewed().await;
@@ -145,16 +155,15 @@ async fn a_connection_that_was_silent_renews_again_if_its_password_has_expired()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_login_may_take_longer_than_a_request() {
-    let (sentinel, cluster) = (RedisSentinel::start().unwrap(), RedisCluster::start().unwrap());
+    let (sentinel, cluster) = (start_sentinel(), start_cluster());
     let (master, login) = (sentinel.master().unwrap(), LIMIT + millis(100));
     let pooled = async {
         let network = Network::to([master], login);
-        let patient = redis::AsyncConnectionConfig::new().set_connection_timeout(None);
-        let manager = deadpool_redis::Manager::new_with_config(network.url(master), patient).unwrap();
-        let pool = deadpool_redis::Pool::builder(manager).max_size(2).build().unwrap();
-        let connection = Connection::from_pool(pool, options()).await.unwrap();
-        let connection = connection.with_pubsub(redis::Client::open(network.url(master)).unwrap());
-        Holder::new("pool", network, connection, TokenOptions::new()).await
+        let connect = async |network: &Network| {
+            let connection = Connection::from_pool(pool(&network.url(master)), options()).await?;
+            Ok(connection.with_pubsub(redis::Client::open(network.url(master)).unwrap()))
+        };
+        Holder::new("pool", network, connect, TokenOptions::new()).await
     };
     let (holders, pooled) = tokio::join!(Holder::each(&sentinel, &cluster, login), pooled);
     join_all(holders.iter().chain([&pooled]).map(async |holder| {
@@ -174,8 +183,9 @@ async fn a_former_master_gets_no_request_over_a_connection_or_a_login_that_was_s
         let (old, new) = (Fixture::new(), WrongAddress::closed().unwrap());
         let sentinel = Proxy::start(naming(old.proxy.addr().port()).await).unwrap();
         let sentinels = [format!("redis://{}", sentinel.addr())];
-        let connection = Connection::connect_sentinel(sentinels, "redis://master", options()).await.unwrap();
-        let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
+        let connection =
+            in_time(async || Connection::connect_sentinel(&sentinels, "redis://master", options()).await).await;
+        let backend = in_time(|| Token::from_connection(connection.clone(), TokenOptions::new())).await;
         let try_lock = async |name| backend.try_acquire(&fixed_claim(name, TTL)).await;
         let held = old.proxy.when(Request::command(if is_login { "ROLE" } else { "EVALSHA" })).every_time();
         let held = held.hold_request();
@@ -206,9 +216,11 @@ async fn a_former_master_gets_no_request_over_a_connection_or_a_login_that_was_s
 #[tokio::test]
 async fn a_server_that_keeps_refusing_is_left() {
     let (old, new) = (Fixture::new(), RedisServer::start().unwrap());
-    let pool = deadpool_redis::Config::from_url(old.proxy_url()).create_pool(None).unwrap();
+    let pool = pool(&old.proxy_url());
     let mut backends = Vec::new();
-    for connection in [open(&old.proxy_url(), LIMIT).await, Connection::from_pool(pool, options()).await.unwrap()] {
+    for connection in
+        [open(&old.proxy_url(), TEST_LIMIT).await, Connection::from_pool(pool, long_limit()).await.unwrap()]
+    {
         backends.push(Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap()));
     }
     old.server.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
@@ -229,7 +241,7 @@ async fn protected_mode_is_reported() {
             b"-DENIED Redis is running in protected mode because protected mode is enabled and no password\r\n";
         listener.accept().await.unwrap().0.write_all(message).await.unwrap();
     };
-    let error = tokio::join!(Token::connect(&url), refusing).0.unwrap_err();
+    let error = tokio::join!(token_at(&url), refusing).0.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");
     assert!(error.to_string().contains("running in protected mode; it accepts only clients"), "{error}");
 }

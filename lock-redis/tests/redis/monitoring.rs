@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lock_core::backend::Backend;
 use lock_core::{Lease, Locks, LossReason, Options, Release};
-use lock_redis::Token;
 use lock_testkit::RedisServer;
 use lock_testkit::support::{eventually, soon};
 use metrics_util::debugging::DebuggingRecorder;
 use tracing::Level;
 
-use crate::fixture::millis;
+use crate::fixture::{SHORT_TTL, token_at};
 use crate::log::Log;
 
 const PASSWORD: &str = "correct-horse";
@@ -20,9 +19,9 @@ const HASH: &str = "e2314cf57fe70b4d";
 
 /// Lets a lock be awaited, acquired, renewed, released and lost. Returns what must not be logged.
 async fn live(server: &RedisServer, hashed_keys: bool, log: &Log) -> Vec<String> {
-    let options = Options::new().with_lease(Lease::renewed(millis(1_500))).with_hashed_keys(hashed_keys);
+    let options = Options::new().with_lease(Lease::renewed(SHORT_TTL)).with_hashed_keys(hashed_keys);
     let [first, second] =
-        [0; 2].map(|_| async { Locks::with_options(Token::connect(&server.url()).await.unwrap(), options.clone()) });
+        [0; 2].map(|_| async { Locks::with_options(token_at(&server.url()).await.unwrap(), options.clone()) });
     let (first, second) = (first.await, second.await);
     let has_logged = async |text: &str| eventually(text, async || log.lines().iter().any(|l| l.contains(text))).await;
 

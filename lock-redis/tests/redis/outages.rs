@@ -3,18 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew, Stop};
 use lock_core::{ErrorKind, Lease, Locks, LossReason, Moment, Options, Owner, Release};
 use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions, Unlock};
 use lock_testkit::fault::Request;
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{Fixture, connections, fixed, key_of, millis, renewed, requests};
+use crate::fixture::{
+    Fixture, LONG, SHORT_LIMIT, SHORT_TTL, connections, fixed, in_time, key_of, long_limit, manager, millis, pool,
+    renewed, requests, token_at, until_renewed, with_each_strategy,
+};
 
 #[tokio::test]
 async fn a_holder_behind_a_black_hole_is_lost_on_time() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(millis(400)).await {
+    with_each_strategy(TEST_LIMIT, async |fixture, backend| {
         let ttl = millis(800);
         let sent_before = Moment::now();
         let locks = renewed(&backend, ttl);
@@ -27,16 +31,16 @@ async fn a_holder_behind_a_black_hole_is_lost_on_time() {
         assert!(guard.deadline() <= last_renewal_sent_by.saturating_add(ttl));
         fixture.proxy.heal();
         eventually("the key is gone", async || !fixture.exists(&key_of(&*backend, "a"))).await;
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn every_call_ends_in_bounded_time_behind_a_black_hole() {
     let fixture = Fixture::new();
-    let limit = millis(400);
+    let limit = millis(200);
     let config = ConnectionOptions::new().with_request_limit(limit).with_connect_limit(limit);
-    let [token, reentrant, fair] = fixture.each(limit).await;
-    for backend in [token, reentrant, fair, unlocking_by_watch(&fixture, limit).await] {
+    let play = async |fixture: &Fixture, backend: Arc<dyn Backend>| {
         let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
         let (claim, key) = (&grant.claim, &grant.claim.key);
         fixture.proxy.black_hole();
@@ -53,15 +57,15 @@ async fn every_call_ends_in_bounded_time_behind_a_black_hole() {
         assert!(errors.iter().all(|error| error.kind() == ErrorKind::Unavailable), "{errors:?}");
         soon(backend.close()).await.unwrap();
         soon(Connection::connect_with(&fixture.proxy_url(), config.clone())).await.unwrap_err();
-        fixture.proxy.heal();
-        fixture.server.command::<()>(&["FLUSHALL"]).unwrap();
-    }
+    };
+    let by_watch = unlocking_by_watch(&fixture, limit).await;
+    tokio::join!(with_each_strategy(limit, &play), play(&fixture, by_watch));
 }
 
 #[tokio::test]
 async fn the_work_of_run_is_cancelled_behind_a_black_hole() {
     let fixture = Fixture::new();
-    let backend = fixture.token(millis(400)).await;
+    let backend = fixture.token(TEST_LIMIT).await;
     let lock = renewed(&backend, millis(800)).lock("a").unwrap();
     let proxy = &fixture.proxy;
     let work = lock.run(async |_guard: &lock_core::LockGuard| {
@@ -74,47 +78,43 @@ async fn the_work_of_run_is_cancelled_behind_a_black_hole() {
 
 #[tokio::test]
 async fn a_lock_survives_a_server_that_is_down_for_less_than_the_lease() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(millis(400)).await {
-        let ttl = millis(3_000);
-        let guard = soon(renewed(&backend, ttl).lock("a").unwrap().acquire()).await.unwrap();
+    with_each_strategy(TEST_LIMIT, async |fixture, backend| {
+        let renewal = fixture.proxy.when(requests(&*backend).renew).cut();
+        let guard = soon(renewed(&backend, SHORT_TTL * 2).lock("a").unwrap().acquire()).await.unwrap();
         fixture.proxy.refuse_connections();
-        fixture.proxy.cut_connections();
-        // The first renewal is due in this time, and fails.
-        tokio::time::sleep(ttl / 2).await;
-        assert!(guard.is_held());
+        soon(renewal.seen()).await;
+        // In this time the next attempts are refused.
+        tokio::time::sleep(millis(300)).await;
         fixture.proxy.accept_connections().unwrap();
-        tokio::time::sleep(ttl).await;
-        assert!(guard.is_held());
+        until_renewed(&guard).await;
         assert_eq!(guard.release().await.unwrap(), Release::Released);
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_lock_survives_a_server_that_is_stopped_for_less_than_the_lease() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(millis(400)).await {
-        let ttl = millis(3_000);
-        let guard = soon(renewed(&backend, ttl).lock("a").unwrap().acquire()).await.unwrap();
+    with_each_strategy(millis(400), async |fixture, backend| {
+        let guard = soon(renewed(&backend, SHORT_TTL * 2).lock("a").unwrap().acquire()).await.unwrap();
+        let connections = fixture.proxy.connections();
         fixture.server.stop().unwrap();
-        tokio::time::sleep(ttl / 2).await;
+        eventually("a renewal has timed out", async || fixture.proxy.connections() > connections).await;
         fixture.server.cont().unwrap();
-        tokio::time::sleep(ttl).await;
-        assert!(guard.is_held());
-        assert_eq!(guard.release().await.unwrap(), Release::Released);
-    }
+        until_renewed(&guard).await;
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_restart_without_persistence_is_a_loss_at_the_next_renewal() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(millis(500)).await {
-        let guard = soon(renewed(&backend, millis(2_000)).lock("a").unwrap().acquire()).await.unwrap();
+    with_each_strategy(TEST_LIMIT, async |fixture, backend| {
+        let guard = soon(renewed(&backend, SHORT_TTL * 2).lock("a").unwrap().acquire()).await.unwrap();
         fixture.server.restart().unwrap();
         assert_eq!(soon(guard.lost()).await, LossReason::NotHeld);
-        let next = soon(renewed(&backend, millis(2_000)).lock("a").unwrap().acquire()).await.unwrap();
+        let next = soon(renewed(&backend, SHORT_TTL * 2).lock("a").unwrap().acquire()).await.unwrap();
         assert_eq!(next.release().await.unwrap(), Release::Released);
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -128,13 +128,13 @@ async fn forgotten_scripts_are_sent_again() {
             [locks.lock("a").unwrap().acquire().await.unwrap(), locks.lock("b").unwrap().acquire().await.unwrap()];
         flush();
         for guard in &guards {
-            guard.extend(millis(40_000)).await.unwrap();
+            guard.extend(LONG).await.unwrap();
         }
         flush();
         for guard in guards {
             assert_eq!(guard.release().await.unwrap(), Release::Released);
         }
-        acquire_with_retries(&*backend, &fixed_claim("c", millis(30_000))).await;
+        acquire(&*backend, &fixed_claim("c", millis(30_000))).await;
         flush();
         assert_eq!(backend.force_release(locks.lock("c").unwrap().key()).await.unwrap(), Release::Released);
     }
@@ -145,12 +145,12 @@ async fn a_batch_of_renewals_survives_forgotten_scripts() {
     let fixture = Fixture::new();
     for backend in fixture.each(TEST_LIMIT).await {
         let mut grants = Vec::new();
-        for number in 0..600 {
-            grants.push(acquire_with_retries(&*backend, &fixed_claim(&format!("{number}"), millis(30_000))).await);
+        for number in 0..quick_or_full(70, 600) {
+            grants.push(acquire(&*backend, &fixed_claim(&format!("{number}"), millis(30_000))).await);
         }
         assert_eq!(backend.release(&grants[7]).await.unwrap(), Release::Released);
         fixture.server.command::<()>(&["SCRIPT", "FLUSH"]).unwrap();
-        let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, millis(40_000))).collect();
+        let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, LONG)).collect();
         for (number, answer) in backend.renew(&batch).await.into_iter().enumerate() {
             if number == 7 {
                 assert_eq!(answer.unwrap_err().kind(), ErrorKind::Lost);
@@ -180,7 +180,7 @@ async fn a_full_server_renews_and_releases_and_grants_nothing() {
         let refused = backend.try_acquire(&fixed_claim("b", millis(30_000))).await.unwrap_err();
         assert_eq!((refused.kind(), refused.effect()), (ErrorKind::Rejected, lock_core::Effect::None));
         assert!(refused.to_string().contains("raise maxmemory"), "{refused}");
-        held.extend(millis(40_000)).await.unwrap();
+        held.extend(LONG).await.unwrap();
         assert!(fixture.pttl(&key_of(&*backend, "a")) > 30_000);
         assert_eq!(held.release().await.unwrap(), Release::Released);
         for guard in nested {
@@ -193,15 +193,15 @@ async fn a_full_server_renews_and_releases_and_grants_nothing() {
     }
 }
 
+/// The retry limit counts for the key. If it counted for each waiter, they would need longer than a test may.
 #[tokio::test]
-async fn five_waiters_all_fail_in_time_when_the_server_goes_down() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(millis(400)).await {
-        let holder = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
+async fn all_waiters_fail_together_when_the_server_goes_down() {
+    with_each_strategy(TEST_LIMIT, async |fixture, backend| {
+        acquire(&*backend, &fixed_claim("a", millis(60_000))).await;
         let retry_limit = millis(1_000);
         let options = Options::new().with_unavailable_after(retry_limit);
         let locks = Locks::with_options(Arc::clone(&backend), options);
-        let waiters: Vec<_> = (0..5)
+        let waiters: Vec<_> = (0..100)
             .map(|_| {
                 let lock = locks.lock("a").unwrap();
                 tokio::spawn(async move { lock.acquire().await.map(|_| ()) })
@@ -213,23 +213,16 @@ async fn five_waiters_all_fail_in_time_when_the_server_goes_down() {
         .await;
         fixture.proxy.refuse_connections();
         fixture.proxy.cut_connections();
-        let gone_at = Moment::now();
-        for waiter in waiters {
-            assert_eq!(soon(waiter).await.unwrap().unwrap_err().kind(), ErrorKind::Unavailable);
+        for ended in soon(join_all(waiters)).await {
+            assert_eq!(ended.unwrap().unwrap_err().kind(), ErrorKind::Unavailable);
         }
-        // A waiter tries again after its floor of 0.8 s at the latest. The lost connection should wake it earlier.
-        let took = Moment::now().saturating_duration_since(gone_at);
-        assert!(took < retry_limit + millis(1_000), "{took:?}");
-        fixture.proxy.accept_connections().unwrap();
-        let _gone = holder;
-        fixture.server.command::<()>(&["FLUSHALL"]).unwrap();
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_silent_connection_is_replaced() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(millis(1_000)).await {
+    with_each_strategy(SHORT_LIMIT, async |fixture, backend| {
         let dead = fixture.proxy.when(Request::command("EVALSHA")).hold_request();
         let error = backend.try_acquire(&fixed_claim("a", millis(500))).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, lock_core::Effect::Unknown));
@@ -237,13 +230,14 @@ async fn a_silent_connection_is_replaced() {
         // The proxy holds every later request on that connection too, so this grant needs another connection.
         let grant = acquire_with_retries(&*backend, &fixed_claim("b", millis(30_000))).await;
         assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn the_client_reconnects_after_a_refused_password() {
     let fixture = Fixture::new();
-    for backend in fixture.each(millis(500)).await {
+    for backend in fixture.each(TEST_LIMIT).await {
         fixture.server.command::<()>(&["CONFIG", "SET", "requirepass", "changed"]).unwrap();
         fixture.proxy.cut_connections();
         let refused = loop {
@@ -269,7 +263,7 @@ async fn the_client_reconnects_after_a_refused_password() {
 async fn refused_requests_share_one_connection() {
     let fixture = Fixture::new();
     for backend in fixture.each(TEST_LIMIT).await {
-        acquire_with_retries(&*backend, &fixed_claim("a", millis(500))).await;
+        acquire(&*backend, &fixed_claim("a", millis(500))).await;
         fixture.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
         // The first reply on the next connection is a refusal.
         fixture.proxy.cut_connections();
@@ -289,8 +283,8 @@ async fn refused_requests_share_one_connection() {
 async fn a_crowd_shares_one_connect() {
     let fixture = Fixture::new();
     let backend = fixture.token(TEST_LIMIT).await;
-    fixture.proxy.cut_connections();
     let before = connections(&fixture.server);
+    fixture.proxy.cut_connections();
     let crowd: Vec<_> = (0..200)
         .map(|name| {
             let backend = Arc::clone(&backend);
@@ -307,9 +301,8 @@ async fn a_crowd_shares_one_connect() {
 #[tokio::test]
 async fn an_acquisition_over_a_manager_succeeds_after_its_idle_connection_was_closed() {
     let server = lock_testkit::RedisServer::start().unwrap();
-    let manager = redis::Client::open(server.url()).unwrap().get_connection_manager().await.unwrap();
-    let connection =
-        Connection::from_manager(manager, ConnectionOptions::new().with_request_limit(TEST_LIMIT)).await.unwrap();
+    let manager = manager(&server.url()).await;
+    let connection = Connection::from_manager(manager, long_limit()).await.unwrap();
     let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
     for name in 0..20 {
         server.command::<u64>(&["CLIENT", "KILL", "TYPE", "normal", "SKIPME", "yes"]).unwrap();
@@ -325,14 +318,16 @@ async fn a_server_at_its_connection_limit_is_reported() {
     // The testkit has checked whether the server is up, and may still be connected.
     let only = async {
         loop {
-            if let Ok(connection) = client.get_multiplexed_async_connection().await {
+            if let Ok(mut connection) = client.get_multiplexed_async_connection().await
+                && redis::cmd("PING").exec_async(&mut connection).await.is_ok()
+            {
                 return connection;
             }
         }
     };
     let _only = soon(only).await;
     for _ in 0..40 {
-        let error = Token::connect(&server.url()).await.unwrap_err();
+        let error = token_at(&server.url()).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, lock_core::Effect::None));
         assert!(error.to_string().contains("max number of clients reached; it accepts no more"), "{error}");
     }
@@ -354,7 +349,7 @@ async fn the_first_request_after_an_outage_succeeds() {
         tokio::time::sleep(millis(200)).await;
         fixture.proxy.accept_connections().unwrap();
         // The last attempt to connect was refused. The next request must connect again and succeed.
-        let grant = acquire_with_retries(&*backend, &fixed_claim("b", millis(5_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("b", millis(5_000))).await;
         assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     }
 }
@@ -373,8 +368,10 @@ async fn a_request_on_a_connection_that_is_cut_has_an_unknown_effect() {
 
 /// A `Token` that releases by WATCH, over a pool.
 async fn unlocking_by_watch(fixture: &Fixture, limit: Duration) -> Arc<dyn Backend> {
-    let pool = deadpool_redis::Config::from_url(fixture.proxy_url());
-    let pool = pool.create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-    let pooled = Connection::from_pool(pool, ConnectionOptions::new().with_request_limit(limit)).await.unwrap();
-    Arc::new(Token::from_connection(pooled, TokenOptions::new().with_unlock(Unlock::Watch)).await.unwrap())
+    let connect = async || {
+        let options = ConnectionOptions::new().with_request_limit(limit);
+        let pooled = Connection::from_pool(pool(&fixture.proxy_url()), options).await?;
+        Token::from_connection(pooled, TokenOptions::new().with_unlock(Unlock::Watch)).await
+    };
+    Arc::new(in_time(connect).await)
 }

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::backend::{Backend, Stop, WakeUp};
+use lock_core::backend::{Backend, WakeUp};
 use lock_core::{ErrorKind, Release};
 use lock_redis::{Connection, ConnectionOptions, Credentials, Token, TokenOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::WrongAddress;
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
-use tokio::task::JoinHandle;
+use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, millis, renewed};
-use crate::waiting::{median_hand_over, subscribers};
+use crate::fixture::{Fixture, LONG, SHORT_LIMIT, manager_config, millis, pool, renewed, requests};
+use crate::waiting::{assert_woken_by_push, subscribers};
 
 fn options(limit: Duration) -> ConnectionOptions {
     ConnectionOptions::new().with_request_limit(limit).with_poll_interval(TEST_LIMIT)
@@ -28,22 +27,17 @@ async fn token(connection: Connection) -> Arc<dyn Backend> {
     Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap())
 }
 
-async fn manager(url: &str, protocol: &str, limit: Duration) -> Connection {
-    let manager = client(url, protocol).get_connection_manager().await.unwrap();
+async fn managed(url: &str, protocol: &str, limit: Duration) -> Connection {
+    let manager = client(url, protocol).get_connection_manager_with_config(manager_config()).await.unwrap();
     Connection::from_manager(manager, options(limit)).await.unwrap()
 }
 
-pub(crate) async fn over_a_manager(url: &str, protocol: &str, limit: Duration) -> Arc<dyn Backend> {
-    token(manager(url, protocol, limit).await.with_pubsub(client(url, protocol))).await
+async fn over_a_manager(url: &str, protocol: &str, limit: Duration) -> Arc<dyn Backend> {
+    token(managed(url, protocol, limit).await.with_pubsub(client(url, protocol))).await
 }
 
-async fn pool(url: &str) -> Connection {
-    pool_with(url, TEST_LIMIT).await
-}
-
-async fn pool_with(url: &str, limit: Duration) -> Connection {
-    let pool = deadpool_redis::Config::from_url(url).create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
-    Connection::from_pool(pool, options(limit)).await.unwrap()
+async fn pooled(url: &str) -> Connection {
+    Connection::from_pool(pool(url), options(TEST_LIMIT)).await.unwrap()
 }
 
 #[tokio::test]
@@ -51,13 +45,12 @@ async fn waiters_over_a_pool_and_over_managers_are_woken_by_push() {
     let fixture = Fixture::new();
     let url = fixture.server.url();
     for (connection, backend) in [
-        ("a pool", token(pool(&url).await.with_pubsub(client(&url, "resp3"))).await),
+        ("a pool", token(pooled(&url).await.with_pubsub(client(&url, "resp3"))).await),
         ("a RESP2 manager", over_a_manager(&url, "resp2", TEST_LIMIT).await),
         ("a RESP3 manager", over_a_manager(&url, "resp3", TEST_LIMIT).await),
     ] {
         assert_eq!(backend.guarantees().wake_up, WakeUp::Push, "{connection}");
-        let hand_over = median_hand_over(&fixture, backend).await;
-        assert!(hand_over < millis(300), "{connection}: {hand_over:?}");
+        assert_woken_by_push(&fixture, backend).await;
     }
 }
 
@@ -66,8 +59,8 @@ async fn a_killed_pubsub_connection_is_replaced() {
     let fixture = Fixture::new();
     let holder = fixture.direct().await;
     let url = fixture.server.url();
-    let waiting = token(pool(&url).await.with_pubsub(client(&url, "resp2"))).await;
-    let grant = acquire_with_retries(&*holder, &fixed_claim("a", Duration::from_secs(300))).await;
+    let waiting = token(pooled(&url).await.with_pubsub(client(&url, "resp2"))).await;
+    let grant = acquire(&*holder, &fixed_claim("a", Duration::from_secs(300))).await;
     let locks = renewed(&waiting, millis(5_000));
     let waiter = tokio::spawn(async move { locks.lock("a").unwrap().acquire().await });
     eventually("the waiter is subscribed", async || subscribers(&fixture, "a") == 1).await;
@@ -83,9 +76,9 @@ async fn a_killed_pubsub_connection_is_replaced() {
 async fn a_silent_pubsub_connection_is_replaced() {
     let fixture = Fixture::new();
     let holder = fixture.direct().await;
-    let connection = manager(&fixture.server.url(), "resp2", millis(1_000)).await;
+    let connection = managed(&fixture.server.url(), "resp2", SHORT_LIMIT).await;
     let waiting = token(connection.with_pubsub(client(&fixture.proxy_url(), "resp2"))).await;
-    let grant = acquire_with_retries(&*holder, &fixed_claim("a", Duration::from_secs(300))).await;
+    let grant = acquire(&*holder, &fixed_claim("a", Duration::from_secs(300))).await;
     let locks = renewed(&waiting, millis(5_000));
     let waiter = tokio::spawn(async move { locks.lock("a").unwrap().acquire().await });
     eventually("the waiter is subscribed", async || subscribers(&fixture, "a") == 1).await;
@@ -102,13 +95,12 @@ fn a_pubsub_connection_is_replaced_when_its_runtime_has_ended() {
     let (first, second) = (runtime(), runtime());
     let fixture = Fixture::new();
     let url = fixture.server.url();
-    let connection = second.block_on(manager(&url, "resp2", TEST_LIMIT)).with_pubsub(client(&url, "resp2"));
+    let connection = second.block_on(managed(&url, "resp2", TEST_LIMIT)).with_pubsub(client(&url, "resp2"));
     let backend = first.block_on(token(connection));
     // The first runtime also runs the owner of the subscriptions.
-    first.block_on(median_hand_over(&fixture, Arc::clone(&backend)));
+    first.block_on(assert_woken_by_push(&fixture, Arc::clone(&backend)));
     drop(first);
-    let hand_over = second.block_on(median_hand_over(&fixture, backend));
-    assert!(hand_over < millis(300), "{hand_over:?}");
+    second.block_on(assert_woken_by_push(&fixture, backend));
 }
 
 #[tokio::test]
@@ -123,49 +115,36 @@ async fn waiters_poll_without_the_right_to_subscribe_or_if_the_servers_differ() 
         let server = RedisServer::builder().config("user", &rights).start().unwrap();
         let url = format!("redis://app:secret@{}", server.addr());
         let count_channels = client(other_url.as_ref().unwrap_or(&url), "resp2");
-        let backend = token(pool(&url).await.with_pubsub(count_channels)).await;
+        let backend = token(pooled(&url).await.with_pubsub(count_channels)).await;
         assert_eq!(backend.guarantees().wake_up, wake_up, "{channels}, {other_url:?}");
     }
 }
 
 /// Waiters wait for a permit without a time limit, and not for a connection of the pool, which has one.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_waiter_of_a_crowd_over_a_pool_fails() {
-    const CROWD: usize = 4_000;
+#[tokio::test]
+async fn a_crowd_of_waiters_leaves_a_connection_of_the_pool_free() {
+    let fixture = Fixture::new();
+    let pool = pool(&fixture.proxy_url());
+    let connection = Connection::from_pool(pool.clone(), options(LONG).with_batches(false)).await.unwrap();
+    let backend = token(connection.with_pubsub(client(&fixture.server.url(), "resp3"))).await;
+    let held = acquire(&*backend, &fixed_claim("a", LONG)).await;
+    let waiters = join_all((0..50).map(|_| Waiter::start(Arc::clone(&backend), fixed_claim("a", LONG)))).await;
 
-    let server = RedisServer::start().unwrap();
-    let url = server.url();
-    let limit = ConnectionOptions::new().with_request_limit(TEST_LIMIT);
-    let holder = token(Connection::connect_with(&url, limit).await.unwrap()).await;
-    let claims: Vec<_> = (0..CROWD).map(|number| fixed_claim(&number.to_string(), Duration::from_secs(600))).collect();
-    let held = join_all(claims.iter().map(|claim| holder.try_acquire(claim))).await;
-    assert!(held.into_iter().all(|held| held.unwrap().is_some()));
-
-    let waiting = token(pool_with(&url, millis(500)).await.with_pubsub(client(&url, "resp3"))).await;
-    let stop = Stop::new();
-    let waiters: Vec<_> = (0..CROWD)
-        .map(|number| {
-            let (waiting, stop) = (Arc::clone(&waiting), stop.clone());
-            let claim = fixed_claim(&number.to_string(), Duration::from_secs(600));
-            tokio::spawn(async move { waiting.acquire(&claim, &stop).await })
-        })
-        .collect();
-    let count_channels = || server.command::<Vec<String>>(&["PUBSUB", "CHANNELS"]).unwrap().len();
-    eventually("every waiter is subscribed, or one has failed", async || {
-        count_channels() == CROWD || waiters.iter().any(JoinHandle::is_finished)
-    })
-    .await;
-    stop.fire();
-    for waiter in waiters {
-        assert!(soon(waiter).await.unwrap().unwrap().is_none());
-    }
+    let attempts = fixture.proxy.when(requests(&*backend).acquire).every_time().hold_request();
+    fixture.server.command::<()>(&["PUBLISH", "hasp-released:{hasp:a}", ""]).unwrap();
+    eventually("the waiters try again", async || attempts.times_seen() + 1 >= pool.status().max_size as u64).await;
+    assert_eq!(pool.status().waiting, 0);
+    assert_eq!(soon(backend.release(&held)).await.unwrap(), Release::Released);
+    waiters.into_iter().for_each(Waiter::cancel);
 }
 
 #[tokio::test]
 async fn a_pubsub_connection_uses_the_credentials_provider() {
     let server = RedisServer::builder().config("requirepass", "secret").start().unwrap();
-    let manager =
-        client(&format!("redis://:secret@{}", server.addr()), "resp3").get_connection_manager().await.unwrap();
+    let manager = client(&format!("redis://:secret@{}", server.addr()), "resp3")
+        .get_connection_manager_with_config(manager_config())
+        .await
+        .unwrap();
     let options = options(TEST_LIMIT).with_credentials(Credentials::new("default", "secret"));
     let connection = Connection::from_manager(manager, options).await.unwrap();
     let backend = token(connection.with_pubsub(client(&format!("redis://{}", server.addr()), "resp2"))).await;
@@ -176,7 +155,7 @@ async fn a_pubsub_connection_uses_the_credentials_provider() {
 async fn an_unreachable_pubsub_server_is_an_error() {
     let fixture = Fixture::new();
     let closed = WrongAddress::closed().unwrap();
-    let connection = pool(&fixture.server.url()).await.with_pubsub(client(&format!("redis://{closed}"), "resp2"));
+    let connection = pooled(&fixture.server.url()).await.with_pubsub(client(&format!("redis://{closed}"), "resp2"));
     let error = Token::from_connection(connection, TokenOptions::new()).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
     assert!(error.to_string().contains(&closed.to_string()), "{error}");

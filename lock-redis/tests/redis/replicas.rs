@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, Claim, Renew};
 use lock_core::{Effect, ErrorKind, Lease, LockKey, LossReason, Owner, Release};
-use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_redis::{Connection, Reentrant, ReentrantOptions, Token, TokenOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{key_of, millis, open, renewed};
+use crate::fixture::{SHORT_LIMIT, key_of, long_limit, manager, millis, open, pool, reentrant_at, renewed, token_at};
 
 /// A master that sends its data to a new replica without a delay.
 fn master() -> RedisServer {
@@ -58,27 +59,22 @@ async fn both_over(connection: Connection, count: u32, limit: u64) -> [Arc<dyn B
     [token_over(connection, count, limit).await, Arc::new(reentrant)]
 }
 
-fn pool(server: &RedisServer) -> deadpool_redis::Pool {
-    let config = deadpool_redis::Config::from_url(server.url());
-    config.create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap()
-}
-
 #[tokio::test]
 async fn a_grant_and_a_renewal_are_on_the_replica() {
     let master = master();
     let replica = replica_of(&master);
     until_replicated(&master, 1).await;
-    let manager = redis::Client::open(master.url()).unwrap().get_connection_manager().await.unwrap();
+    let manager = manager(&master.url()).await;
     let connections = [
         open(&master.url(), TEST_LIMIT).await,
-        Connection::from_pool(pool(&master), ConnectionOptions::new()).await.unwrap(),
-        Connection::from_manager(manager, ConnectionOptions::new()).await.unwrap().with_pool(pool(&master)),
+        Connection::from_pool(pool(&master.url()), long_limit()).await.unwrap(),
+        Connection::from_manager(manager, long_limit()).await.unwrap().with_pool(pool(&master.url())),
     ];
     for connection in connections {
         for backend in both_over(connection, 1, 10_000).await {
             let key = key_of(&*backend, "a");
-            for _ in 0..20 {
-                let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(10_000))).await;
+            for _ in 0..quick_or_full(5, 20) {
+                let grant = acquire(&*backend, &fixed_claim("a", millis(10_000))).await;
                 assert!(replica.command::<bool>(&["EXISTS", &key]).unwrap());
                 backend.renew(&[Renew::new(&grant, millis(90_000))]).await.remove(0).unwrap();
                 assert!(replica.command::<i64>(&["PTTL", &key]).unwrap() > 10_000);
@@ -100,8 +96,8 @@ async fn without_replicas_an_acquisition_fails_and_leaves_no_lock() {
 
     // A lock of another holder is still contention, and not a failure.
     let token = token(&master, 1, 20).await;
-    let other = Token::connect(&master.url()).await.unwrap();
-    let _theirs = acquire_with_retries(&other, &fixed_claim("b", millis(30_000))).await;
+    let other = token_at(&master.url()).await.unwrap();
+    let _theirs = acquire(&other, &fixed_claim("b", millis(30_000))).await;
     assert!(token.try_acquire(&fixed_claim("b", millis(30_000))).await.unwrap().is_none());
 }
 
@@ -109,7 +105,7 @@ async fn without_replicas_an_acquisition_fails_and_leaves_no_lock() {
 async fn a_re_entry_that_is_undone_leaves_the_other_holds() {
     let master = master();
     let [_, with_replicas] = both(&master, 1, 20).await;
-    let plain = Reentrant::connect(&master.url()).await.unwrap();
+    let plain = reentrant_at(&master.url()).await.unwrap();
     let owner = Owner::random();
     let hold = || Claim::new(LockKey::new("a").unwrap(), owner, Lease::fixed(millis(60_000)));
     let outer = plain.try_acquire(&hold()).await.unwrap().expect("the lock is free");
@@ -159,7 +155,7 @@ async fn forgotten_scripts_are_sent_again() {
     until_replicated(&master, 1).await;
     for backend in both(&master, 1, 10_000).await {
         master.command::<()>(&["SCRIPT", "FLUSH"]).unwrap();
-        let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(10_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("a", millis(10_000))).await;
         master.command::<()>(&["SCRIPT", "FLUSH"]).unwrap();
         backend.renew(&[Renew::new(&grant, millis(90_000))]).await.remove(0).unwrap();
     }
@@ -176,7 +172,7 @@ async fn waiting_for_replicas_does_not_delay_other_requests() {
         master.command::<String>(&["INFO", "clients"]).unwrap().contains("blocked_clients:1")
     })
     .await;
-    let grant = acquire_with_retries(&plain, &fixed_claim("b", millis(30_000))).await;
+    let grant = acquire(&plain, &fixed_claim("b", millis(30_000))).await;
     assert_eq!(plain.release(&grant).await.unwrap(), Release::Released);
     assert!(!waiting.is_finished());
     waiting.abort();
@@ -187,9 +183,9 @@ async fn a_renewal_is_sent_while_acquisitions_use_every_dedicated_connection() {
     let master = master();
     let replica = replica_of(&master);
     until_replicated(&master, 1).await;
-    let config = ConnectionOptions::new().with_request_limit(TEST_LIMIT).with_pinned_connections(1);
+    let config = long_limit().with_pinned_connections(1);
     let backend = token_over(Connection::connect_with(&master.url(), config).await.unwrap(), 1, 600_000).await;
-    let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(30_000))).await;
+    let grant = acquire(&*backend, &fixed_claim("a", millis(30_000))).await;
     cut_off(&replica).await;
     let acquiring = tokio::spawn({
         let backend = Arc::clone(&backend);
@@ -213,7 +209,7 @@ async fn a_silent_shared_connection_is_replaced_while_dedicated_ones_answer() {
     let _replica = replica_of(&master);
     until_replicated(&master, 1).await;
     let proxy = Proxy::start(master.addr()).unwrap();
-    let connection = open(&format!("redis://{}", proxy.addr()), millis(1_000)).await;
+    let connection = open(&format!("redis://{}", proxy.addr()), SHORT_LIMIT).await;
     let backend = token_over(connection, 1, 10_000).await;
     let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
     let silent = proxy.when(Request::command("EVALSHA").with_argument("hasp-released:{hasp:a}")).hold_request();
@@ -222,6 +218,7 @@ async fn a_silent_shared_connection_is_replaced_while_dedicated_ones_answer() {
         async move {
             loop {
                 drop(backend.renew(&[Renew::new(&grant, millis(60_000))]).await);
+                tokio::time::sleep(millis(50)).await;
             }
         }
     });
@@ -243,7 +240,7 @@ async fn a_crowd_shares_a_bounded_number_of_connections() {
         .map(|number| {
             let backend = Arc::clone(&backend);
             tokio::spawn(async move {
-                let grant = acquire_with_retries(&*backend, &fixed_claim(&number.to_string(), millis(60_000))).await;
+                let grant = acquire(&*backend, &fixed_claim(&number.to_string(), millis(60_000))).await;
                 assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
             })
         })
@@ -262,10 +259,15 @@ async fn connections_that_were_closed_while_idle_are_replaced() {
     let _replica = replica_of(&master);
     until_replicated(&master, 1).await;
     let backend = token(&master, 1, 10_000).await;
-    let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
+    let grant = acquire(&*backend, &fixed_claim("a", millis(60_000))).await;
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     master.command::<u64>(&["CLIENT", "KILL", "TYPE", "normal"]).unwrap();
-    let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
+    // The client may learn of it only from one request that fails.
+    let claim = fixed_claim("a", millis(60_000));
+    if let Err(error) = backend.try_acquire(&claim).await {
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+    }
+    let grant = acquire(&*backend, &claim).await;
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
 }
 
@@ -279,7 +281,7 @@ async fn wait_is_sent_on_the_connection_of_the_write() {
     let [mut writer, mut another] = [client.get_connection().unwrap(), client.get_connection().unwrap()];
     // After both connections have sent their handshake, so that the replica has all earlier writes.
     until_replicated(&master, 1).await;
-    let from_pool = Connection::from_pool(pool(&master), ConnectionOptions::new()).await.unwrap();
+    let from_pool = Connection::from_pool(pool(&master.url()), long_limit()).await.unwrap();
     let backends = [both(&master, 1, 100).await, both_over(from_pool, 1, 100).await];
     // Uses the dedicated connections once before the fault, as in a running program.
     for backend in backends.iter().flatten() {
@@ -310,14 +312,17 @@ async fn with_all_replicas_required_a_lock_survives_the_promotion_of_any() {
         let replicas = [replica_of(&master), replica_of(&master)];
         until_replicated(&master, 2).await;
         let backend = token(&master, 2, 10_000).await;
-        let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(120_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("a", millis(120_000))).await;
         let with_short_limit = token(&master, 2, 100).await;
         cut_off(&replicas[1 - promoted]).await;
-        let error = with_short_limit.try_acquire(&fixed_claim("b", millis(30_000))).await.unwrap_err();
-        assert!(error.to_string().contains(" (1 of 2"), "{error}");
+        eventually("one replica has answered within the limit", async || {
+            let error = with_short_limit.try_acquire(&fixed_claim("b", millis(30_000))).await.unwrap_err();
+            error.to_string().contains(" (1 of 2")
+        })
+        .await;
         master.kill().unwrap();
         replicas[promoted].command::<()>(&["REPLICAOF", "NO", "ONE"]).unwrap();
-        let after = Token::connect(&replicas[promoted].url()).await.unwrap();
+        let after = token_at(&replicas[promoted].url()).await.unwrap();
         assert!(after.try_acquire(&fixed_claim("a", millis(30_000))).await.unwrap().is_none());
         assert_eq!(after.release(&grant).await.unwrap(), Release::Released);
     }
@@ -336,8 +341,8 @@ async fn invalid_settings_are_refused_at_connect() {
         let error = Reentrant::from_connection(connection.clone(), options).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None));
     }
-    let manager = redis::Client::open(master.url()).unwrap().get_connection_manager().await.unwrap();
-    let connection = Connection::from_manager(manager, ConnectionOptions::new()).await.unwrap();
+    let manager = manager(&master.url()).await;
+    let connection = Connection::from_manager(manager, long_limit()).await.unwrap();
     let options = TokenOptions::new().with_min_replicas(1, millis(100));
     let error = Token::from_connection(connection, options.clone()).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unsupported, Effect::None));

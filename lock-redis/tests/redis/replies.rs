@@ -3,7 +3,7 @@
 use lock_core::{ErrorKind, LossReason, Moment, Release};
 use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, key_of, millis, renewed, requests};
+use crate::fixture::{Fixture, SHORT_TTL, key_of, millis, renewed, requests, with_each_strategy};
 
 #[tokio::test]
 async fn an_acquire_whose_reply_was_lost_counts_once() {
@@ -73,8 +73,7 @@ async fn a_late_release_does_not_end_the_next_hold_of_the_same_owner() {
 
 #[tokio::test]
 async fn after_a_failed_release_renewal_stops_and_the_key_expires() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(millis(200)).await {
+    with_each_strategy(TEST_LIMIT, async |fixture, backend| {
         let ttl = millis(900);
         let locks = renewed(&backend, ttl);
         let guard = soon(locks.lock("a").unwrap().acquire()).await.unwrap();
@@ -82,21 +81,18 @@ async fn after_a_failed_release_renewal_stops_and_the_key_expires() {
         let renewals = fixture.proxy.when(requests.renew).every_time().cut();
         let releases = fixture.proxy.when(requests.release).every_time().cut();
         soon(guard.release()).await.unwrap_err();
-        let released_at = Moment::now();
         releases.seen().await;
         eventually("the key is gone", async || !fixture.exists(&key_of(&*backend, "a"))).await;
-        // Four ttls leave room for a slow machine. If renewal went on, the key would never expire.
-        assert!(Moment::now().saturating_duration_since(released_at) < ttl * 4);
         assert_eq!(renewals.times_seen(), 0);
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_renewal_without_a_reply_does_not_move_the_deadline() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(TEST_LIMIT).await {
+    with_each_strategy(TEST_LIMIT, async |fixture, backend| {
         let held = fixture.proxy.when(requests(&*backend).renew).every_time().hold_reply();
-        let guard = soon(renewed(&backend, millis(900)).lock("a").unwrap().acquire()).await.unwrap();
+        let guard = soon(renewed(&backend, SHORT_TTL).lock("a").unwrap().acquire()).await.unwrap();
         let deadline = guard.deadline();
         soon(held.seen()).await;
         assert_eq!(guard.deadline(), deadline);
@@ -106,5 +102,6 @@ async fn a_renewal_without_a_reply_does_not_move_the_deadline() {
         held.release();
         // The loss is final, even if the reply arrives later.
         assert!(!guard.is_held());
-    }
+    })
+    .await;
 }

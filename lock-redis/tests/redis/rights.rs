@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, WakeUp};
 use lock_core::{Effect, ErrorKind, LockKey, Release};
-use lock_redis::{Connection, ConnectionOptions, Reentrant, Token, TokenOptions, Unlock};
+use lock_redis::{Connection, Token, TokenOptions, Unlock};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{key_of, millis, renewed};
+use crate::fixture::{key_of, long_limit, millis, pool, reentrant_at, renewed, token_at};
 
 /// A server with a user `app` with these rights.
 pub(crate) fn server_for(rights: &str) -> (RedisServer, String) {
@@ -20,11 +20,7 @@ pub(crate) fn server_for(rights: &str) -> (RedisServer, String) {
 }
 
 async fn both(url: &str) -> [Arc<dyn Backend>; 2] {
-    [Arc::new(Token::connect(url).await.unwrap()), Arc::new(Reentrant::connect(url).await.unwrap())]
-}
-
-fn pool(url: &str) -> deadpool_redis::Pool {
-    deadpool_redis::Config::from_url(url).create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap()
+    [Arc::new(token_at(url).await.unwrap()), Arc::new(reentrant_at(url).await.unwrap())]
 }
 
 /// The message to the waiters is only a hint. The lock must be released even if the user has lost the right to publish.
@@ -34,12 +30,12 @@ async fn a_refused_notification_does_not_prevent_the_release() {
         let (server, url) = server_for("~* &* +@all");
         let mut backends = both(&url).await.to_vec();
         let by_watch = TokenOptions::new().with_unlock(Unlock::Watch);
-        let connection = Connection::from_pool(pool(&url), ConnectionOptions::new()).await.unwrap();
+        let connection = Connection::from_pool(pool(&url), long_limit()).await.unwrap();
         backends.push(Arc::new(Token::from_connection(connection, by_watch).await.unwrap()));
         let mut grants = Vec::new();
         for (at, backend) in backends.iter().enumerate() {
-            grants.push(acquire_with_retries(&**backend, &fixed_claim(&format!("{at}"), millis(30_000))).await);
-            acquire_with_retries(&**backend, &fixed_claim(&format!("forced-{at}"), millis(30_000))).await;
+            grants.push(acquire(&**backend, &fixed_claim(&format!("{at}"), millis(30_000))).await);
+            acquire(&**backend, &fixed_claim(&format!("forced-{at}"), millis(30_000))).await;
         }
         server.command::<()>(&["ACL", "SETUSER", "app", refusal]).unwrap();
         for (at, backend) in backends.iter().enumerate() {
@@ -60,11 +56,8 @@ async fn each_missing_command_is_named_at_connect() {
             let (server, url) = server_for(&format!("~* &* +@all -{command}"));
             // Each strategy needs its own server. Otherwise the server may already have the scripts, and EVAL is not
             // used.
-            let connected = if is_reentrant {
-                Reentrant::connect(&url).await.map(drop)
-            } else {
-                Token::connect(&url).await.map(drop)
-            };
+            let connected =
+                if is_reentrant { reentrant_at(&url).await.map(drop) } else { token_at(&url).await.map(drop) };
             let error = connected.expect_err(command);
             assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
             assert!(error.to_string().to_lowercase().contains(command), "{command} is missing: {error}");
@@ -82,7 +75,7 @@ async fn a_reentrant_lock_needs_only_the_documented_rights() {
                   +ping +publish +subscribe +unsubscribe";
     let keys = "~jobs:* ~hasp-fence:* ~hasp-probe-* resetchannels &redisson_lock__channel:*";
     let (_server, url) = server_for(&format!("{keys} {rights}"));
-    let backend: Arc<dyn Backend> = Arc::new(Reentrant::connect(&url).await.unwrap());
+    let backend: Arc<dyn Backend> = Arc::new(reentrant_at(&url).await.unwrap());
     assert_eq!(backend.guarantees().wake_up, WakeUp::Push);
     let lock = renewed(&backend, millis(5_000)).lock("jobs:1").unwrap().with_owner(&lock_core::Owner::random());
     let [outer, inner] = [lock.acquire().await.unwrap(), lock.acquire().await.unwrap()];
@@ -95,22 +88,21 @@ async fn a_reentrant_lock_needs_only_the_documented_rights() {
 #[tokio::test]
 async fn a_missing_key_pattern_is_named() {
     let (_server, url) = server_for("~hasp:* &* +@all");
-    let error = Token::connect(&url).await.unwrap_err();
+    let error = token_at(&url).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected);
     assert!(error.to_string().contains("the key `hasp-fence:{hasp:hasp-probe-"), "{error}");
 
     // Without a prefix, the user may have rights to the keys of the locks and not to the test key.
     let (_server, url) = server_for("~job ~hasp-fence:* &* +@all");
     let plain = TokenOptions::new().with_prefix("");
-    let token = Token::from_connection(Connection::connect_with(&url, ConnectionOptions::new()).await.unwrap(), plain)
-        .await
-        .unwrap();
-    let grant = acquire_with_retries(&token, &fixed_claim("job", millis(30_000))).await;
+    let token =
+        Token::from_connection(Connection::connect_with(&url, long_limit()).await.unwrap(), plain).await.unwrap();
+    let grant = acquire(&token, &fixed_claim("job", millis(30_000))).await;
     assert_eq!(token.release(&grant).await.unwrap(), Release::Released);
 
     // `Reentrant` has no prefix.
     let (_server, url) = server_for("~jobs:* &* +@all");
-    let reentrant = Reentrant::connect(&url).await.unwrap();
+    let reentrant = reentrant_at(&url).await.unwrap();
     for (name, key) in [("orders", "`orders`, `hasp-fence:{orders}`"), ("jobs:1", "the key `hasp-fence:{jobs:1}`")] {
         let error = reentrant.try_acquire(&fixed_claim(name, millis(500))).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
@@ -161,7 +153,7 @@ async fn commands_that_a_lock_does_not_need_are_not_required() {
             let wake_up =
                 if command.ends_with("BLISH") || command == "SUBSCRIBE" { WakeUp::Poll } else { WakeUp::Push };
             assert_eq!(backend.guarantees().wake_up, wake_up, "{command}");
-            let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(30_000))).await;
+            let grant = acquire(&*backend, &fixed_claim("a", millis(30_000))).await;
             let waiting = renewed(&backend, millis(5_000));
             let waiter = tokio::spawn(async move { waiting.lock("a").unwrap().acquire().await });
             eventually("the waiter has started", async || !waiter.is_finished()).await;
@@ -171,7 +163,7 @@ async fn commands_that_a_lock_does_not_need_are_not_required() {
     }
     for command in ["EVAL", "EVALSHA", "TIME"] {
         let server = RedisServer::builder().config("rename-command", &format!("{command} \"\"")).start().unwrap();
-        let error = Token::connect(&server.url()).await.unwrap_err();
+        let error = token_at(&server.url()).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
         assert!(error.to_string().contains(command), "{error}");
         assert!(error.to_string().contains("lacks this command"), "{error}");
@@ -186,9 +178,9 @@ async fn unlocking_by_watch_deletes_nothing_if_multi_is_refused() {
     let proxy = Proxy::start(server.addr()).unwrap();
     let url = format!("redis://app:secret@{}", proxy.addr());
     let by_watch = TokenOptions::new().with_unlock(Unlock::Watch);
-    let connection = Connection::from_pool(pool(&url), ConnectionOptions::new()).await.unwrap();
+    let connection = Connection::from_pool(pool(&url), long_limit()).await.unwrap();
     let backend = Arc::new(Token::from_connection(connection, by_watch.clone()).await.unwrap());
-    let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(30_000))).await;
+    let grant = acquire(&*backend, &fixed_claim("a", millis(30_000))).await;
     server.command::<()>(&["ACL", "SETUSER", "app", "-multi"]).unwrap();
     let transaction = proxy.when(Request::command("MULTI")).hold_request();
     let unlocking = tokio::spawn({
@@ -203,7 +195,7 @@ async fn unlocking_by_watch_deletes_nothing_if_multi_is_refused() {
     assert!(error.to_string().contains("'multi'"), "{error}");
     assert!(server.command::<bool>(&["EXISTS", "hasp:a"]).unwrap());
 
-    let connection = Connection::from_pool(pool(&url), ConnectionOptions::new()).await.unwrap();
+    let connection = Connection::from_pool(pool(&url), long_limit()).await.unwrap();
     let error = Token::from_connection(connection, by_watch).await.unwrap_err();
     assert!(error.to_string().contains("'multi'"), "the constructor reports the missing right: {error}");
 }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use lock_core::Release;
 use lock_core::backend::Stop;
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, acquire, acquire_with_retries, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, millis};
-use crate::waiting::{median_hand_over, subscribers};
+use crate::fixture::{Fixture, SHORT_LIMIT, millis};
+use crate::waiting::{assert_woken_by_push, subscribers};
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
@@ -19,10 +19,9 @@ fn waiters_are_woken_by_push_after_the_runtime_of_the_connection_has_ended() {
     let (first, second) = (runtime(), runtime());
     let backend = first.block_on(fixture.token(TEST_LIMIT));
     // The first runtime also runs the owner of the subscriptions.
-    first.block_on(median_hand_over(&fixture, Arc::clone(&backend)));
+    first.block_on(assert_woken_by_push(&fixture, Arc::clone(&backend)));
     drop(first);
-    let hand_over = second.block_on(median_hand_over(&fixture, backend));
-    assert!(hand_over < millis(300), "{hand_over:?}");
+    second.block_on(assert_woken_by_push(&fixture, backend));
 }
 
 #[test]
@@ -31,8 +30,8 @@ fn a_waiter_is_subscribed_again_when_the_runtime_of_the_connection_ends() {
     let (first, second) = (runtime(), runtime());
     let backend = first.block_on(fixture.token(TEST_LIMIT));
     let holder = second.block_on(fixture.direct());
-    let grant = second.block_on(acquire_with_retries(&*holder, &fixed_claim("a", millis(60_000))));
-    second.block_on(acquire_with_retries(&*holder, &fixed_claim("b", millis(60_000))));
+    let grant = second.block_on(acquire(&*holder, &fixed_claim("a", millis(60_000))));
+    second.block_on(acquire(&*holder, &fixed_claim("b", millis(60_000))));
     let wait = |name: &'static str| {
         let backend = Arc::clone(&backend);
         async move {
@@ -80,7 +79,7 @@ fn requests_work_after_the_runtime_of_the_connection_has_ended() {
 fn an_attempt_to_connect_on_a_stopped_runtime_does_not_block_others() {
     let fixture = Fixture::new();
     let (running, stopped) = (runtime(), tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
-    let backend = running.block_on(fixture.token(millis(2_000)));
+    let backend = running.block_on(fixture.token(SHORT_LIMIT));
     fixture.proxy.black_hole();
     fixture.proxy.cut_connections();
     let trying = stopped.spawn({
@@ -99,7 +98,7 @@ fn an_attempt_to_connect_on_a_stopped_runtime_does_not_block_others() {
 fn a_new_waiter_is_subscribed_while_the_runtime_of_the_owner_is_stopped() {
     let fixture = Fixture::new();
     let (running, stopped) = (runtime(), tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap());
-    let backend = running.block_on(fixture.token(millis(2_000)));
+    let backend = running.block_on(fixture.token(SHORT_LIMIT));
     running.block_on(acquire_with_retries(&*backend, &fixed_claim("a", millis(600_000))));
     stopped.spawn({
         let backend = Arc::clone(&backend);

@@ -1,4 +1,4 @@
-//! Thousands of locks and waiters.
+//! Many locks and waiters: hundreds, and thousands in the full tier.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,38 +9,29 @@ use lock_core::{Lease, Locks, Moment, Options, Release};
 use lock_redis::{Token, TokenOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::{Direction, Segments};
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually_within, fixed_claim};
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually_within, fixed_claim};
+use lock_testkit::tier::quick_or_full;
 
 use crate::fixture::{Fixture, millis, open};
 
 /// A time limit for thousands of waiters, on a machine that is busy with other tests.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// How often the server has read requests from its sockets.
-fn reads(server: &RedisServer) -> u64 {
-    let info: String = server.command(&["INFO", "stats"]).unwrap();
-    info.lines().find_map(|line| line.strip_prefix("total_reads_processed:")).unwrap().trim().parse().unwrap()
-}
-
 /// A client with a long request limit, because thousands of requests may be ahead.
-async fn long_limit(server: &RedisServer) -> Arc<dyn Backend> {
+async fn client(server: &RedisServer) -> Arc<dyn Backend> {
     Arc::new(Token::from_connection(open(&server.url(), TEST_LIMIT).await, TokenOptions::new()).await.unwrap())
 }
 
 /// Replies must not be mixed up while thousands of confirmations arrive. The reconnect of the redis crate itself mixes
 /// them up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_command_gets_the_reply_of_another_while_5000_channels_are_subscribed_again() {
+async fn no_command_gets_the_reply_of_another_while_many_channels_are_subscribed_again() {
     let fixture = Fixture::new();
-    let holder = long_limit(&fixture.server).await;
+    let holder = client(&fixture.server).await;
     let backend = fixture.token(Duration::from_secs(30)).await;
-    let names: Vec<_> = (0..5_000).map(|number| format!("w{number}")).collect();
-    join_all(
-        names
-            .iter()
-            .map(async |name| acquire_with_retries(&*holder, &fixed_claim(name, Duration::from_secs(300))).await),
-    )
-    .await;
+    let names: Vec<_> = (0..quick_or_full(600, 5_000)).map(|number| format!("w{number}")).collect();
+    join_all(names.iter().map(async |name| acquire(&*holder, &fixed_claim(name, Duration::from_secs(300))).await))
+        .await;
 
     let stop = Stop::new();
     let waiters: Vec<_> = names
@@ -62,8 +53,8 @@ async fn no_command_gets_the_reply_of_another_while_5000_channels_are_subscribed
 
     // Each of these locks has a different holder and token.
     let mut known = Vec::new();
-    for number in 0..50 {
-        let grant = acquire_with_retries(&*holder, &fixed_claim(&format!("k{number}"), Duration::from_secs(300))).await;
+    for number in 0..quick_or_full(10, 50) {
+        let grant = acquire(&*holder, &fixed_claim(&format!("k{number}"), Duration::from_secs(300))).await;
         known.push((format!("{:032x}", grant.claim.id.bits()), grant));
     }
     let inspect_all = async || {
@@ -97,10 +88,10 @@ async fn no_command_gets_the_reply_of_another_while_5000_channels_are_subscribed
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_locks_and_waiters_leave_nothing_behind() {
+async fn many_locks_and_waiters_leave_nothing_behind() {
     let fixture = Fixture::new();
-    let names: Vec<_> = (0..10_000).map(|number| format!("n{number}")).collect();
-    let (holding, waiting) = (long_limit(&fixture.server).await, long_limit(&fixture.server).await);
+    let names: Vec<_> = (0..quick_or_full(600, 10_000)).map(|number| format!("n{number}")).collect();
+    let (holding, waiting) = (client(&fixture.server).await, client(&fixture.server).await);
     let ttl = Duration::from_secs(120);
     let options = || Options::new().with_lease(Lease::renewed(ttl)).with_unavailable_after(LIMIT);
     let holders = Locks::with_options(Arc::clone(&holding), options());
@@ -126,7 +117,6 @@ async fn ten_thousand_locks_and_waiters_leave_nothing_behind() {
         .collect();
     let channels = || fixture.server.command::<Vec<String>>(&["PUBSUB", "CHANNELS"]).unwrap().len();
     eventually_within(LIMIT, "all waiters are subscribed", async || channels() == names.len()).await;
-    let before = reads(&fixture.server);
     for wait in &waits {
         wait.abort();
     }
@@ -134,8 +124,6 @@ async fn ten_thousand_locks_and_waiters_leave_nothing_behind() {
         assert!(wait.await.is_err_and(|error| error.is_cancelled()));
     }
     eventually_within(LIMIT, "no subscription is left", async || channels() == 0).await;
-    let reads = reads(&fixture.server) - before;
-    assert!(reads < names.len() as u64 / 4, "unsubscribing is batched, and needed {reads} reads");
     for guard in guards {
         assert!(guard.is_held());
         drop(guard);

@@ -4,16 +4,11 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, WakeUp};
 use lock_core::{Effect, ErrorKind, Release};
-use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions};
-use lock_testkit::support::{acquire_with_retries, eventually, fixed_claim, soon};
+use lock_redis::{Connection, Token, TokenOptions};
+use lock_testkit::support::{acquire_with_retries, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisSentinel};
 
-use crate::fixture::millis;
-
-/// A request limit that is long enough for a busy machine.
-fn long_limit() -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(millis(10_000))
-}
+use crate::fixture::{long_limit, millis, start_sentinel, until_promoted};
 
 async fn token(connection: Connection) -> Arc<dyn Backend> {
     Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap())
@@ -35,6 +30,13 @@ async fn acquire_and_release(backend: &dyn Backend, names: &[&str]) {
     }
 }
 
+/// Promotes the replica, and makes the clients leave the old master. The sentinels would do that some seconds later.
+async fn fail_over(redis: &RedisSentinel) {
+    redis.fail_over().unwrap();
+    until_promoted(redis).await;
+    redis.servers()[0].command::<()>(&["CLIENT", "KILL", "TYPE", "normal"]).unwrap();
+}
+
 fn master(password: &str) -> String {
     format!("redis://:{password}@{}", RedisSentinel::NAME)
 }
@@ -42,12 +44,11 @@ fn master(password: &str) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_and_sentinels_may_have_different_passwords() {
     let redis = RedisSentinel::builder().password("se:cret/%").sentinel_password("watch/men").start().unwrap();
+    redis.set_automatic_failover(false).unwrap();
     let secret = master("se%3Acret%2F%25");
     let backend = token(Connection::connect_sentinel(&redis.urls(), &secret, long_limit()).await.unwrap()).await;
     acquire_and_release(&*backend, &["a"]).await;
-    let second = &redis.servers()[1];
-    redis.fail_over().unwrap();
-    eventually("the replica is the master", async || redis.master().unwrap().addr() == second.addr()).await;
+    fail_over(&redis).await;
     acquire_and_release(&*backend, &["b"]).await;
 
     // If only one of the two passwords is right, the error says which is wrong.
@@ -68,6 +69,7 @@ async fn servers_and_sentinels_may_have_different_passwords() {
 async fn a_user_of_the_sentinels_needs_the_right_to_one_command() {
     let rights = "app on >watch +sentinel|get-master-addr-by-name";
     let redis = RedisSentinel::builder().sentinel_config("user", rights).start().unwrap();
+    redis.set_automatic_failover(false).unwrap();
     let urls: Vec<_> =
         redis.sentinels().iter().map(|sentinel| format!("redis://app:watch@{}", sentinel.addr())).collect();
     let master = format!("redis://{}", RedisSentinel::NAME);
@@ -85,7 +87,7 @@ async fn a_user_of_the_sentinels_needs_the_right_to_one_command() {
 /// request.
 #[tokio::test]
 async fn locks_work_without_the_right_to_role() {
-    let redis = RedisSentinel::start().unwrap();
+    let redis = start_sentinel();
     let [first, second] = redis.servers() else { panic!("there are two") };
     first.command::<()>(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-role"]).unwrap();
     let master = format!("redis://app:secret@{}", RedisSentinel::NAME);
@@ -107,6 +109,7 @@ async fn locks_work_without_the_right_to_role() {
 #[tokio::test]
 async fn a_cluster_with_a_password_works_also_while_slots_move() {
     let cluster = RedisCluster::builder().password("se:cret/%").start().unwrap();
+    cluster.set_automatic_failover(false).unwrap();
     // One node is enough to find the others, and all nodes use its password.
     let backend = token(Connection::connect_cluster(&[cluster[1].url()], long_limit()).await.unwrap()).await;
     acquire_and_release(&*backend, &["a", "b", "c", "d"]).await;
@@ -124,7 +127,6 @@ mod tls {
     use lock_testkit::{Certificates, RedisServer};
 
     use super::*;
-    use lock_testkit::support::TEST_LIMIT;
 
     /// The certificate of the servers, followed by that of the authority. The servers also check each other's
     /// certificates.
@@ -151,15 +153,14 @@ mod tls {
             .tls(&chain(&certificates), certificates.key())
             .start()
             .unwrap();
+        redis.set_automatic_failover(false).unwrap();
         let sentinels: Vec<_> = redis.urls().iter().map(|url| client(url, &certificates)).collect();
         let master = format!("rediss://:secret@{}", RedisSentinel::NAME);
         let trusting_client = client(&master, &certificates);
         let connection = Connection::from_sentinel(sentinels.clone(), trusting_client, long_limit()).await.unwrap();
         let backend = token(connection).await;
         acquire_and_release(&*backend, &["a"]).await;
-        let second = &redis.servers()[1];
-        redis.fail_over().unwrap();
-        eventually("the replica is the master", async || redis.master().unwrap().addr() == second.addr()).await;
+        fail_over(&redis).await;
         acquire_and_release(&*backend, &["b"]).await;
         redis.servers().iter().chain(redis.sentinels()).for_each(assert_no_plain_connection);
 
@@ -177,6 +178,7 @@ mod tls {
         let certificates = Certificates::new().unwrap();
         let cluster =
             RedisCluster::builder().password("secret").tls(&chain(&certificates), certificates.key()).start().unwrap();
+        cluster.set_automatic_failover(false).unwrap();
         let seed = client(&cluster.urls()[1], &certificates);
         let backend = token(Connection::from_cluster(vec![seed], long_limit()).await.unwrap()).await;
         acquire_and_release(&*backend, &["a", "b", "c", "d"]).await;
@@ -186,9 +188,7 @@ mod tls {
         acquire_and_release(&*backend, &["a", "b", "c", "d"]).await;
         cluster.iter().for_each(assert_no_plain_connection);
 
-        // The client reads the system's certificates again for each node, which takes time.
-        let long_limit = ConnectionOptions::new().with_request_limit(TEST_LIMIT);
-        let error = Connection::connect_cluster(&cluster.urls()[..1], long_limit).await.unwrap_err();
+        let error = Connection::connect_cluster(&cluster.urls()[..1], long_limit()).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
         assert!(error.to_string().contains("trust the server's authority"), "{error}");
     }

@@ -5,29 +5,14 @@ use std::sync::Arc;
 use lock_core::backend::{Backend, Stop};
 use lock_core::{Effect, ErrorKind, LossReason, Release};
 use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
-use lock_testkit::support::{acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{acquire, acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::{RedisSentinel, RedisServer};
 
-use crate::fixture::{fixed, key_of, millis, renewed};
+use crate::fixture::{LONG, SHORT_LIMIT, fixed, key_of, long_limit, millis, renewed, replace_master, start_sentinel};
 
-/// A request limit that is long enough for a busy machine. Without a majority, the client waits half of it for silent
-/// sentinels.
-fn long_limit() -> ConnectionOptions {
-    ConnectionOptions::new().with_request_limit(millis(10_000))
-}
-
-/// Connects. Retries while the sentinels do not agree on the new master yet.
 async fn connect(redis: &RedisSentinel) -> Connection {
     let master = format!("redis://{}", RedisSentinel::NAME);
-    let connecting = async {
-        loop {
-            match Connection::connect_sentinel(&redis.urls(), &master, long_limit()).await {
-                Ok(connection) => break connection,
-                Err(error) => assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}"),
-            }
-        }
-    };
-    soon(connecting).await
+    Connection::connect_sentinel(&redis.urls(), &master, long_limit()).await.unwrap()
 }
 
 async fn token(redis: &RedisSentinel) -> Arc<dyn Backend> {
@@ -58,7 +43,7 @@ fn cut_off(replica: &RedisServer) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_survives_a_failover_to_a_replica_that_has_it() {
-    let redis = RedisSentinel::start().unwrap();
+    let redis = start_sentinel();
     let [first, second] = redis.servers() else { panic!("there are two") };
     let (token, reentrant) = (
         token(&redis).await,
@@ -67,7 +52,7 @@ async fn a_lock_survives_a_failover_to_a_replica_that_has_it() {
     let backends: [Arc<dyn Backend>; 2] = [Arc::clone(&token), reentrant];
     let mut guards = Vec::new();
     for backend in &backends {
-        guards.push(renewed(backend, millis(20_000)).lock("a").unwrap().acquire().await.unwrap());
+        guards.push(renewed(backend, LONG).lock("a").unwrap().acquire().await.unwrap());
     }
     eventually("the replica has both locks", async || exists(second, "hasp:a") && exists(second, "a")).await;
     redis.fail_over().unwrap();
@@ -76,13 +61,13 @@ async fn a_lock_survives_a_failover_to_a_replica_that_has_it() {
 
     for (backend, guard) in backends.iter().zip(guards) {
         let extending = async {
-            while let Err(error) = guard.extend(millis(40_000)).await {
+            while let Err(error) = guard.extend(LONG * 2).await {
                 assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
             }
         };
         soon(extending).await;
         let key = if backend.name() == "redis-reentrant" { "a" } else { "hasp:a" };
-        assert!(second.command::<i64>(&["PTTL", key]).unwrap() > 20_000, "the new master has the renewal");
+        assert!(second.command::<i64>(&["PTTL", key]).unwrap() > 600_000, "the new master has the renewal");
         assert!(backend.try_acquire(&fixed_claim("a", millis(5_000))).await.unwrap().is_none());
         assert!(guard.is_held());
         assert_eq!(guard.release().await.unwrap(), Release::Released);
@@ -92,36 +77,37 @@ async fn a_lock_survives_a_failover_to_a_replica_that_has_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failover_to_a_replica_without_the_lock_grants_it_to_a_second_holder() {
-    let redis = RedisSentinel::start().unwrap();
+    let redis = start_sentinel();
     let [first, second] = redis.servers() else { panic!("there are two") };
     let (a, b) = (token(&redis).await, token(&redis).await);
     cut_off(second);
-    let fixed = fixed(&a, millis(60_000)).lock("fixed").unwrap().acquire().await.unwrap();
-    let kept_alive = renewed(&a, millis(15_000)).lock("renewed").unwrap().acquire().await.unwrap();
-    assert!(b.try_acquire(&fixed_claim("fixed", millis(5_000))).await.unwrap().is_none());
+    let fixed = fixed(&a, LONG).lock("fixed").unwrap().acquire().await.unwrap();
+    let kept_alive = renewed(&a, LONG).lock("renewed").unwrap().acquire().await.unwrap();
+    assert!(b.try_acquire(&fixed_claim("fixed", LONG)).await.unwrap().is_none());
     first.kill().unwrap();
+    replace_master(&redis).await;
 
-    let theirs = acquire_with_retries(&*b, &fixed_claim("fixed", millis(5_000))).await;
+    let theirs = acquire_with_retries(&*b, &fixed_claim("fixed", LONG)).await;
     assert!(fixed.is_held(), "two clients hold the lock, as S33 describes");
-    eventually("the first sentinel knows the new master", async || redis.master().unwrap().addr() == second.addr())
-        .await;
     // A lock that is renewed is reported as lost, because the new master does not have it.
+    eventually("a renewal is answered", async || kept_alive.extend(LONG).await.unwrap_err().kind() == ErrorKind::Lost)
+        .await;
     assert_eq!(soon(kept_alive.lost()).await, LossReason::NotHeld);
     assert_eq!(b.release(&theirs).await.unwrap(), Release::Released);
     assert_eq!(fixed.release().await.unwrap(), Release::NotHeld);
 
     // The old client uses the new master.
-    let grant = acquire_with_retries(&*a, &fixed_claim("next", millis(5_000))).await;
+    let grant = acquire_with_retries(&*a, &fixed_claim("next", LONG)).await;
     assert!(exists(second, "hasp:next"));
     assert_eq!(a.release(&grant).await.unwrap(), Release::Released);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_waiter_is_subscribed_again_at_the_new_master() {
-    let redis = RedisSentinel::start().unwrap();
+    let redis = start_sentinel();
     let [first, second] = redis.servers() else { panic!("there are two") };
     let (holder, waiting) = (token(&redis).await, token(&redis).await);
-    let grant = acquire_with_retries(&*holder, &fixed_claim("a", millis(120_000))).await;
+    let grant = acquire(&*holder, &fixed_claim("a", millis(120_000))).await;
     eventually("the replica has the lock", async || exists(second, "hasp:a")).await;
     let waiter = {
         let waiting = Arc::clone(&waiting);
@@ -132,11 +118,13 @@ async fn a_waiter_is_subscribed_again_at_the_new_master() {
                 if let Ok(Some(grant)) = waiting.acquire(&claim, &Stop::new()).await {
                     break grant;
                 }
+                tokio::time::sleep(millis(50)).await;
             }
         })
     };
     eventually("the waiter is subscribed at the master", async || has_subscriber(first, "a")).await;
     first.kill().unwrap();
+    replace_master(&redis).await;
     eventually("the waiter is subscribed at the new master", async || has_subscriber(second, "a")).await;
     let released = async {
         loop {
@@ -152,11 +140,11 @@ async fn a_waiter_is_subscribed_again_at_the_new_master() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resumed_old_master_grants_a_second_holder_inside_the_lease_of_the_first() {
-    let redis = RedisSentinel::start().unwrap();
-    let [first, second] = redis.servers() else { panic!("there are two") };
+    let redis = start_sentinel();
+    let [first, _] = redis.servers() else { panic!("there are two") };
     let stale = token(&redis).await;
     first.stop().unwrap();
-    eventually("the replica is the master", async || redis.master().unwrap().addr() == second.addr()).await;
+    replace_master(&redis).await;
     let held = fixed(&token(&redis).await, millis(60_000)).lock("a").unwrap().acquire().await.unwrap();
     // The sentinels would demote the old master some seconds after it is back. They are stopped, so that the stale
     // client is always faster.
@@ -186,8 +174,8 @@ async fn a_resumed_old_master_grants_a_second_holder_inside_the_lease_of_the_fir
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_min_replicas_a_resumed_old_master_grants_nothing() {
-    let redis = RedisSentinel::start().unwrap();
-    let [first, second] = redis.servers() else { panic!("there are two") };
+    let redis = start_sentinel();
+    let [first, _] = redis.servers() else { panic!("there are two") };
     let stale: [Arc<dyn Backend>; 2] = [
         Arc::new(
             Token::from_connection(connect(&redis).await, TokenOptions::new().with_min_replicas(1, millis(300)))
@@ -204,7 +192,7 @@ async fn with_min_replicas_a_resumed_old_master_grants_nothing() {
         assert_eq!(stale.release(&grant).await.unwrap(), Release::Released);
     }
     first.stop().unwrap();
-    eventually("the replica is the master", async || redis.master().unwrap().addr() == second.addr()).await;
+    replace_master(&redis).await;
     let held = fixed(&token(&redis).await, millis(60_000)).lock("a").unwrap().acquire().await.unwrap();
     for sentinel in redis.sentinels() {
         sentinel.stop().unwrap();
@@ -228,13 +216,15 @@ async fn with_min_replicas_a_resumed_old_master_grants_nothing() {
 
 #[tokio::test]
 async fn silent_sentinels_and_one_with_a_wrong_answer_do_not_matter() {
-    let redis = RedisSentinel::start().unwrap();
+    let redis = start_sentinel();
     let [_, second] = redis.servers() else { panic!("there are two") };
     let assert_lock_works = async || {
         let master = format!("redis://{}", RedisSentinel::NAME);
-        let connection = Connection::connect_sentinel(&redis.urls(), &master, long_limit()).await.unwrap();
+        // Without a majority, the client waits half of this limit for silent sentinels.
+        let options = ConnectionOptions::new().with_request_limit(SHORT_LIMIT * 2);
+        let connection = Connection::connect_sentinel(&redis.urls(), &master, options).await.unwrap();
         let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
-        let grant = acquire_with_retries(&backend, &fixed_claim("a", millis(5_000))).await;
+        let grant = acquire(&backend, &fixed_claim("a", millis(5_000))).await;
         assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     };
     redis.sentinels()[0].command::<()>(&["SENTINEL", "REMOVE", RedisSentinel::NAME]).unwrap();
@@ -253,7 +243,7 @@ async fn silent_sentinels_and_one_with_a_wrong_answer_do_not_matter() {
 
 #[tokio::test]
 async fn a_replica_is_not_taken_for_the_master() {
-    let redis = RedisSentinel::start().unwrap();
+    let redis = start_sentinel();
     let [first, second] = redis.servers() else { panic!("there are two") };
     // With a long interval, the sentinels do not notice the change. They still name this server, which is a replica
     // now.
@@ -274,20 +264,18 @@ async fn a_replica_is_not_taken_for_the_master() {
 
 #[tokio::test]
 async fn an_unknown_master_and_unreachable_sentinels_are_reported() {
-    let redis = RedisSentinel::start().unwrap();
-    let error =
-        Connection::connect_sentinel(&redis.urls(), "redis://nobody", ConnectionOptions::new()).await.unwrap_err();
+    let redis = start_sentinel();
+    let error = Connection::connect_sentinel(&redis.urls(), "redis://nobody", long_limit()).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
     assert!(error.to_string().contains("the sentinels know no master named `nobody`"), "{error}");
-    let error =
-        Connection::connect_sentinel(&redis.urls(), "redis+unix:///a", ConnectionOptions::new()).await.unwrap_err();
+    let error = Connection::connect_sentinel(&redis.urls(), "redis+unix:///a", long_limit()).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None));
     let urls = redis.urls();
     for sentinel in redis.sentinels() {
         sentinel.kill().unwrap();
     }
     let master = format!("redis://{}", RedisSentinel::NAME);
-    let error = Connection::connect_sentinel(&urls, &master, ConnectionOptions::new()).await.unwrap_err();
+    let error = Connection::connect_sentinel(&urls, &master, long_limit()).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
     assert!(error.to_string().contains("refused the connection"), "{error}");
 }

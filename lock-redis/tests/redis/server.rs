@@ -5,14 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use lock_core::ErrorKind;
-use lock_redis::{Reentrant, Token};
 use lock_testkit::RedisServer;
-use lock_testkit::support::{acquire_with_retries, fixed_claim};
+use lock_testkit::support::{acquire, fixed_claim};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::Level;
 
-use crate::fixture::millis;
+use crate::fixture::{millis, reentrant_at, token_at};
 use crate::log::Log;
 
 /// Simulates a server. It answers each command with the text from `script`, and with `+OK` if there is none.
@@ -60,7 +59,7 @@ pub(crate) const HELLO: &str = "%1\r\n$5\r\nproto\r\n:3\r\n";
 #[tokio::test]
 async fn a_server_without_resp3_is_refused() {
     let addr = responder(&[("HELLO", "-ERR unknown command `HELLO`, with args beginning with: `3`,\r\n")]).await;
-    let error = Token::connect(&format!("redis://{addr}")).await.unwrap_err();
+    let error = token_at(&format!("redis://{addr}")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     assert!(error.to_string().contains("does not speak RESP3"), "{error}");
     assert!(error.to_string().contains("6.2 or newer"), "{error}");
@@ -70,7 +69,7 @@ async fn a_server_without_resp3_is_refused() {
 async fn a_server_that_is_too_old_is_refused_with_its_version() {
     let info = bulk("# Server\r\nredis_version:6.0.16\r\n");
     let addr = responder(&[("HELLO", HELLO), ("INFO", &info)]).await;
-    let error = Reentrant::connect(&format!("redis://{addr}")).await.unwrap_err();
+    let error = reentrant_at(&format!("redis://{addr}")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     assert!(error.to_string().contains("Redis 6.0.16, and 6.2 or newer is needed"), "{error}");
 }
@@ -81,7 +80,7 @@ async fn a_server_without_scripts_is_refused() {
     let unknown = "-ERR unknown command 'EVALSHA'\r\n";
     let script =
         [("HELLO", HELLO), ("INFO", &info), ("PUBLISH", ":0\r\n"), ("SUBSCRIBE", unknown), ("EVALSHA", unknown)];
-    let error = Token::connect(&format!("redis://{}", responder(&script).await)).await.unwrap_err();
+    let error = token_at(&format!("redis://{}", responder(&script).await)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     assert!(
         error.to_string().contains("'EVALSHA'; the server or a proxy in front of it lacks this command"),
@@ -99,7 +98,7 @@ async fn a_server_of_another_protocol_is_an_error() {
             stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
         }
     });
-    let error = Token::connect(&format!("redis://{addr}")).await.unwrap_err();
+    let error = token_at(&format!("redis://{addr}")).await.unwrap_err();
     assert!(matches!(error.kind(), ErrorKind::Backend | ErrorKind::Unavailable), "{error:?}");
 }
 
@@ -109,8 +108,8 @@ async fn a_policy_that_may_evict_locks_is_warned_about_once() {
         let server = RedisServer::builder().config("maxmemory-policy", policy).start().unwrap();
         let log = Log::new(Level::WARN);
         let _until_the_end = log.start();
-        let backend = Token::connect(&server.url()).await.unwrap();
-        acquire_with_retries(&backend, &fixed_claim("a", millis(500))).await;
+        let backend = token_at(&server.url()).await.unwrap();
+        acquire(&backend, &fixed_claim("a", millis(500))).await;
         let warnings = log.lines();
         let about_it: Vec<_> = warnings.iter().filter(|text| text.contains("may evict locks")).collect();
         assert_eq!(about_it.len(), warned, "{policy}: {warnings:?}");

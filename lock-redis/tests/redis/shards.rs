@@ -4,15 +4,15 @@ use std::sync::{Arc, Mutex};
 
 use lock_core::Result;
 use lock_core::backend::Backend;
-use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions};
+use lock_redis::{Connection, Token, TokenOptions};
 use lock_testkit::RedisNodes;
-use lock_testkit::support::TEST_LIMIT;
 use redis::Value;
 use redis::aio::ConnectionManagerConfig;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::batches::{acquire_all, claims, renewals};
+use crate::fixture::long_limit;
 
 /// How the proxy behaves. It sends each request to the server of its first key.
 #[derive(Clone, Copy, Default)]
@@ -39,7 +39,7 @@ async fn behind(behaviour: Behaviour) -> (Token, Arc<Mutex<Behaviour>>) {
     });
     let config = ConnectionManagerConfig::new().set_response_timeout(None).set_connection_timeout(None);
     let manager = client.get_connection_manager_with_config(config).await.unwrap();
-    let connection = Connection::from_manager(manager, ConnectionOptions::new().with_request_limit(TEST_LIMIT));
+    let connection = Connection::from_manager(manager, long_limit());
     (Token::from_connection(connection.await.unwrap(), TokenOptions::new()).await.unwrap(), behaviour)
 }
 

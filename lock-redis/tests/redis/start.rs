@@ -5,23 +5,23 @@ use std::sync::{Arc, Mutex};
 
 use lock_core::backend::{Backend, WakeUp};
 use lock_core::{ErrorKind, Release, Result};
-use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_redis::{Connection, Reentrant, ReentrantOptions, Token, TokenOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::{Direction, Message, Proxy};
-use lock_testkit::support::{acquire_with_retries, fixed_claim};
+use lock_testkit::support::{acquire, fixed_claim};
 
-use crate::fixture::{millis, renewed};
+use crate::fixture::{long_limit, millis, renewed};
 use crate::rights::server_for;
 use crate::server::{HELLO, bulk, responder};
 
 async fn token(url: &str, quick_start: bool) -> Result<Arc<dyn Backend>> {
-    let options = ConnectionOptions::new().with_quick_start(quick_start);
+    let options = long_limit().with_quick_start(quick_start);
     let connection = Connection::connect_with(url, options).await?;
     Ok(Arc::new(Token::from_connection(connection, TokenOptions::new()).await?))
 }
 
 async fn reentrant(url: &str) -> Result<Arc<dyn Backend>> {
-    let options = ConnectionOptions::new().with_quick_start(true);
+    let options = long_limit().with_quick_start(true);
     let connection = Connection::connect_with(url, options).await?;
     Ok(Arc::new(Reentrant::from_connection(connection, ReentrantOptions::new()).await?))
 }
@@ -39,7 +39,7 @@ async fn a_quick_start_has_its_lock_after_three_round_trips() {
             start => token(&url, start == "token").await,
         };
         let backend = backend.unwrap();
-        let grant = acquire_with_retries(&*backend, &fixed_claim("a", millis(30_000))).await;
+        let grant = acquire(&*backend, &fixed_claim("a", millis(30_000))).await;
         let until_held = trips.lock().unwrap().clone();
         assert_eq!(until_held.len(), expected, "{start}: {until_held:?}");
         assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);

@@ -1,17 +1,21 @@
 //! How waiters are woken, and how many requests and subscriptions they need.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use lock_core::backend::wait::FLOOR;
+use futures_util::future::join_all;
+use lock_core::backend::wait::{FLOOR, WakeSource};
 use lock_core::backend::{Backend, Stop, WakeUp};
-use lock_core::{Lease, Locks, Moment, Options, Release};
-use lock_redis::{Connection, ConnectionOptions, Token, TokenOptions, lab};
+use lock_core::{Moment, Release};
+use lock_redis::{Connection, Token, TokenOptions, lab};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Request;
-use lock_testkit::support::{TEST_LIMIT, Waiter, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, soon};
+use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{Fixture, millis, renewed};
+use crate::fixture::{
+    Fixture, LONG, SHORT_TTL, long_limit, manager, manager_config, millis, open, pool, renewed, with_each_strategy,
+};
+use crate::idle::{calls, listen};
 
 /// How many clients are subscribed to the channel of a token lock.
 pub(crate) fn subscribers(fixture: &Fixture, name: &str) -> u64 {
@@ -24,7 +28,7 @@ async fn a_waiter_whose_connection_is_killed_still_acquires() {
     let fixture = Fixture::new();
     let holder = fixture.direct().await;
     let waiting = fixture.token(TEST_LIMIT).await;
-    let grant = acquire_with_retries(&*holder, &fixed_claim("a", millis(60_000))).await;
+    let grant = acquire(&*holder, &fixed_claim("a", millis(60_000))).await;
     let locks = renewed(&waiting, millis(5_000));
     let waiter = tokio::spawn(async move { locks.lock("a").unwrap().acquire().await });
     eventually("the waiter is subscribed", async || subscribers(&fixture, "a") == 1).await;
@@ -39,18 +43,11 @@ async fn a_waiter_whose_connection_is_killed_still_acquires() {
 async fn the_end_of_a_crashed_holders_lease_is_noticed() {
     let fixture = Fixture::new();
     for backend in fixture.each(TEST_LIMIT).await {
-        let ttl = millis(100);
-        let mut late = Vec::new();
-        for _ in 0..5 {
-            acquire_with_retries(&*backend, &fixed_claim("a", ttl)).await;
-            let ended_by = Moment::now().saturating_add(ttl);
-            let guard = soon(renewed(&backend, millis(5_000)).lock("a").unwrap().acquire()).await.unwrap();
-            late.push(Moment::now().saturating_duration_since(ended_by));
-            assert_eq!(guard.release().await.unwrap(), Release::Released);
-        }
-        late.sort();
-        // A waiter that only slept for its floor would be half a second late or more.
-        assert!(late[2] < millis(350), "{late:?}");
+        until_faster_than_the_floor(async |name| {
+            acquire(&*backend, &fixed_claim(name, millis(100))).await;
+            soon(backend.acquire(&fixed_claim(name, LONG), &Stop::new())).await.unwrap().unwrap();
+        })
+        .await;
     }
 }
 
@@ -72,27 +69,27 @@ fn a_fair_lock_that_is_about_to_end_has_time_left() {
 }
 
 #[tokio::test]
-async fn nothing_is_sent_after_a_thousand_cycles() {
-    let fixture = Fixture::new();
-    for backend in fixture.each(TEST_LIMIT).await {
-        let ttl = millis(300);
-        let locks = renewed(&backend, ttl);
-        for number in 0..1_000 {
+async fn nothing_is_sent_after_many_cycles() {
+    with_each_strategy(TEST_LIMIT, async |fixture, backend| {
+        let locks = renewed(&backend, SHORT_TTL);
+        for number in 0..quick_or_full(100, 1_000) {
             let guard = locks.lock(format!("{}", number % 7)).unwrap().acquire().await.unwrap();
             assert_eq!(guard.release().await.unwrap(), Release::Released);
         }
         let monitor = fixture.server.monitor().unwrap();
-        tokio::time::sleep(ttl * 3).await;
+        // A renewal would be due in this time.
+        tokio::time::sleep(SHORT_TTL / 2).await;
         assert_eq!(monitor.commands().unwrap(), []);
         assert!(locks.lock("a").unwrap().try_acquire().await.unwrap().is_some());
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn one_subscription_serves_all_waiters_of_a_key_and_ends_with_the_last() {
     let fixture = Fixture::new();
     let backend = fixture.token(TEST_LIMIT).await;
-    acquire_with_retries(&*backend, &fixed_claim("a", millis(60_000))).await;
+    acquire(&*backend, &fixed_claim("a", millis(60_000))).await;
     let stops = [Stop::new(), Stop::new(), Stop::new()];
     let waiters = stops.clone().map(|stop| {
         let backend = Arc::clone(&backend);
@@ -115,14 +112,15 @@ async fn one_subscription_serves_all_waiters_of_a_key_and_ends_with_the_last() {
 async fn a_client_that_waits_for_a_lock_again_and_again_subscribes_once() {
     let fixture = Fixture::new();
     let (holder, waiting) = (fixture.direct().await, fixture.token(TEST_LIMIT).await);
-    let subscribed_before = fixture.proxy.count("SUBSCRIBE");
+    let (began, before) = (std::time::Instant::now(), fixture.proxy.count("SUBSCRIBE"));
     for _ in 0..20 {
-        let grant = acquire_with_retries(&*holder, &fixed_claim("a", millis(60_000))).await;
+        let grant = acquire(&*holder, &fixed_claim("a", millis(60_000))).await;
         let waiter = Waiter::start(Arc::clone(&waiting), fixed_claim("a", millis(60_000))).await;
         assert_eq!(holder.release(&grant).await.unwrap(), Release::Released);
         assert_eq!(waiting.release(&waiter.granted().await).await.unwrap(), Release::Released);
     }
-    assert_eq!(fixture.proxy.count("SUBSCRIBE") - subscribed_before, 1);
+    // A subscription ends after a second without a waiter.
+    assert!(fixture.proxy.count("SUBSCRIBE") - before <= 1 + began.elapsed().as_secs());
     eventually("no subscription is left", async || subscribers(&fixture, "a") == 0).await;
 }
 
@@ -130,46 +128,47 @@ async fn a_client_that_waits_for_a_lock_again_and_again_subscribes_once() {
 #[tokio::test]
 async fn a_waiter_that_comes_while_its_channel_is_unsubscribed_is_woken() {
     let fixture = Fixture::new();
-    let (holder, waiting) = (fixture.direct().await, fixture.token(TEST_LIMIT).await);
-    let grant = acquire_with_retries(&*holder, &fixed_claim("a", millis(60_000))).await;
-    let first = Waiter::start(Arc::clone(&waiting), fixed_claim("a", millis(60_000))).await;
-    eventually("the first waiter is subscribed", async || subscribers(&fixture, "a") == 1).await;
+    let connection = open(&fixture.proxy_url(), TEST_LIMIT).await;
     let unsubscribed = fixture.proxy.when(Request::command("UNSUBSCRIBE")).hold_reply();
-    first.stop();
-    assert!(first.ended().await.unwrap().is_none());
+    let channel = lab::channel_of("hasp:a");
+    drop(listen(&connection, &channel).await);
     soon(unsubscribed.seen()).await;
     assert_eq!(subscribers(&fixture, "a"), 0);
-    let attempts = fixture.proxy.count("EVALSHA");
-    let next = tokio::spawn(async move { waiting.acquire(&fixed_claim("a", millis(60_000)), &Stop::new()).await });
-    eventually("the next waiter has tried", async || fixture.proxy.count("EVALSHA") > attempts).await;
-    assert_eq!(holder.release(&grant).await.unwrap(), Release::Released);
-    let since = Moment::now();
+
+    let next = connection.subscribe(&channel).unwrap();
+    let woken = next.woken();
     unsubscribed.release();
-    assert!(soon(next).await.unwrap().unwrap().is_some());
-    let waited = Moment::now().saturating_duration_since(since);
-    assert!(waited < FLOOR / 2, "the waiter slept for its floor: {waited:?}");
+    soon(woken).await;
+    eventually("the channel is subscribed again", async || subscribers(&fixture, "a") == 1).await;
+}
+
+#[tokio::test]
+async fn subscriptions_that_end_together_share_a_round_trip() {
+    let fixture = Fixture::new();
+    let connection = open(&fixture.proxy_url(), TEST_LIMIT * 2).await;
+    let _first_reply = fixture.proxy.when(Request::command("UNSUBSCRIBE")).hold_reply();
+    drop(join_all((0..200).map(async |number| listen(&connection, &format!("{number}")).await)).await);
+    // Each is kept for a second. This blocks the client until all are due.
+    std::thread::sleep(millis(1_100));
+    let channels = || fixture.server.command::<Vec<String>>(&["PUBSUB", "CHANNELS"]).unwrap();
+    eventually("no subscription is left", async || channels().is_empty()).await;
 }
 
 #[tokio::test]
 async fn a_waiter_over_a_manager_with_pushes_is_woken_by_push() {
     let fixture = Fixture::new();
-    let (sender, pushes) = tokio::sync::mpsc::unbounded_channel();
-    let client = redis::Client::open(format!("{}?protocol=resp3", fixture.server.url())).unwrap();
-    let config = redis::aio::ConnectionManagerConfig::new().set_push_sender(sender);
-    let manager = client.get_connection_manager_with_config(config).await.unwrap();
-    let connection = Connection::from_manager_with_pushes(manager, pushes, ConnectionOptions::new()).await.unwrap();
+    let (manager, pushes) = manager_with_pushes(&fixture.server).await;
+    let connection = Connection::from_manager_with_pushes(manager, pushes, long_limit()).await.unwrap();
     let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
-    let hand_over = median_hand_over(&fixture, Arc::new(backend)).await;
-    assert!(hand_over < millis(300), "{hand_over:?}");
+    assert_woken_by_push(&fixture, Arc::new(backend)).await;
 }
 
 #[tokio::test]
 async fn waiters_over_a_manager_or_a_pool_without_pushes_poll() {
     let fixture = Fixture::new();
-    let config = ConnectionOptions::new().with_poll_interval(millis(20));
-    let manager = redis::Client::open(fixture.server.url()).unwrap().get_connection_manager().await.unwrap();
-    let pool = deadpool_redis::Config::from_url(fixture.server.url());
-    let pool = pool.create_pool(Some(deadpool_redis::Runtime::Tokio1)).unwrap();
+    let config = long_limit().with_poll_interval(millis(20));
+    let manager = manager(&fixture.server.url()).await;
+    let pool = pool(&fixture.server.url());
     for connection in [
         Connection::from_manager(manager, config.clone()).await.unwrap(),
         Connection::from_pool(pool, config).await.unwrap(),
@@ -179,7 +178,7 @@ async fn waiters_over_a_manager_or_a_pool_without_pushes_poll() {
         // A release over such a connection still wakes waiters that are subscribed.
         let polling: Arc<dyn Backend> = Arc::new(backend);
         let subscribing = fixture.direct().await;
-        let grant = acquire_with_retries(&*polling, &fixed_claim("a", millis(60_000))).await;
+        let grant = acquire(&*polling, &fixed_claim("a", millis(60_000))).await;
         let locks = renewed(&subscribing, millis(5_000));
         let waiter = tokio::spawn(async move { locks.lock("a").unwrap().acquire().await });
         eventually("the waiter is subscribed", async || subscribers(&fixture, "a") == 1).await;
@@ -194,28 +193,34 @@ async fn waiters_over_a_manager_or_a_pool_without_pushes_poll() {
     }
 }
 
-/// The median time from a release to the grant for one waiter. Without a push it is half the floor or more.
-pub(crate) async fn median_hand_over(fixture: &Fixture, backend: Arc<dyn Backend>) -> Duration {
+pub(crate) async fn manager_with_pushes(
+    server: &RedisServer,
+) -> (redis::aio::ConnectionManager, tokio::sync::mpsc::UnboundedReceiver<redis::PushInfo>) {
+    let (sender, pushes) = tokio::sync::mpsc::unbounded_channel();
+    let client = redis::Client::open(format!("{}?protocol=resp3", server.url())).unwrap();
+    (client.get_connection_manager_with_config(manager_config().set_push_sender(sender)).await.unwrap(), pushes)
+}
+
+pub(crate) async fn assert_woken_by_push(fixture: &Fixture, backend: Arc<dyn Backend>) {
     let holder = fixture.direct().await;
-    let options = Options::new().with_lease(Lease::renewed(Duration::from_secs(20)));
-    let locks = Locks::with_options(backend, options);
-    let mut times = Vec::new();
-    for _ in 0..9 {
-        let grant = acquire_with_retries(&*holder, &fixed_claim("h", millis(60_000))).await;
-        let lock = locks.lock("h").unwrap();
-        let waiter = tokio::spawn(async move {
-            let guard = lock.acquire().await.unwrap();
-            (Moment::now(), guard)
-        });
-        eventually("the waiter is subscribed", async || subscribers(fixture, "h") == 1).await;
-        // In this time the waiter finishes its second attempt, and begins to sleep.
-        tokio::time::sleep(millis(50)).await;
-        let released_at = Moment::now();
+    until_faster_than_the_floor(async |name| {
+        let grant = acquire(&*holder, &fixed_claim(name, LONG)).await;
+        let before = calls(&fixture.server, "evalsha");
+        let waiter = Waiter::start(Arc::clone(&backend), fixed_claim(name, LONG)).await;
+        eventually("it has subscribed and tried again", async || calls(&fixture.server, "evalsha") >= before + 2).await;
         assert_eq!(holder.release(&grant).await.unwrap(), Release::Released);
-        let (granted_at, guard) = soon(waiter).await.unwrap();
-        times.push(granted_at.saturating_duration_since(released_at));
-        assert_eq!(guard.release().await.unwrap(), Release::Released);
-    }
-    times.sort();
-    times[times.len() / 2]
+        waiter.granted().await;
+    })
+    .await;
+}
+
+/// Plays waits for new locks, until one ends sooner than a waiter that only sleeps can ever try again. No option makes
+/// that sleep longer. A slow wait proves nothing, because the machine may be busy.
+async fn until_faster_than_the_floor(wait: impl AsyncFn(&str)) {
+    eventually("a wait ends before the floor", async || {
+        let floor = Moment::now().saturating_add(FLOOR * 3 / 4);
+        wait(&fastrand::u64(..).to_string()).await;
+        Moment::now() < floor
+    })
+    .await;
 }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use lock_core::backend::{Backend, Renew};
 use lock_core::{ErrorKind, Lease, LockKey, Owner, Release};
-use lock_redis::{Connection, ConnectionOptions, Reentrant, Token, TokenOptions};
+use lock_redis::{Connection, Token, TokenOptions};
 use lock_testkit::RedisServer;
-use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually, fixed_claim, soon};
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, fixed, millis, renewed};
+use crate::fixture::{Fixture, fixed, long_limit, millis, reentrant_at, renewed, token_at};
 
 /// The owner in Redisson's format.
 fn owner_field(owner: Owner) -> String {
@@ -46,7 +46,7 @@ async fn a_partial_release_does_not_change_the_ttl() {
     let fixture = Fixture::new();
     let backend = fixture.reentrant(TEST_LIMIT).await;
     let owner = Owner::random();
-    let short = fixed(&backend, millis(5_000)).lock("a").unwrap().with_owner(&owner);
+    let short = fixed(&backend, millis(30_000)).lock("a").unwrap().with_owner(&owner);
     let outer = short.acquire().await.unwrap();
     let inner = short.acquire().await.unwrap();
     tokio::time::sleep(millis(100)).await;
@@ -93,7 +93,7 @@ async fn a_lock_of_redisson_excludes_ours_and_its_release_wakes_our_waiter() {
 #[tokio::test]
 async fn a_lock_of_another_library_excludes_ours_and_is_excluded() {
     let fixture = Fixture::new();
-    let connection = Connection::connect_with(&fixture.server.url(), ConnectionOptions::new()).await.unwrap();
+    let connection = Connection::connect_with(&fixture.server.url(), long_limit()).await.unwrap();
     let backend = Token::from_connection(connection, TokenOptions::new().with_prefix("")).await.unwrap();
     let set =
         |value: &str| fixture.server.command::<Option<String>>(&["SET", "job", value, "NX", "PX", "30000"]).unwrap();
@@ -103,7 +103,7 @@ async fn a_lock_of_another_library_excludes_ours_and_is_excluded() {
     let seen = backend.inspect(&key).await.unwrap();
     assert_eq!((seen.holder.as_deref(), seen.fencing_token), (Some("theirs"), None));
     fixture.server.command::<()>(&["DEL", "job"]).unwrap();
-    let ours = acquire_with_retries(&backend, &fixed_claim("job", millis(30_000))).await;
+    let ours = acquire(&backend, &fixed_claim("job", millis(30_000))).await;
     assert!(set("theirs").is_none());
     assert_eq!(backend.release(&ours).await.unwrap(), Release::Released);
     let error = backend.list("").await.unwrap_err();
@@ -113,10 +113,10 @@ async fn a_lock_of_another_library_excludes_ours_and_is_excluded() {
 #[tokio::test]
 async fn fences_are_not_listed_as_locks() {
     let fixture = Fixture::new();
-    let connection = Connection::connect_with(&fixture.server.url(), ConnectionOptions::new()).await.unwrap();
+    let connection = Connection::connect_with(&fixture.server.url(), long_limit()).await.unwrap();
     // The key of a fence also begins with this prefix.
     let backend = Token::from_connection(connection, TokenOptions::new().with_prefix("hasp")).await.unwrap();
-    acquire_with_retries(&backend, &fixed_claim("a", millis(30_000))).await;
+    acquire(&backend, &fixed_claim("a", millis(30_000))).await;
     assert!(fixture.exists("hasp-fence:{haspa}"));
     assert_eq!(backend.list("").await.unwrap(), [LockKey::new("a").unwrap()]);
 }
@@ -139,7 +139,7 @@ async fn a_lock_does_not_use_a_key_of_the_application() {
     let fixture = Fixture::new();
     fixture.server.command::<()>(&["LPUSH", "orders", "1"]).unwrap();
     let backend = fixture.direct().await;
-    let grant = acquire_with_retries(&*backend, &fixed_claim("orders", millis(30_000))).await;
+    let grant = acquire(&*backend, &fixed_claim("orders", millis(30_000))).await;
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     assert_eq!(fixture.server.command::<u64>(&["LLEN", "orders"]).unwrap(), 1);
 }
@@ -149,8 +149,8 @@ async fn a_cluster_node_accepts_every_script_because_the_keys_of_a_lock_share_a_
     let server = RedisServer::builder().config("cluster-enabled", "yes").start().unwrap();
     server.command::<()>(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]).unwrap();
     eventually("the node serves all slots", async || server.command::<()>(&["SET", "a", "1"]).is_ok()).await;
-    let token: Arc<dyn Backend> = Arc::new(Token::connect(&server.url()).await.unwrap());
-    let reentrant: Arc<dyn Backend> = Arc::new(Reentrant::connect(&server.url()).await.unwrap());
+    let token: Arc<dyn Backend> = Arc::new(token_at(&server.url()).await.unwrap());
+    let reentrant: Arc<dyn Backend> = Arc::new(reentrant_at(&server.url()).await.unwrap());
     for backend in [token, reentrant] {
         let mut refused = Vec::new();
         for name in ["n", "{", "}", "{}", "}{", "{n}", "{n}b", "n}b", "{}n", "n{", "🔒", "{{n}}", "n}{b}"] {
@@ -165,7 +165,7 @@ async fn a_cluster_node_accepts_every_script_because_the_keys_of_a_lock_share_a_
             };
             backend.renew(&[Renew::new(&grant, millis(40_000))]).await.remove(0).unwrap();
             assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
-            acquire_with_retries(&*backend, &fixed_claim(name, millis(30_000))).await;
+            acquire(&*backend, &fixed_claim(name, millis(30_000))).await;
             assert_eq!(backend.force_release(&claim.key).await.unwrap(), Release::Released);
         }
         if backend.guarantees().reentrant {
