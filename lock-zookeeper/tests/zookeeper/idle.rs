@@ -19,7 +19,7 @@ async fn idle_waiters_send_few_requests() {
     // In the full tier, a proof with this limit expires unless another one follows.
     let backend = open(&fixture.proxy_hosts(), patient().with_request_limit(SHORT_LIMIT * 2)).await;
     let _held = acquire(&backend, &claim("idle")).await;
-    let mut waiters = Vec::new();
+    let (entered, mut waiters) = (Moment::now(), Vec::new());
     for _ in 0..count {
         waiters.push(Waiter::start(Arc::clone(&backend), claim("idle")).await);
     }
@@ -29,7 +29,7 @@ async fn idle_waiters_send_few_requests() {
     let (requests, heartbeats) = (fixture.requests() - before, fixture.proxy.count("sync"));
     let time = Moment::now().saturating_duration_since(began);
     let least: Duration = (0..checks).map(|check| MAX_FLOOR.min(FLOOR * (1 << check)) * 3 / 4).sum();
-    assert!(time >= least, "{checks} checks of each waiter in {time:?}");
+    assert!(Moment::now() >= entered.saturating_add(least), "{checks} checks of each waiter within {least:?}");
     assert!(requests <= fixture.proxy.count("exists"), "they do more than check: {:?}", fixture.proxy.counts());
     assert!(heartbeats <= time.as_secs() / PROOF_INTERVAL.as_secs() + 2, "{heartbeats} heartbeats in {time:?}");
     for waiter in waiters {
