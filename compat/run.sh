@@ -7,6 +7,9 @@ set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+source scripts/common.sh
+source scripts/stores.sh
+
 # The version before the first release. Only its examples must keep working.
 readonly PREVIEW="preview ea41c7e43f26c0202b86a029be5476e848e00711"
 
@@ -16,25 +19,46 @@ readonly SCRATCH=$CARGO_TARGET_DIR/compat
 readonly WORKSPACE=$SCRATCH/workspace
 
 main() {
-    local releases version examples=() targets=(--bin hasp --bin compat-client --bin compat-trials)
+    local stores only_latest=false arguments=() releases versions version examples=()
+    # With an example among the targets, cargo adds the features that the tests need.
+    local targets=(--example hold_a_lock --bin hasp --bin compat-client --bin compat-trials)
+    stores=$(chosen_stores "$@")
+    read_options "$@"
     mapfile -t releases <compat/releases.txt
-    for version in "$PREVIEW" "${releases[@]}"; do unpack "${version% *}" "${version#* }"; done
+    versions=("$PREVIEW" "${releases[@]}")
+    if $only_latest; then releases=("${releases[-1]}") versions=("${versions[-1]}"); fi
+    for version in "${versions[@]}"; do unpack "${version% *}" "${version#* }"; done
 
     echo "Building the programs and examples of earlier versions"
-    # Today's crates come first, because a build in the scratch workspace would put its paths into them. With an example
-    # among the targets, cargo adds the features that the tests need.
-    cargo build --quiet --workspace --all-features --examples "${targets[@]}"
+    local earlier_targets=()
     create_workspace
-    for version in "$PREVIEW" "${releases[@]}"; do add_examples "${version% *}"; done
-    for version in "${releases[@]}"; do add_programs "${version% *}"; done
-    cargo build --quiet --manifest-path "$WORKSPACE/Cargo.toml" --workspace --all-features "${targets[@]}"
-
-    if [ $# -eq 0 ]; then
-        export -f run_example
-        printf '%s\n' "${examples[@]}" | xargs -L 1 -P "$(nproc)" bash -c 'run_example "$@"' run_example || exit 1
+    if [ ${#arguments[@]} -eq 0 ]; then
+        for version in "${versions[@]}"; do add_examples "${version% *}"; done
     fi
+    for version in "${releases[@]}"; do add_programs "${version% *}"; done
+    # Today's crates come first, because a build in the scratch workspace would put its paths into them.
+    cargo build --quiet --workspace --all-features "${targets[@]}"
+    cargo build --quiet --manifest-path "$WORKSPACE/Cargo.toml" --workspace --all-features \
+        "${targets[@]}" "${earlier_targets[@]}"
+
+    # One at a time, because some have short leases.
+    local example
+    for example in "${examples[@]}"; do run_example "${example% *}" "${example##* }"; done
     for version in "${releases[@]}"; do
-        HASP_RELEASE=${version% *} "$CARGO_TARGET_DIR/debug/compat-trials" "$@"
+        HASP_RELEASE=${version% *} HASP_STORES=$stores "$CARGO_TARGET_DIR/debug/compat-trials" "${arguments[@]}"
+    done
+}
+
+# Sets `only_latest`, and the `arguments` of the trials.
+read_options() {
+    while [ $# -gt 0 ]; do
+        case $1 in
+            --latest) only_latest=true ;;
+            --stores) shift ;;
+            --stores=*) ;;
+            *) arguments+=("$1") ;;
+        esac
+        shift
     done
 }
 
@@ -71,7 +95,8 @@ create_workspace() {
     cp Cargo.lock "$WORKSPACE/"
 }
 
-# Adds a package with the examples of the version $1, which depends on today's crates. Extends `targets` and `examples`.
+# Adds a package with the examples of the version $1, which depends on today's crates. Extends `examples`, and
+# `targets` or `earlier_targets`.
 add_examples() {
     local from=$SCRATCH/$1/examples suffix=${1//./_} package=$WORKSPACE/earlier/examples-$1 file name program
     mkdir -p "$package/examples"
@@ -81,21 +106,35 @@ add_examples() {
         name=$(basename "$file" .rs)
         program=${name}_$suffix
         cp --preserve=timestamps "$file" "$package/examples/$program.rs"
-        # An example that has not changed since then is already built.
-        if cmp --silent "$file" "examples/examples/$name.rs"; then program=$name; fi
-        targets+=(--example "$program")
-        examples+=("$1 $name $program")
+        has_stores_of "$file" || continue
+        if ! cmp --silent "$file" "examples/examples/$name.rs"; then
+            earlier_targets+=(--example "$program")
+            examples+=("$name of $1 $program")
+        elif ! $only_latest; then
+            # It is one of today's examples, which `./x check` also runs.
+            targets+=(--example "$name")
+            examples+=("$name of $1 $name")
+        fi
     done
 }
 
-# Adds a package with `hasp` and `compat-client`, which depends on the crates of the release $1. Extends `targets`.
+# Whether all servers that the example $1 starts are among the chosen `stores`.
+has_stores_of() {
+    local store
+    for store in "${STORES[@]}"; do
+        if [[ $stores != *$store* ]] && grep -qiE "$store(Server|Nodes|Cluster|Ensemble)::" "$1"; then return 1; fi
+    done
+}
+
+# Adds a package with `hasp` and `compat-client`, which depends on the crates of the release $1. Extends
+# `earlier_targets`.
 add_programs() {
     local suffix=${1//./_} package=$WORKSPACE/earlier/programs-$1 crate
     mkdir -p "$package"
     cat >"$package/Cargo.toml" <<MANIFEST
 bin = [
     { name = "hasp-$suffix", path = "../../../$1/hasp.rs" },
-    { name = "compat-client-$suffix", path = "../../compat/src/client.rs" },
+    { name = "compat-client-$suffix", path = "../../compat/src/client/main.rs" },
 ]
 
 [package]
@@ -107,19 +146,19 @@ lock-redis = { path = "../../../$1/lock-redis", features = ["deadpool"] }
 sqlx.workspace = true
 tokio.workspace = true
 MANIFEST
-    for crate in lock-cli lock-core lock-naive lock-postgres; do
+    for crate in lock-cli lock-core lock-naive lock-postgres lock-redlock; do
         echo "$crate = { path = \"../../../$1/$crate\" }"
     done >>"$package/Cargo.toml"
-    targets+=(--bin "hasp-$suffix" --bin "compat-client-$suffix")
+    earlier_targets+=(--bin "hasp-$suffix" --bin "compat-client-$suffix")
 }
 
-# Runs the example $2 of the version $1, which is the program $3.
+# Runs the example $1, which is the program $2.
 run_example() {
     local output
-    if output=$(timeout --foreground 120 "$CARGO_TARGET_DIR/debug/examples/$3" 2>&1); then
-        echo "example $2 of $1 ... ok"
+    if output=$(timeout --foreground 120 "$CARGO_TARGET_DIR/debug/examples/$2" 2>&1); then
+        echo "example $1 ... ok"
     else
-        printf 'example %s of %s ... FAILED\n%s\n' "$2" "$1" "$output"
+        printf 'example %s ... FAILED\n%s\n' "$1" "$output"
         return 1
     fi
 }

@@ -8,6 +8,7 @@ use lock_testkit::TempFolder;
 use lock_testkit::support::block_until;
 use serde_json::Value;
 
+use crate::library::client;
 use crate::running::Running;
 use crate::servers::Servers;
 use crate::version::Version;
@@ -17,6 +18,8 @@ type Trial = fn(&SharedLock, &Servers);
 
 /// Each strategy, and each parameter that changes what is stored.
 pub(crate) const STRATEGIES: &[(&str, Url)] = &[
+    ("local", Servers::local),
+    ("local-prefix", |servers| servers.local() + "?prefix=jobs"),
     ("redis-token", Servers::redis),
     ("redis-reentrant", |servers| servers.redis() + "?strategy=reentrant"),
     ("redis-fair", |servers| servers.redis() + "?strategy=fair"),
@@ -43,6 +46,7 @@ pub(crate) const TRIALS: &[(&str, Trial)] = &[
     ("contention", |lock, _| lock.contention()),
 ];
 
+const UNAVAILABLE: i32 = 69;
 pub(crate) const NOT_OBTAINED: i32 = 75;
 pub(crate) const LOST: i32 = 76;
 
@@ -60,7 +64,7 @@ impl SharedLock {
     fn excludes(&self) {
         for lock in [self, &Self { key: format!("{} {{ä}}:%2F*.'\\", self.key), ..self.clone() }] {
             let (holder, earlier) = lock.hold(self.first);
-            lock.start(self.second, "run --no-wait", &["true"]).exits_with(NOT_OBTAINED);
+            lock.refuses(self.second, "");
             holder.exits_with(0);
             let (holder, later) = lock.hold(self.second);
             self.assert_growing(&[earlier, later]);
@@ -68,36 +72,26 @@ impl SharedLock {
         }
     }
 
-    /// A waiter tries once more just after it has subscribed, and then not for three quarters of `FLOOR`. So a grant
-    /// between these attempts shows a wake-up. A later one shows nothing, and the trial tries again.
+    /// Behind a pooler, waiters always poll. But a holder there wakes those that are connected to the server itself.
     fn wakes(&self, servers: &Servers) {
-        // Behind a pooler, waiters always poll. But a holder there wakes those that are connected to the server itself.
-        let url = match self.url.split_once("?pooler=true") {
-            Some((_, parameters)) => format!("{}?pooler=false{parameters}", servers.postgres()),
-            None => self.url.clone(),
+        let direct = Self { url: servers.direct(&self.url), ..self.clone() };
+        let (holder, earlier) = self.hold(self.first);
+        // These servers report a deletion themselves, so the versions need not agree on a message.
+        let mut waiter = if self.url.starts_with("etcd") || self.url.starts_with("zookeeper") {
+            self.start(self.second, "hold", &[])
+        } else {
+            client(self.second, &["wait", &direct.url, &self.key])
         };
-        let direct = Self { url, ..self.clone() };
-        let is_woken = || {
-            let (mut holder, earlier) = self.hold(self.first);
-            let started = Instant::now();
-            let mut waiter = direct.start(self.second, "hold", &[]);
-            block_until("the other version sees the waiter", || {
-                match direct.status(self.first, "")["waiters"].as_u64() {
-                    Some(waiters) => waiters == 1,
-                    None => servers.redlock_has_waiter(&self.key),
-                }
-            });
-            thread::sleep(FLOOR / 4);
-            holder.close_input();
-            let later = token(&waiter.line());
-            let was_woken = started.elapsed() < FLOOR * 3 / 4;
-            self.assert_growing(&[earlier, later]);
-            holder.exits_with(0);
-            waiter.exits_with(0);
-            was_woken
-        };
-        // Twice in a row, because a slow second attempt looks like a wake-up.
-        block_until("a waiter gets the lock before its first poll", || is_woken() && is_woken());
+        block_until("the other version sees the waiter", || match direct.status(self.first, "")["waiters"].as_u64() {
+            Some(waiters) => waiters == 1,
+            None => servers.redlock_has_waiter(&self.key),
+        });
+        // A waiter tries once more just after it has subscribed. If that came after the release, it would need no wake-up.
+        thread::sleep(FLOOR / 4);
+        assert!(waiter.is_silent(), "both versions hold the lock");
+        holder.exits_with(0);
+        self.assert_growing(&[earlier, token(&waiter.line())]);
+        waiter.exits_with(0);
     }
 
     fn status_and_unlock(&self) {
@@ -151,15 +145,38 @@ impl SharedLock {
         Running::start(&mut hasp)
     }
 
+    /// Runs a `hasp` that must change nothing. No option raises its request limit, so it runs again, twice at most, if
+    /// the store has not answered. Every answer counts.
+    fn ask(&self, version: Version, arguments: &str, command: &[&str]) -> Running {
+        for _ in 0..2 {
+            let mut hasp = self.start(version, arguments, command);
+            if hasp.end().code() != Some(UNAVAILABLE) {
+                return hasp;
+            }
+            eprintln!("repeated: hasp {arguments} {}, because the store did not answer", self.key);
+        }
+        self.start(version, arguments, command)
+    }
+
+    /// Checks that `hasp run` with these options does not run its command.
+    pub(crate) fn refuses(&self, version: Version, options: &str) {
+        self.ask(version, &format!("run --no-wait {options}"), &["false"]).exits_with(NOT_OBTAINED);
+    }
+
     /// Takes the lock, which must be free. Returns the holder and its fencing token.
     pub(crate) fn hold(&self, version: Version) -> (Running, Option<u64>) {
-        let mut holder = self.start(version, "hold --no-wait", &[]);
+        self.hold_with(version, "")
+    }
+
+    /// As [`hold`](Self::hold), with these options. The wait outlasts a late reply, but not a lease that was left.
+    pub(crate) fn hold_with(&self, version: Version, options: &str) -> (Running, Option<u64>) {
+        let mut holder = self.start(version, &format!("hold --wait 9s {options}"), &[]);
         let token = token(&holder.line());
         (holder, token)
     }
 
     pub(crate) fn status(&self, version: Version, option: &str) -> Value {
-        serde_json::from_str(&self.start(version, &format!("status --json {option}"), &[]).line()).unwrap()
+        serde_json::from_str(&self.ask(version, &format!("status --json {option}"), &[]).line()).unwrap()
     }
 
     pub(crate) fn assert_growing(&self, tokens: &[Option<u64>]) {

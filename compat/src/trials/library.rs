@@ -2,6 +2,7 @@
 
 use lock_testkit::{PgBouncer, PostgresServer};
 
+use crate::group;
 use crate::hasp::SharedLock;
 use crate::running::Running;
 use crate::servers::Servers;
@@ -45,6 +46,9 @@ pub(crate) fn tables_serve_both(first: Version, second: Version) {
             fences(&["postgres-lease", &direct, "a"], &shared(format!("{pooled}?pooler=true")));
             fences(&["postgres-pooler", &pooled, "a"], &shared(direct.clone()));
         }
+        if first.is_after_0_1_0() && second.is_after_0_1_0() {
+            group::shares(&SharedLock { url: direct.clone(), key: "group".to_owned(), first, second }, group::PERMITS);
+        }
     }
     holder.exits_with(0);
 }
@@ -53,14 +57,14 @@ pub(crate) fn tables_serve_both(first: Version, second: Version) {
 fn fences(arguments: &[&str], lock: &SharedLock) {
     let mut holder = client(lock.first, arguments);
     assert_eq!([holder.line(), holder.ask()], ["held", "committed"]);
-    lock.start(lock.second, "run --no-wait", &["true"]).exits_with(75);
+    lock.refuses(lock.second, "");
     lock.start(lock.second, "unlock --force --yes", &[]).exits_with(0);
     // The minimum makes it renew the lease.
-    lock.start(lock.second, "run --no-wait --min-hold 200ms", &["true"]).exits_with(0);
+    lock.start(lock.second, "run --wait 9s --min-hold 200ms", &["true"]).exits_with(0);
     lock.start(lock.first, "run", &["true"]).exits_with(0);
     assert_eq!(holder.ask(), "Lost");
 }
 
-fn client(version: Version, arguments: &[&str]) -> Running {
+pub(crate) fn client(version: Version, arguments: &[&str]) -> Running {
     Running::start(version.program("compat-client").args(arguments))
 }

@@ -1,11 +1,13 @@
 //! Runs the programs of a release beside today's, on real private servers. `./x compat` builds them, names the release
-//! in `HASP_RELEASE`, and runs this program, which takes the arguments of a test binary.
+//! in `HASP_RELEASE` and the stores in `HASP_STORES`, and runs this program, which takes the arguments of a test
+//! binary.
 
 #![allow(clippy::unwrap_used, reason = "the whole program is a test")]
 
 mod group;
 mod hasp;
 mod library;
+mod record;
 mod running;
 mod servers;
 mod version;
@@ -15,15 +17,19 @@ use std::sync::Arc;
 
 use libtest_mimic::{Arguments, Trial};
 
+use crate::hasp::SharedLock;
 use crate::servers::Servers;
 use crate::version::Version;
 
 fn main() -> ExitCode {
-    let release = std::env::var("HASP_RELEASE").expect("run this program with `./x compat`, which sets HASP_RELEASE");
+    let [release, stores] =
+        ["HASP_RELEASE", "HASP_STORES"].map(|name| std::env::var(name).expect("run this program with `./x compat`"));
+    let mut trials = trials(Version::Released(release.leak()));
+    trials.retain(|trial| stores.contains(store_of(trial.name())));
     let mut arguments = Arguments::from_args();
     // The trials often wait, so run more of them in parallel than there are cores.
     arguments.test_threads.get_or_insert_with(|| 3 * std::thread::available_parallelism().map_or(1, usize::from));
-    libtest_mimic::run(&arguments, trials(Version::Released(release.leak()))).exit_code()
+    libtest_mimic::run(&arguments, trials).exit_code()
 }
 
 fn trials(release: Version) -> Vec<Trial> {
@@ -43,28 +49,53 @@ fn trials(release: Version) -> Vec<Trial> {
             let run = move |servers: &Servers| library::excludes(servers, strategy, first, second);
             add(format!("{strategy}::excludes"), Box::new(run));
         }
-        for (name, trial) in hasp::TRIALS {
-            for (strategy, url) in hasp::STRATEGIES {
+        for (strategy, url) in hasp::STRATEGIES {
+            for (name, trial) in trials_of_hasp(strategy, first, second) {
                 let key = format!("{name}/{strategy}/{first}");
-                let run = move |servers: &Servers| {
-                    trial(&hasp::SharedLock { url: url(servers), key, first, second }, servers);
-                };
+                let run =
+                    move |servers: &Servers| trial(&SharedLock { url: url(servers), key, first, second }, servers);
                 add(format!("{strategy}::{name}"), Box::new(run));
             }
         }
     }
-    for (strategy, modes) in group::MODES {
-        let (_, url) = hasp::STRATEGIES.iter().find(|(name, _)| name == strategy).unwrap();
-        for mode in *modes {
-            for (name, trial) in group::TRIALS {
-                let name = format!("{strategy}::{name}::{}", mode.trim_start_matches('-').replace(' ', "-"));
-                let (servers, key) = (Arc::clone(&servers), format!("{name}/{release}"));
-                trials.push(Trial::test(format!("{name}::{release}"), move || {
-                    trial(&hasp::SharedLock { url: url(&servers), key, first: release, second: Version::Today }, mode);
-                    Ok(())
-                }));
-            }
+    trials
+}
+
+type HaspTrial = Box<dyn FnOnce(&SharedLock, &Servers) + Send>;
+
+/// The trials for which this strategy and these versions have the features.
+fn trials_of_hasp(strategy: &str, first: Version, second: Version) -> Vec<(String, HaspTrial)> {
+    let (store, both_after_0_1_0) = (store_of(strategy), first.is_after_0_1_0() && second.is_after_0_1_0());
+    let mut trials = Vec::<(String, HaspTrial)>::new();
+    for &(name, trial) in hasp::TRIALS {
+        // Waiters of the local store poll.
+        if store != "local" || (both_after_0_1_0 && name != "wakes") {
+            trials.push((name.to_owned(), Box::new(trial)));
+        }
+    }
+    // ZooKeeper keeps no lock without its client.
+    if both_after_0_1_0 && store != "zookeeper" {
+        trials.push(("skips_a_recorded_run".to_owned(), Box::new(|lock, _| record::skips_a_recorded_run(lock))));
+    }
+    let modes = group::MODES.iter().filter(|(name, _)| *name == strategy && second.is_after_0_1_0());
+    for mode in modes.flat_map(|(_, modes)| *modes) {
+        let suffix = mode.trim_start_matches('-').replace(' ', "-");
+        for (name, trial) in group::TRIALS {
+            trials.push((format!("{name}::{suffix}"), Box::new(move |lock, _| trial(lock, mode))));
+        }
+        if both_after_0_1_0 {
+            trials.push((format!("shares::{suffix}"), Box::new(move |lock, _| group::shares(lock, mode))));
         }
     }
     trials
+}
+
+/// The store of a strategy or a trial, as `--stores` names it.
+fn store_of(name: &str) -> &str {
+    match name.split(['-', ':']).next().unwrap() {
+        "redis" | "cluster" | "sentinel" | "redlock" | "naive" => "redis",
+        "postgres" | "pgbouncer" => "postgres",
+        store @ ("local" | "etcd" | "zookeeper") => store,
+        _ => panic!("the store of `{name}` is unknown"),
+    }
 }

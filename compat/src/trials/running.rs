@@ -1,5 +1,5 @@
 use std::io::{self, BufRead, BufReader, Write};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 
@@ -38,15 +38,16 @@ impl Running {
         self.line()
     }
 
-    pub(crate) fn close_input(&mut self) {
+    /// Closes the input, and waits for the end.
+    pub(crate) fn end(&mut self) -> ExitStatus {
         drop(self.child.stdin.take());
+        block_until(&self.command, || self.child.try_wait().unwrap().is_some());
+        self.child.wait().unwrap()
     }
 
-    /// Closes the input, and waits for the end.
+    /// As [`end`](Self::end), and checks the exit code.
     pub(crate) fn exits_with(mut self, code: i32) {
-        self.close_input();
-        block_until(&self.command, || self.child.try_wait().unwrap().is_some());
-        let status = self.child.wait().unwrap();
+        let status = self.end();
         if status.code() != Some(code) {
             self.fail(&format!("has ended with {status} instead of {code}"));
         }

@@ -1,12 +1,14 @@
 use std::sync::OnceLock;
 
 use lock_testkit::{
-    EtcdCluster, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer, ZooKeeperEnsemble,
+    EtcdCluster, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer, TempFolder,
+    ZooKeeperEnsemble,
 };
 
 /// The servers of all trials. A store starts when the first trial asks for its URL.
 #[derive(Debug, Default)]
 pub(crate) struct Servers {
+    folder: OnceLock<TempFolder>,
     redis: OnceLock<RedisServer>,
     cluster: OnceLock<RedisCluster>,
     sentinel: OnceLock<RedisSentinel>,
@@ -18,6 +20,10 @@ pub(crate) struct Servers {
 }
 
 impl Servers {
+    pub(crate) fn local(&self) -> String {
+        format!("local:{}", self.folder.get_or_init(|| TempFolder::new("hasp-locks-").unwrap()).path().display())
+    }
+
     pub(crate) fn redis(&self) -> String {
         self.redis.get_or_init(|| RedisServer::start().unwrap()).url()
     }
@@ -40,7 +46,8 @@ impl Servers {
     }
 
     pub(crate) fn zookeeper(&self) -> String {
-        format!("zookeeper://{}", self.zookeeper.get_or_init(|| ZooKeeperEnsemble::builder(1).start().unwrap()).hosts())
+        let start = || ZooKeeperEnsemble::builder(1).config("maxSessionTimeout", "60000").start().unwrap();
+        format!("zookeeper://{}", self.zookeeper.get_or_init(start).hosts())
     }
 
     pub(crate) fn postgres(&self) -> String {
@@ -49,6 +56,17 @@ impl Servers {
 
     pub(crate) fn pooler(&self) -> String {
         self.pooler.get_or_init(|| PgBouncer::start(self.database()).unwrap()).url() + "?pooler=true"
+    }
+
+    /// The URL of the same locks without a pooler or a sentinel.
+    pub(crate) fn direct(&self, url: &str) -> String {
+        if let Some((_, parameters)) = url.split_once("?pooler=true") {
+            return format!("{}?pooler=false{parameters}", self.postgres());
+        }
+        match self.sentinel.get() {
+            Some(group) => url.replace(&self.sentinel(), &format!("redis://{}", group.master().unwrap().addr())),
+            None => url.to_owned(),
+        }
     }
 
     /// Whether most nodes of Redlock have a subscriber for this lock. `hasp status` does not count these waiters.

@@ -11,6 +11,11 @@ pub(crate) enum Version {
 }
 
 impl Version {
+    /// Whether it has what 0.1.1 added: the local store, records of runs, readers and permits.
+    pub(crate) fn is_after_0_1_0(self) -> bool {
+        !matches!(self, Self::Released("0.1.0"))
+    }
+
     /// The program of this name in cargo's folder, without the user's variables.
     pub(crate) fn program(self, name: &str) -> Command {
         let file = match self {
