@@ -1,7 +1,5 @@
 //! The fixtures of the tests: the probe, and a Redis server in a slot.
 
-#![allow(dead_code, reason = "each test file uses only some of them")]
-
 use std::ffi::OsString;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::os::fd::OwnedFd;

@@ -1,15 +1,12 @@
 //! The shim on redis-server, which expires keys by its wall clock.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
-mod common;
-
 use std::time::Duration;
 
-use common::{DAY, Probe, redis, redis_time};
 use lock_clock::{Clock, Clocks, Slot};
 use lock_testkit::RedisServer;
 use lock_testkit::support::block_until;
+
+use crate::fixture::{DAY, Probe, redis, redis_time};
 
 #[test]
 fn a_step_of_the_servers_wall_clock_changes_the_ttl_of_its_keys() {

@@ -1,18 +1,15 @@
 //! The shim on ZooKeeper, which runs on a Java virtual machine. Its sessions expire by the monotonic clock, and its
 //! threads wait until times of that clock.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
-mod common;
-
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use common::DAY;
 use lock_clock::{Clocks, Slot};
 use lock_testkit::support::block_until;
 use lock_testkit::{ZooKeeperEnsemble, ZooKeeperEnsembleBuilder};
+
+use crate::fixture::DAY;
 
 const HOUR: Duration = Duration::from_secs(3600);
 

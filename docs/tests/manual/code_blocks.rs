@@ -1,9 +1,5 @@
 //! Checks that no Rust in a page escapes the tests: it is a doc test, or an excerpt of a file that is compiled.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod repository;
-
 use std::path::Path;
 
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};

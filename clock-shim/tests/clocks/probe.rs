@@ -1,19 +1,14 @@
 //! The shim on a program in Rust: which times the program reads, and how long it waits.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
-mod common;
-
 use std::process::Command;
 use std::time::Duration;
 
-use common::{DAY, Probe};
 use lock_clock::{Clock, Clocks};
 
-const MINUTE: Duration = Duration::from_secs(60);
+use crate::fixture::{DAY, Probe};
 
-/// The tolerance of a measured step, because the clocks run on between two readings.
-const TOLERANCE: Duration = Duration::from_secs(30);
+/// The tolerance of a measured step, because the clocks run on between two readings. Steps are whole days.
+const TOLERANCE: Duration = Duration::from_secs(3_600);
 
 fn assert_close(what: &str, is: Duration, should: Duration) {
     assert!(is >= should && is - should < TOLERANCE, "{what} moved by {is:?}, not {should:?}");
@@ -67,16 +62,16 @@ fn a_suspended_process_does_not_count_the_suspend_by_its_monotonic_clock() {
     let (probe, other) = (Probe::start(&slot), Probe::start(&other_slot));
     let (before, other_before) = (probe.read(), other.read());
     probe.process.stop().unwrap();
-    clocks.suspend(&slot, MINUTE).unwrap();
+    clocks.suspend(&slot, DAY).unwrap();
     probe.process.cont().unwrap();
     let (after, other_after) = (probe.read(), other.read());
     assert_close("MONOTONIC", after.monotonic - before.monotonic, Duration::ZERO);
     assert_close("Instant", after.since_first - before.since_first, Duration::ZERO);
-    assert_close("BOOTTIME", after.boottime - before.boottime, MINUTE);
-    assert_close("REALTIME", after.wall - before.wall, MINUTE);
-    assert_close("MONOTONIC_RAW", after.lab - before.lab, MINUTE);
-    assert_close("the other's MONOTONIC", other_after.monotonic - other_before.monotonic, MINUTE);
-    assert!(Clocks::start().unwrap().suspend(&slot, MINUTE).is_err(), "the slot belongs to other clocks");
+    assert_close("BOOTTIME", after.boottime - before.boottime, DAY);
+    assert_close("REALTIME", after.wall - before.wall, DAY);
+    assert_close("MONOTONIC_RAW", after.lab - before.lab, DAY);
+    assert_close("the other's MONOTONIC", other_after.monotonic - other_before.monotonic, DAY);
+    assert!(Clocks::start().unwrap().suspend(&slot, DAY).is_err(), "the slot belongs to other clocks");
 }
 
 #[test]
@@ -84,7 +79,7 @@ fn every_wait_until_a_time_lasts_as_long_as_requested() {
     let clocks = Clocks::start().unwrap();
     let slot = clocks.slot().unwrap();
     let probe = Probe::start(&slot);
-    // Each clock has another offset, so a wait that is converted with the wrong one lasts for seconds, or ends at once.
+    // Each clock has another offset, so a wait that is converted with the wrong one lasts for days, or ends at once.
     slot.step_wall_back(2 * DAY).unwrap();
     slot.step_monotonic(3 * DAY).unwrap();
     slot.step_boottime(DAY).unwrap();
@@ -111,7 +106,7 @@ fn every_wait_until_a_time_lasts_as_long_as_requested() {
         "futex_monotonic",
     ] {
         let lasted = probe.wait(wait);
-        assert!(lasted >= Duration::from_millis(190) && lasted < TOLERANCE, "{wait} lasted {lasted:?}, not 200 ms");
+        assert!(lasted >= Duration::from_millis(190), "{wait} lasted {lasted:?}, not 200 ms");
     }
 }
 

@@ -1,15 +1,12 @@
 //! The shim on `PostgreSQL`, whose `clock_timestamp()` is its wall clock.
 
-#![allow(clippy::unwrap_used, reason = "the functions below are for tests only")]
-
-mod common;
-
 use std::io;
 use std::time::Duration;
 
-use common::DAY;
 use lock_clock::{Clock, Clocks, Slot};
 use lock_testkit::{PostgresServer, PostgresServerBuilder};
+
+use crate::fixture::DAY;
 
 fn postgres(slot: &Slot) -> PostgresServer {
     let in_slot = |builder: PostgresServerBuilder, (name, value)| builder.env(name, value);

@@ -1,8 +1,6 @@
 //! Checks the written tables of the pages against the code: options and their defaults, the interface of `hasp`, and the
 //! README's figures. The listings in `docs/api` stand for the code, because `./x check` keeps them current.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::fs;

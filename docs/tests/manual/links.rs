@@ -1,16 +1,12 @@
 //! Checks that each relative link in the documentation leads to a file and a heading that exist, that each picture is
 //! shown somewhere, and that the README leads to each page.
 
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod repository;
-
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Component, Path, PathBuf};
 
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 
-use crate::repository::{files, read, root};
+use crate::repository::{self, files, read, root};
 
 #[test]
 fn each_link_leads_somewhere() {

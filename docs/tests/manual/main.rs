@@ -1,0 +1,9 @@
+//! Checks the pages of the manual against each other and against the code.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod code_blocks;
+mod guarantees;
+mod links;
+mod repository;
+mod tables;
