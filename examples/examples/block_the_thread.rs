@@ -14,10 +14,10 @@ use lock_memory::Memory;
 use tokio::runtime::{Builder, Runtime};
 
 /// Longer than the lease.
-const BLOCKED: Duration = Duration::from_millis(800);
+const BLOCKED: Duration = Duration::from_millis(3_200);
 
 fn main() -> Result<()> {
-    let lease = Lease::renewed(Duration::from_millis(600));
+    let lease = Lease::renewed(Duration::from_secs(3));
     let only = Builder::new_current_thread().enable_all().build().expect("the runtime can be created");
 
     only.block_on(async {

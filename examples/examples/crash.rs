@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-const TTL: Duration = Duration::from_secs(2);
+const TTL: Duration = Duration::from_secs(4);
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {

@@ -73,7 +73,7 @@ async fn first_holder(url: &str) -> Result<(), Failure> {
 async fn acquire(url: &str) -> Result<LockGuard, Failure> {
     let store = lock_postgres::Lease::connect(url).await?;
     store.migrate().await?;
-    let lock = Locks::new(store).lock("orders/42")?.with_lease(Lease::renewed(Duration::from_secs(2)));
+    let lock = Locks::new(store).lock("orders/42")?.with_lease(Lease::renewed(Duration::from_secs(4)));
     Ok(lock.acquire_within(Duration::from_secs(30)).await?)
 }
 

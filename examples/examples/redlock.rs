@@ -14,7 +14,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let nodes = RedisNodes::start(5)?;
     let ours = Locks::new(Redlock::connect(nodes.urls()).await?);
     let theirs = Locks::new(Redlock::connect(nodes.urls()).await?);
-    let lock = ours.lock("orders/42")?.with_lease(Lease::renewed(Duration::from_secs(1)));
+    let lock = ours.lock("orders/42")?.with_lease(Lease::renewed(Duration::from_secs(5)));
     let guard = lock.acquire().await?;
     println!("five servers: we hold the lock");
 

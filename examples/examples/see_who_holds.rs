@@ -9,7 +9,8 @@ use std::time::Duration;
 use lock_core::{Lease, Locks, LossReason, Options, Release, Result};
 use lock_memory::Memory;
 
-#[tokio::main]
+// The clock is paused, so the waits of this example pass at once. Do not pause it with a real store.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<()> {
     let options =
         Options::new().with_label("billing-7 (pid 4711)").with_lease(Lease::renewed(Duration::from_millis(600)));

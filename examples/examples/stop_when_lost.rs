@@ -10,7 +10,8 @@ use std::time::Duration;
 use lock_core::{ErrorKind, Lease, Locks, LossReason, Result};
 use lock_memory::Memory;
 
-#[tokio::main]
+// The clock is paused, so the waits of this example pass at once. Do not pause it with a real store.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<()> {
     let locks = Locks::new(Memory::new());
     let lock = locks.lock("report")?.with_lease(Lease::renewed(Duration::from_millis(300)));

@@ -27,12 +27,12 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts a server that reads `target` five times a second.
+    /// Starts a server that reads `target` once a second.
     fn start(target: SocketAddr) -> Self {
         let folder = TempFolder::new("prometheus").unwrap();
         let alerts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring/alerts.yml");
         let configuration = format!(
-            "global: {{ scrape_interval: 200ms, scrape_timeout: 200ms, evaluation_interval: 200ms }}\n\
+            "global: {{ scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 200ms }}\n\
              rule_files: [{alerts:?}]\n\
              scrape_configs: [{{ job_name: service, static_configs: [{{ targets: [{target:?}] }}] }}]\n",
             target = target.to_string(),

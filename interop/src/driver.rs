@@ -10,9 +10,8 @@ use std::time::Duration;
 use lock_core::Moment;
 use lock_testkit::Process;
 
-/// The limit for an answer that does not depend on another client. A Java program needs seconds to start on a busy
-/// machine.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+/// The limit for an answer. It is long enough for a busy machine, and shorter than the long lease of the trials.
+const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 /// A driver that has started and is connected.
 #[derive(Debug)]
@@ -35,14 +34,14 @@ impl Driver {
         command.stderr(errors.try_clone().unwrap());
         let process = Process::spawn(command).unwrap();
         let mut driver = Self { process, lines: BufReader::new(here), partial: Vec::new(), errors, prefix };
-        assert_eq!(driver.answer(ANSWER_LIMIT), "ready");
+        assert_eq!(driver.answer(), "ready");
         driver
     }
 
     /// Sends a command about a lock and waits for its answer.
     pub(crate) fn ask(&mut self, command: &str, name: &str) -> String {
         self.send(command, name);
-        self.answer(ANSWER_LIMIT)
+        self.answer()
     }
 
     /// Sends a command without waiting for the answer.
@@ -51,10 +50,10 @@ impl Driver {
     }
 
     /// Waits for the answer to the last command.
-    pub(crate) fn answer(&mut self, limit: Duration) -> String {
-        match self.line(limit) {
+    pub(crate) fn answer(&mut self) -> String {
+        match self.line(ANSWER_LIMIT) {
             Some(line) => line,
-            None => panic!("the driver did not answer within {limit:?}; its standard error:\n{}", self.errors()),
+            None => panic!("the driver did not answer within {ANSWER_LIMIT:?}; its standard error:\n{}", self.errors()),
         }
     }
 

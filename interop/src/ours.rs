@@ -2,13 +2,13 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{Lease, LockGuard, Locks, Options, Owner, Release, Result};
 use lock_etcd::{Etcd, EtcdOptions};
-use lock_redis::{Reentrant, Token, TokenOptions};
+use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
 use lock_redlock::{Redlock, RedlockOptions};
 use lock_zookeeper::{Naming, ZooKeeper, ZooKeeperOptions};
 use tokio::runtime::Runtime;
@@ -25,28 +25,53 @@ pub(crate) fn drive(strategy: &str, address: &str, lease: Duration) {
     for line in io::stdin().lines() {
         let line = line.unwrap();
         let (command, name) = line.split_once(' ').unwrap();
-        match runtime.block_on(holder.answer(command, name)) {
+        let answer = match command {
+            "await-wake-up" => await_wake_up(strategy, address, lease, name),
+            _ => runtime.block_on(holder.answer(command, name)),
+        };
+        match answer {
             Ok(answer) => println!("{answer}"),
             Err(error) => println!("error {error}"),
         }
     }
 }
 
+/// Acquires and releases a lock with a client whose clock stands still, so that it never polls.
+#[tokio::main(flavor = "current_thread")]
+async fn await_wake_up(strategy: &str, address: &str, lease: Duration, name: &str) -> Result<String> {
+    let locks = Locks::with_options(connect(strategy, address, lease).await?, Options::new());
+    // While a blocking task runs, tokio does not advance a paused clock by itself.
+    let (_running, ended) = mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || ended.recv());
+    tokio::time::pause();
+    let guard = locks.lock(name)?.acquire().await?;
+    tokio::time::resume();
+    guard.release().await?;
+    Ok("ok".to_owned())
+}
+
 async fn connect(strategy: &str, address: &str, lease: Duration) -> Result<Arc<dyn Backend>> {
+    /// Long enough for a busy machine.
+    const LIMIT: Duration = Duration::from_secs(10);
+
+    let connection = || ConnectionOptions::new().with_request_limit(LIMIT);
+    let redis = || Connection::connect_with(address, connection());
+    let redlock = RedlockOptions::new().with_node_limit(LIMIT).with_connection(connection());
+    let etcd = EtcdOptions::new().with_request_limit(LIMIT);
     let zookeeper = async |naming| {
-        let connector = Client::connector().with_session_timeout(lease);
-        ZooKeeper::connect_with(address, ZooKeeperOptions::new().with_connector(connector).with_naming(naming)).await
+        let options = ZooKeeperOptions::new().with_connector(Client::connector().with_session_timeout(lease));
+        ZooKeeper::connect_with(address, options.with_request_limit(LIMIT).with_naming(naming)).await
     };
     Ok(match strategy {
-        "reentrant" => Arc::new(Reentrant::connect(address).await?),
-        "token" => Arc::new(Token::connect(address).await?),
-        "token-unprefixed" => Arc::new(Token::connect_with(address, TokenOptions::new().with_prefix("")).await?),
-        "redlock" => Arc::new(Redlock::connect(address.split(',')).await?),
-        "redlock-unprefixed" => {
-            Arc::new(Redlock::connect_with(address.split(','), RedlockOptions::new().with_prefix("")).await?)
+        "reentrant" => Arc::new(Reentrant::from_connection(redis().await?, ReentrantOptions::new()).await?),
+        "token" => Arc::new(Token::from_connection(redis().await?, TokenOptions::new()).await?),
+        "token-unprefixed" => {
+            Arc::new(Token::from_connection(redis().await?, TokenOptions::new().with_prefix("")).await?)
         }
-        "etcd" => Arc::new(Etcd::connect([address]).await?),
-        "etcd-unprefixed" => Arc::new(Etcd::connect_with([address], EtcdOptions::new().with_prefix("")).await?),
+        "redlock" => Arc::new(Redlock::connect_with(address.split(','), redlock).await?),
+        "redlock-unprefixed" => Arc::new(Redlock::connect_with(address.split(','), redlock.with_prefix("")).await?),
+        "etcd" => Arc::new(Etcd::connect_with([address], etcd).await?),
+        "etcd-unprefixed" => Arc::new(Etcd::connect_with([address], etcd.with_prefix("")).await?),
         "zookeeper-curator" => Arc::new(zookeeper(Naming::Curator).await?),
         "zookeeper-kazoo" => Arc::new(zookeeper(Naming::Kazoo).await?),
         _ => panic!("unknown strategy `{strategy}`"),

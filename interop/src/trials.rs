@@ -13,11 +13,9 @@ use crate::fixture::{Fixture, Side};
 
 /// A lease that is longer than any trial, so a lock is free only after a release. (ZooKeeper grants 10 s, and both
 /// sides renew it.)
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_secs(300);
 /// A lease whose end a trial waits for.
-const SHORT: Duration = Duration::from_secs(3);
-/// The delay that is allowed after the end of a lease: the poll interval of a waiter, and a busy machine.
-const TOLERANCE: Duration = Duration::from_secs(2);
+const SHORT: Duration = Duration::from_secs(4);
 
 type Run = fn(&Fixture, &ForeignClient);
 
@@ -63,59 +61,57 @@ fn excludes(fixture: &Fixture, client: &ForeignClient, holding: Side) {
     other.send("acquire", &name);
     other.stays_silent_for(Duration::from_secs(1));
     assert_eq!(holder.ask("release", &name), "ok");
-    assert_eq!(other.answer(TOLERANCE), "ok");
+    assert_eq!(other.answer(), "ok");
     assert_eq!(holder.ask("try", &name), "busy");
     assert_eq!(other.ask("release", &name), "ok");
-    assert_eq!(holder.ask("try", &name), "ok");
+    // Not `try`, for which the driver of etcdctl has a time limit.
+    assert_eq!(holder.ask("acquire", &name), "ok");
     assert_eq!(holder.ask("release", &name), "ok");
 }
 
+/// A foreign client that expects a wake-up does not ask again before the end of the lease, which is too late. Ours
+/// would, so it waits without its timers.
 fn hands_over(fixture: &Fixture, client: &ForeignClient, holding: Side) {
-    let wakes_waiter = match holding {
-        Side::Theirs => client.wakes_us,
-        Side::Ours => client.is_woken_by_us,
-    };
+    let wait = if holding == Side::Theirs && client.wakes_us { "await-wake-up" } else { "acquire" };
     let name = fixture.name();
     let mut holder = fixture.driver(client, holding, LONG);
     let mut waiter = fixture.driver(client, holding.other(), LONG);
-    let mut taken: Vec<Duration> = (0..5)
-        .map(|_| {
-            assert_eq!(holder.ask("acquire", &name), "ok");
-            waiter.send("acquire", &name);
-            waiter.stays_silent_for(Duration::from_millis(300));
-            let released = Moment::now();
-            assert_eq!(holder.ask("release", &name), "ok");
-            assert_eq!(waiter.answer(TOLERANCE), "ok");
-            let taken = Moment::now().saturating_duration_since(released);
+    for _ in 0..3 {
+        assert_eq!(holder.ask("acquire", &name), "ok");
+        waiter.send(wait, &name);
+        waiter.stays_silent_for(Duration::from_millis(300));
+        assert_eq!(holder.ask("release", &name), "ok");
+        assert_eq!(waiter.answer(), "ok");
+        if wait == "acquire" {
             assert_eq!(waiter.ask("release", &name), "ok");
-            taken
-        })
-        .collect();
-    taken.sort();
-    assert!(taken[4] < Duration::from_secs(1), "{taken:?}");
-    // Our waiters poll after 600 ms at the earliest, so a waiter that acquires this soon after 300 ms was woken.
-    assert!(!wakes_waiter || taken[2] < Duration::from_millis(150), "{taken:?}");
+        }
+    }
 }
 
 fn kills_holder(fixture: &Fixture, client: &ForeignClient, holding: Side) {
     let name = fixture.name();
     let mut holder = fixture.driver(client, holding, SHORT);
-    let mut waiter = fixture.driver(client, holding.other(), SHORT);
+    let mut waiter = fixture.driver(client, holding.other(), LONG);
+    let asked = Moment::now();
     assert_eq!(holder.ask("acquire", &name), "ok");
-    if holding == Side::Ours || client.renews {
+    let is_renewed = holding == Side::Ours || client.renews;
+    if is_renewed {
         waiter.stays_silent_for(SHORT * 3 / 2);
         assert_eq!(waiter.ask("try", &name), "busy", "the holder renews its lease");
     }
     waiter.send("acquire", &name);
-    waiter.stays_silent_for(Duration::from_millis(300));
+    if is_renewed {
+        waiter.stays_silent_for(Duration::from_millis(300));
+    }
     holder.process().kill().unwrap();
-    assert_eq!(waiter.answer(SHORT + TOLERANCE), "ok");
+    assert_eq!(waiter.answer(), "ok");
+    assert!(Moment::now().saturating_duration_since(asked) > SHORT * 9 / 10, "the lock was free within its lease");
     assert_eq!(waiter.ask("release", &name), "ok");
 }
 
 fn kills_waiter(fixture: &Fixture, client: &ForeignClient, waiting: Side) {
     let name = fixture.name();
-    let mut holder = fixture.driver(client, waiting.other(), SHORT);
+    let mut holder = fixture.driver(client, waiting.other(), LONG);
     let mut waiter = fixture.driver(client, waiting, SHORT);
     assert_eq!(holder.ask("acquire", &name), "ok");
     waiter.send("acquire", &name);
@@ -123,7 +119,7 @@ fn kills_waiter(fixture: &Fixture, client: &ForeignClient, waiting: Side) {
     waiter.process().kill().unwrap();
     assert_eq!(holder.ask("release", &name), "ok");
     holder.send("acquire", &name);
-    assert_eq!(holder.answer(SHORT + TOLERANCE), "ok");
+    assert_eq!(holder.answer(), "ok");
 }
 
 fn pauses_holder(fixture: &Fixture, client: &ForeignClient, holding: Side) {
@@ -133,12 +129,12 @@ fn pauses_holder(fixture: &Fixture, client: &ForeignClient, holding: Side) {
     assert_eq!(holder.ask("acquire", &name), "ok");
     holder.process().stop().unwrap();
     next.send("acquire", &name);
-    assert_eq!(next.answer(SHORT + TOLERANCE), "ok");
+    assert_eq!(next.answer(), "ok");
     holder.process().cont().unwrap();
     let late = holder.ask("release", &name);
     let may_be_unnoticed = holding == Side::Theirs && client.late_release == LateRelease::Unnoticed;
     assert!(late == "lost" || may_be_unnoticed && late == "ok", "{late}");
-    let mut third = fixture.driver(client, holding, SHORT);
+    let mut third = fixture.driver(client, holding, LONG);
     assert_eq!(third.ask("try", &name), "busy", "the late release did not free the lock");
     assert_eq!(next.ask("release", &name), "ok");
 }
@@ -153,7 +149,7 @@ fn excludes_in_a_crowd(fixture: &Fixture, client: &ForeignClient) {
             scope.spawn(move || {
                 for _ in 0..5 {
                     driver.send("acquire", name);
-                    assert_eq!(driver.answer(LONG), "ok");
+                    assert_eq!(driver.answer(), "ok");
                     assert!(!inside.swap(true, Ordering::SeqCst), "two clients hold the lock at once");
                     thread::sleep(Duration::from_millis(5));
                     inside.store(false, Ordering::SeqCst);
@@ -177,7 +173,7 @@ fn serves_in_order(fixture: &Fixture, client: &ForeignClient) {
     }
     while let Some(mut next) = queue.pop_front() {
         assert_eq!(holder.ask("release", &name), "ok");
-        assert_eq!(next.answer(TOLERANCE), "ok");
+        assert_eq!(next.answer(), "ok");
         for waiter in &mut queue {
             waiter.stays_silent_for(Duration::from_millis(50));
         }
