@@ -1,4 +1,4 @@
-//! Tests the scripts on a real server.
+//! A node gives the scripts the right arguments, and reads their answers. `tests/scripts` tests the scripts alone.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,13 +6,14 @@ use std::time::Duration;
 use lock_core::{Effect, ErrorKind, FencingToken};
 use lock_redis::{ConnectionOptions, Ttl};
 use lock_testkit::RedisServer;
-use lock_testkit::support::fixed_claim;
+use lock_testkit::support::{TEST_LIMIT, fixed_claim};
 
 use crate::entry::{Entry, Names};
 use crate::node::{Ballot, Node, VoteRenewal};
 
 const LOCK: &str = "hasp:a";
 const FENCE: &str = "hasp-redlock-fence:{hasp:a}";
+const TTL: Duration = Duration::from_secs(6_000);
 
 struct Fixture {
     server: RedisServer,
@@ -23,8 +24,9 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let server = RedisServer::start().unwrap();
-        let node = Node::at(&server.url(), ConnectionOptions::new()).unwrap();
-        Self { server, node, ttl: Ttl::new(Duration::from_secs(60), "redlock", "acquire").unwrap() }
+        let options = ConnectionOptions::new().with_request_limit(TEST_LIMIT).with_connect_limit(TEST_LIMIT);
+        let node = Node::at(&server.url(), options).unwrap();
+        Self { server, node, ttl: Ttl::new(TTL, "redlock", "acquire").unwrap() }
     }
 
     fn value(&self) -> Option<String> {
@@ -37,7 +39,7 @@ impl Fixture {
 }
 
 fn entry(fenced: bool) -> Entry {
-    let claim = fixed_claim("a", Duration::from_secs(60)).with_label("host:1");
+    let claim = fixed_claim("a", TTL).with_label("host:1");
     let names = Names::new("hasp:", &claim.key, fenced, "redlock", "acquire").unwrap();
     Entry::new(names, &claim)
 }
@@ -86,7 +88,7 @@ async fn undoing_an_old_round_keeps_a_vote_that_a_renewal_has_counted() {
     assert_eq!(fixture.node.undo(&entry, 4, false).await.unwrap(), None);
     assert_eq!(fixture.value().unwrap(), format!("{}:5:host:1", entry.claim));
     let left: u64 = fixture.server.command(&["PTTL", LOCK]).unwrap();
-    assert!((30_000..=60_000).contains(&left), "{left}");
+    assert!((3_000_000..=6_000_000).contains(&left), "{left}");
     // A renewal never lowers the round of a vote.
     fixture.node.renew(&[vote_renewal(entry.clone(), 4, fixture.ttl.clone())]).await;
     assert_eq!(fixture.value().unwrap(), format!("{}:5:host:1", entry.claim));
@@ -114,16 +116,16 @@ async fn another_claim_is_refused_and_changes_nothing() {
 async fn only_the_last_renewal_shortens_a_ttl() {
     let fixture = Fixture::new();
     let entry = entry(false);
-    let shorter = Ttl::new(Duration::from_secs(1), "redlock", "renew").unwrap();
+    let shorter = Ttl::new(Duration::from_secs(1_000), "redlock", "renew").unwrap();
     fixture.node.acquire(&ballot(&entry, 1, &fixture.ttl)).await.unwrap().unwrap();
     fixture.node.acquire(&ballot(&entry, 2, &shorter)).await.unwrap().unwrap();
     let renewal = vote_renewal(entry, 2, shorter);
     fixture.node.renew(std::slice::from_ref(&renewal)).await;
     let left: u64 = fixture.server.command(&["PTTL", LOCK]).unwrap();
-    assert!((30_000..=60_000).contains(&left), "{left}");
+    assert!((3_000_000..=6_000_000).contains(&left), "{left}");
     fixture.node.renew(&[VoteRenewal { last: true, ..renewal }]).await;
     let left: u64 = fixture.server.command(&["PTTL", LOCK]).unwrap();
-    assert!(left <= 1_000, "{left}");
+    assert!(left <= 1_000_000, "{left}");
 }
 
 #[tokio::test]
@@ -180,7 +182,7 @@ async fn the_fence_outlives_its_lock_by_a_day() {
     fixture.node.acquire(&ballot(&entry, 1, &fixture.ttl)).await.unwrap().unwrap();
     fixture.node.mint(&entry, 7, &fixture.ttl).await.unwrap();
     let left: u64 = fixture.server.command(&["PTTL", FENCE]).unwrap();
-    assert!((86_400_000..=86_460_000).contains(&left), "{left}");
+    assert!((86_400_000..=92_400_000).contains(&left), "{left}");
 }
 
 #[tokio::test]

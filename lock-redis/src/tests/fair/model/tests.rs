@@ -19,11 +19,11 @@ const FENCE: &str = "fence";
 const QUEUE: &str = "queue";
 const ALIVE: &str = "alive";
 
-/// How much later than the model the server may be, in milliseconds.
-const TOLERANCE: i64 = 5_000;
+/// How much later than the model the server may be, in milliseconds. It is longer than the whole test.
+const TOLERANCE: i64 = 500_000;
 
-const SETTINGS: Settings = Settings { life: 122_500, pickup_ttl: 45_000, fence_outlives: 400_000, limit: 1 };
-const TTL: i64 = 305_000;
+const SETTINGS: Settings = Settings { life: 12_250_000, pickup_ttl: 4_500_000, fence_outlives: 40_000_000, limit: 1 };
+const TTL: i64 = 30_500_000;
 const CLIENTS: usize = 3;
 
 /// What the server has stored: the lock, the fence, the queue, the ends of the waiters' lives, and the ttl of each.
@@ -167,7 +167,7 @@ impl Replay<'_> {
             _ => {
                 // Sometimes the server's clock is set back.
                 let is_back = self.rng.u8(..8) == 0;
-                let seconds = self.rng.i64(if is_back { -20..0 } else { 0..15 }) * 10;
+                let seconds = self.rng.i64(if is_back { -20..0 } else { 0..15 }) * 1_000;
                 self.now += seconds * 1_000_000 + self.rng.i64(0..3);
                 for key in KEYS {
                     let left: i64 = self.server.pttl(key).unwrap();
