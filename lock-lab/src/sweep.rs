@@ -104,6 +104,12 @@ pub fn run(subjects: Vec<Subject>, mut sweep: Sweep) -> impl Stream<Item = Resul
             // The other ways run the same scripts, and differ only in their connections.
             sweep.plot.get_or_insert_with(|| "queue".to_owned());
             sweep.disturbances = &["lost", "cut", "reply-lost", "event"];
+        } else if sweep.is_aimed && subject.strategy.kind() == Kind::TokenWatch {
+            // It differs from `Token` only in its release.
+            sweep.plot.get_or_insert_with(|| "queue".to_owned());
+        } else if sweep.is_aimed && subject.strategy.kind() == Kind::Redlock {
+            // It differs from the fenced Redlock only in its acquisition.
+            sweep.plot.get_or_insert_with(|| "free".to_owned());
         }
         async move {
             let report = sweep.run(subject.start().await?).await;

@@ -68,11 +68,11 @@ impl Position {
 
     /// Whether this is a request that may acquire, renew, release or fence.
     pub(super) fn is_essential(&self) -> bool {
-        const REDIS: &str =
-            "CLIENT CLUSTER GET HELLO MULTI PING SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE UNSUBSCRIBE UNWATCH WATCH";
-        const ETCD: &str = "LeaseGrant Range Watch";
+        const REDIS: &str = "CLIENT CLUSTER GET HELLO HGETALL MULTI PING PTTL PUBSUB SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE \
+                             UNSUBSCRIBE UNWATCH WATCH";
+        const ETCD: &str = "LeaseGrant LeaseTimeToLive Range Watch";
         const ZOOKEEPER: &str = "closeSession connect getChildren getData ping removeWatches sync";
-        const POSTGRES: &str = "LISTEN Parse Sync UNLISTEN cancel connect";
+        const POSTGRES: &str = "LISTEN Parse Sync UNLISTEN cancel connect hasp_inspect";
 
         let mut others = [Self::PUSH, REDIS, ETCD, ZOOKEEPER, POSTGRES].into_iter().flat_map(|list| list.split(' '));
         !others.any(|command| command == self.command)
