@@ -53,6 +53,8 @@ async fn a_lock_takes_its_lease_and_its_owner() -> Outcome {
 #[tokio::test]
 async fn a_token_takes_its_options_over_each_kind_of_connection() -> Outcome {
     let (server, cluster, sentinel) = (RedisServer::start()?, RedisCluster::start()?, RedisSentinel::start()?);
+    cluster.set_automatic_failover(false)?;
+    sentinel.set_automatic_failover(false)?;
     let master = format!("redis://{}", RedisSentinel::NAME);
     let shard = &cluster[cluster.master_of(cluster.slot("old:a")?)?];
     for (connection, server) in [

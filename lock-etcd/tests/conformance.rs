@@ -8,9 +8,11 @@ use lock_testkit::EtcdCluster;
 use lock_testkit::suite::{self, REQUEST_LIMIT, on_servers};
 
 fn main() {
-    let one = EtcdCluster::start().expect("etcd starts");
+    // No member is stopped, and a sync can take seconds on a busy disk.
+    let builder = || EtcdCluster::builder().env("ETCD_UNSAFE_NO_FSYNC", "true");
+    let one = builder().start().expect("etcd starts");
     // With the short timing, a busy machine causes elections.
-    let three = EtcdCluster::builder().members(3).default_timing().start().expect("etcd starts three times");
+    let three = builder().members(3).default_timing().start().expect("etcd starts three times");
     let conclusion = suite::run_with_variants(
         [on_servers("etcd, one member", one.urls(), connect)],
         [

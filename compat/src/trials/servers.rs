@@ -29,11 +29,22 @@ impl Servers {
     }
 
     pub(crate) fn cluster(&self) -> String {
-        self.cluster.get_or_init(|| RedisCluster::start().unwrap()).urls()[0].replace("redis:", "redis-cluster:")
+        self.cluster
+            .get_or_init(|| {
+                RedisCluster::start().inspect(|cluster| cluster.set_automatic_failover(false).unwrap()).unwrap()
+            })
+            .urls()[0]
+            .replace("redis:", "redis-cluster:")
     }
 
     pub(crate) fn sentinel(&self) -> String {
-        let sentinel = self.sentinel.get_or_init(|| RedisSentinel::start().unwrap()).sentinels()[0].addr();
+        let sentinel = self
+            .sentinel
+            .get_or_init(|| {
+                RedisSentinel::start().inspect(|redis| redis.set_automatic_failover(false).unwrap()).unwrap()
+            })
+            .sentinels()[0]
+            .addr();
         format!("redis-sentinel://{sentinel}/{}", RedisSentinel::NAME)
     }
 

@@ -45,6 +45,7 @@ fn a_check_whose_command_is_refused_is_reported_as_not_checked() {
 #[test]
 fn each_master_of_a_cluster_is_checked_or_reported_as_not_checked() {
     let cluster = RedisCluster::start().unwrap();
+    cluster.set_automatic_failover(false).unwrap();
     for node in cluster.iter() {
         set_user(node, "-cluster|nodes");
         for (name, value) in

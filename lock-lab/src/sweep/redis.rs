@@ -49,8 +49,8 @@ fn sentinel(strategy: Strategy) -> Result<Arc<dyn Target>, Failure> {
 
 fn cluster(strategy: Strategy, right: &str) -> Result<Arc<dyn Target>, Failure> {
     let cluster = RedisCluster::start()?;
+    cluster.set_automatic_failover(false)?;
     for node in cluster.iter() {
-        node.command::<()>(&["CONFIG", "SET", "cluster-node-timeout", NEVER])?;
         node.command::<()>(&["ACL", "SETUSER", "default", right])?;
     }
     let master = cluster.master_of(cluster.slot("{sweep}")?)?;

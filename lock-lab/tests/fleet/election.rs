@@ -60,7 +60,7 @@ struct Election {
 
 /// `HASP_ROUNDS` sets how often each fault is played.
 pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
-    let rounds = env::var("HASP_ROUNDS").map_or(Ok(quick_or_full(1, 2)), |rounds| rounds.parse())?;
+    let rounds = env::var("HASP_ROUNDS").map_or_else(|_| Ok(quick_or_full(1, 2)), |rounds| rounds.parse())?;
     let folder = TempFolder::new("hasp-fleet-")?;
     let resign = folder.path().join("resign");
     let mut election = Election { fleet: Fleet::new(ROLE)?, setups: vec![], processes: vec![], proxies: vec![] };

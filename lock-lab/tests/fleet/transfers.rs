@@ -35,7 +35,8 @@ pub(crate) struct Setup {
 
 /// `HASP_TRANSFERS` sets the number of transfers.
 pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
-    let wanted: usize = env::var("HASP_TRANSFERS").map_or(Ok(quick_or_full(200, 2_000)), |count| count.parse())?;
+    let wanted: usize =
+        env::var("HASP_TRANSFERS").map_or_else(|_| Ok(quick_or_full(200, 2_000)), |count| count.parse())?;
     let (folder, transfers) = (TempFolder::new("hasp-fleet-")?, wanted.div_ceil(PROCESSES * TASKS));
     let setup = Setup { client: servers.client(), balances: folder.path().join("balances"), transfers };
     fs::write(&setup.balances, [0; ACCOUNTS * size_of::<i64>()])?;

@@ -1,5 +1,6 @@
 //! Servers, proxies and clients for the tests.
 
+use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -142,7 +143,8 @@ pub(crate) async fn in_time<T, F: Future<Output = Result<T>>>(connect: impl Fn()
     loop {
         match connect().await {
             Err(error) if error.to_string().contains(" within ") && Moment::now() < end => {
-                eprintln!("repeated: {error}")
+                // The test harness would swallow `eprintln!`.
+                writeln!(std::io::stderr(), "repeated: a constructor with a short limit, because {error}").unwrap();
             }
             connected => return connected.unwrap(),
         }

@@ -271,7 +271,7 @@ async fn held_and_renewed(
         match renew(client, &held, ttl).await {
             Ok(renewal) => return Ok((held, before, renewal)),
             Err(error) if matches!(error.kind(), ErrorKind::Lost | ErrorKind::Unavailable) && is_late() => {
-                eprintln!("repeated: a renewal that ended after its lease: {error}");
+                eprintln!("repeated: a renewal of the suite, because it ended after its lease: {error}");
             }
             Err(error) => return Err(error),
         }

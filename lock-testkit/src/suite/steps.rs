@@ -115,7 +115,7 @@ pub(super) async fn take(client: &dyn Backend, claim: &Claim) -> Result<Grant> {
             Err(error)
                 if error.kind() == ErrorKind::Unavailable && Moment::now() >= end && claim.lease.ttl() < STALL =>
             {
-                eprintln!("repeated: an acquire that took longer than its lease: {error}");
+                eprintln!("repeated: an acquire of the suite, because it took longer than its lease: {error}");
                 client.abandon(claim).await?;
             }
             answer => break answer?,

@@ -34,7 +34,7 @@ fn the_scripts_and_the_model_answer_and_store_the_same() {
     let server = RedisServer::start().unwrap();
     let client = redis::Client::open(server.url()).unwrap();
     let mut answers = BTreeMap::new();
-    for seed in 0..50 {
+    for seed in 0..lock_testkit::tier::quick_or_full(15, 50) {
         redis::cmd("FLUSHALL").exec(&mut client.get_connection().unwrap()).unwrap();
         let mut connections: Vec<_> = (0..CLIENTS).map(|_| client.get_connection().unwrap()).collect();
         let replay = Replay {
