@@ -13,6 +13,7 @@ source scripts/comparison.sh
 source scripts/dependencies.sh
 source scripts/install.sh
 source scripts/interop.sh
+source scripts/programs.sh
 source scripts/setup.sh
 source scripts/simulate.sh
 source scripts/stores.sh

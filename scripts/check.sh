@@ -25,7 +25,6 @@ check() {
         step "example $example" "$TARGET/debug/examples/$example"
     done
     step "each benchmark once" cargo test --quiet --workspace --all-features --bench locks -- --test
-    step "links in the documentation" cargo test --quiet --workspace --all-features --test links
     # These are the last steps, because they fail if the compiler is newer than the crate that reads its JSON.
     step "list the public API" list_api
     step "released API is kept" keeps_released_api

@@ -75,7 +75,7 @@ is_named() {
     [ -x "${!1}${2:-}" ] || fail "$1 is set, but ${!1}${2:-} is not a program; correct it or unset it"
 }
 
-# Whether there is a browser that the tests can use (benches/tests/report/browser.rs).
+# Whether there is a browser that the tests can use (benches/tests/bench/report/browser.rs).
 has_browser() { has chromium || has chromium-browser || has google-chrome || has google-chrome-stable; }
 
 # Whether the tests find the programs of PostgreSQL (lock-testkit/src/server/postgres/program.rs). Debian does not have

@@ -42,6 +42,15 @@ store_of() {
     esac
 }
 
+# The strategies of a store that have a server and promise exclusion. A test checks this list.
+sound_strategies_of() {
+    case $1 in
+        redis) printf '%s\n' redis-token redis-token-watch redis-reentrant redis-fair redlock redlock-fenced ;;
+        etcd | zookeeper) echo "$1" ;;
+        postgres) echo postgres-lease ;;
+    esac
+}
+
 # What it takes to build the client of a store.
 client_needs() { if [ "$1" = etcd ]; then echo protoc; fi; }
 

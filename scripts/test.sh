@@ -1,112 +1,99 @@
 # shellcheck shell=bash
-# `./x test`: runs the tests, shows their progress, and adds up the results.
+# `./x test`: chooses the tests of a tier. scripts/programs.sh runs them.
 
 run_tests() {
-    local stores crates arguments=() others=() is_whole=true status=0
+    local stores arguments=() is_whole=true tier=libraries
     stores=$(chosen_stores "$@")
     while [ $# -gt 0 ]; do
         case $1 in
             --stores | --strategy) is_whole=false && shift ;;
             --stores=* | --strategy=*) is_whole=false ;;
+            --tools | --full)
+                is_among "$tier" libraries "${1#--}" || misuse "--full includes --tools; leave out one of them"
+                tier=${1#--}
+                ;;
             --) arguments+=("$@") && break ;;
             *) arguments+=("$1") ;;
         esac
         shift || fail "--strategy needs a list of names"
     done
-    if $is_whole; then
-        setup_stores "$stores" jq browser prometheus
-        crates=(--workspace)
-    else
-        # These two are also tested with the address of another kind of server.
-        if [[ $stores =~ etcd|zookeeper ]]; then others+=(redis); fi
-        if [[ $stores == *zookeeper* ]]; then others+=(etcd); fi
-        setup_stores "$stores" jq "${others[@]}"
-        mapfile -t crates < <(crates_of "$stores" | sed 's/^/--package=/')
-    fi
-    if [[ " ${arguments[*]}" =~ \ (-p|--package|--workspace|--manifest-path) ]]; then crates=(); fi
+    $is_whole || [ "$tier" != tools ] || misuse "the tools need all stores; try ./x faults with these stores instead"
+    if [ "$tier" = full ]; then export HASP_FULL=1; fi
+    setup_tests
 
-    # The tests mostly wait for their servers, so run more tests in parallel than there are cores.
-    export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((3 * $(nproc)))}
-    # The output of each test program that has ended.
+    # The output of each test program.
     LOGS=$(mktemp -d)
     trap 'rm -rf "$LOGS"' EXIT
-    if [ ${#arguments[@]} -gt 0 ]; then
-        is_among --all-features "${arguments[@]}" || crates+=(--all-features)
-        cargo test "${crates[@]}" "${arguments[@]}" | tee "$LOGS/cargo" || status=$?
-        [ "$status" = 0 ] || echo "FAILED: cargo test" >>"$LOGS/cargo"
-    else
-        run_side_by_side "${crates[@]}" --all-features || status=1
-    fi
+    # Incremental builds would need several times the space.
+    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+    if [ ${#arguments[@]} -gt 0 ]; then test_with_cargo "${arguments[@]}"; else "test_$tier"; fi
     print_totals
-    return "$status"
+    [ ! -e "$LOGS/failed" ]
 }
 
-# The crates whose tests need only the stores in the list $1.
-crates_of() {
+setup_tests() {
+    local others=()
+    # These two are also tested with the address of another kind of server.
+    if [[ $stores =~ etcd|zookeeper ]]; then others+=(redis); fi
+    if [[ $stores == *zookeeper* ]]; then others+=(etcd); fi
+    if $is_whole && { [ "$tier" != libraries ] || [ ${#arguments[@]} -gt 0 ]; }; then others+=(browser prometheus); fi
+    setup_stores "$stores" jq "${others[@]}"
+}
+
+test_with_cargo() {
+    local crates=(--workspace)
+    $is_whole || mapfile -t crates < <(packages_of "$stores")
+    if [[ " $*" =~ \ (-p|--package|--workspace|--manifest-path) ]]; then crates=(); fi
+    is_among --all-features "$@" || crates+=(--all-features)
+    RUST_TEST_THREADS=$(waiting_threads) cargo test "${crates[@]}" "$@" | tee "$LOGS/cargo.log" ||
+        record_failure "cargo test" "$LOGS/cargo.log"
+}
+
+test_libraries() {
+    local crates
+    if $is_whole; then
+        test_part true
+    else
+        mapfile -t crates < <(packages_of "$stores")
+        run_programs "${crates[*]}" ""
+    fi
+}
+
+test_tools() { test_part false; }
+
+# Tests the published crates if $1 is true, and the others if it is false. Cargo chooses the features of dependencies by
+# the selected crates, so this keeps all of them selected that it can, and names the targets. Then the two parts and
+# `./x check` share one build.
+test_part() {
+    local options
+    options=$(cargo metadata --no-deps --format-version 1 | jq --raw-output --argjson published "$1" '
+        def is_tested: (.publish != []) == $published;
+        [.packages[] | select((is_tested | not) and any(.targets[]; .kind == ["lib"])) | "--exclude=\(.name)"],
+        [.packages[] | select(is_tested).targets[] | select(.test and .kind != ["lib"]) | "--\(.kind[0])=\(.name)"]
+        | unique | join(" ")')
+    run_programs "--workspace ${options%$'\n'*}" "--lib ${options#*$'\n'}"
+}
+
+test_full() {
+    local strategies strategy list=${stores//$'\n'/,}
+    test_libraries
+    if $is_whole; then test_tools; else run_command ./x faults --stores "$list"; fi
+    run_command ./x compat --stores "$list"
+    strategies=$(for store in $stores; do sound_strategies_of "$store"; done)
+    [ -n "$strategies" ] || return 0
+    run_command ./x sweep --strategy "${strategies//$'\n'/,}"
+    for strategy in $strategies; do run_command ./x soak --strategy "$strategy" --seconds 30; done
+}
+
+# Cargo's options for the crates whose tests need only the stores in the list $1.
+packages_of() {
     local store
-    printf '%s\n' lock-core lock-memory
+    printf -- '--package=%s\n' lock-core lock-memory
     for store in $1; do
         case $store in
             memory) ;;
-            redis) printf '%s\n' lock-naive lock-redis lock-redlock ;;
-            *) echo "lock-$store" ;;
+            redis) printf -- '--package=%s\n' lock-naive lock-redis lock-redlock ;;
+            *) echo "--package=lock-$store" ;;
         esac
     done
-}
-
-# Cargo runs one test program after another, and most of them wait for servers. So this runs two at a time: one that
-# plays faults, and one of the others. Two that play faults would be too slow for short leases.
-run_side_by_side() {
-    local programs failed=0
-    programs=$(cargo test "$@" --no-run --message-format=json-render-diagnostics | jq --slurp '
-        map(select(.profile.test and .executable)
-            | {folder: (.manifest_path | rtrimstr("/Cargo.toml")), name: .target.name, executable})
-        | sort_by(.folder, .name)') || fail "the tests do not compile"
-    # The examples in the docs count as one more.
-    PROGRAMS=$(jq 'length + 1' <<<"$programs")
-    [ "$PROGRAMS" -gt 1 ] || fail "cargo has built no test program"
-    echo "Running $PROGRAMS test programs"
-    export LOGS PROGRAMS
-    export -f run_programs run_program
-    # shellcheck disable=SC2016 # the inner shell expands it
-    jq --compact-output 'group_by(.folder | test("/(benches|lock-lab)$"))[]' <<<"$programs" |
-        xargs --delimiter '\n' -n 1 -P 2 bash -c 'run_programs "$1"' run_programs || failed=1
-    run_program "examples in the docs" . cargo test "$@" --doc --no-fail-fast || failed=1
-    return "$failed"
-}
-
-# Runs the test programs in the JSON list $1, one after another.
-run_programs() {
-    local folder name program failed=0
-    while read -r folder && read -r name && read -r program; do
-        run_program "${folder##*/} $name" "$folder" "$program" || failed=1
-    done < <(jq --raw-output '.[] | .folder, .name, .executable' <<<"$1")
-    return "$failed"
-}
-
-# Runs a command with the name $1 in the folder $2. Prints only when it ends, so that two of them do not mix.
-run_program() {
-    local started=$SECONDS output result=ok ended
-    output=$(cd "$2" && "${@:3}" 2>&1 </dev/null) || { result=FAILED && output+=$'\n'"FAILED: $1"; }
-    printf '%s\n' "$output" >"$(mktemp -p "$LOGS")"
-    ended=("$LOGS"/*)
-    if [ $result = ok ] && [ -z "${CI:-}" ]; then output=""; else output+=$'\n'; fi
-    printf '%s[%2d/%d] %-44s %s %4d s\n' "$output" ${#ended[@]} "$PROGRAMS" "$1" $result $((SECONDS - started))
-    [ $result = ok ]
-}
-
-# Only the exit codes of the programs decide whether the tests have passed. This reads their output for people.
-print_totals() {
-    awk -v seconds="$SECONDS" '
-        FNR == 1 { count = 0; listing = 0 }
-        /^failures:$/ { listing = 1; next }
-        listing && /^    / { names[++count] = substr($0, 5); next }
-        { listing = 0 }
-        /^test result: / { passed += $4; failed += $6; ignored += $8 }
-        /^FAILED: / {
-            for (at = 1; at <= count; at++) print $0 ": " names[at]
-            if (count == 0) { print $0 " ended without a result"; failed++ }
-        }
-        END { printf "%d passed, %d failed, %d ignored, in %d s\n", passed, failed, ignored, seconds }
-    ' "$LOGS"/*
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -10,19 +11,23 @@ use std::process::{Command, Stdio};
 use lock_lab::mutant::catalogue;
 use lock_lab::strategy::kind::Store;
 use lock_lab::strategy::ours;
+use lock_lab::sweep::Subject;
 use serde_json::json;
 use tempfile::TempDir;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// What every Linux with Rust has.
-const BASICS: &str = "awk bash cat cc dirname env grep mkdir mktemp nproc rm sed setpriv sh sleep sort stat tr xargs";
+const BASICS: &str =
+    "awk bash cat cc dirname env grep mkdir mktemp nproc rm sed setpriv sh sleep sort stat sync timeout tr xargs";
 
 /// A PATH with the basics, a cargo that builds nothing, and a sudo whose installations fail.
 struct Machine {
     folder: TempDir,
     /// What cargo prints when it builds the tests.
     messages: String,
+    /// The time limit of a test program.
+    seconds: u32,
 }
 
 struct Ended {
@@ -33,7 +38,7 @@ struct Ended {
 
 impl Machine {
     fn with(programs: &[&str]) -> Self {
-        let machine = Self { folder: tempfile::tempdir().unwrap(), messages: String::new() };
+        let machine = Self { folder: tempfile::tempdir().unwrap(), messages: String::new(), seconds: 600 };
         let path = std::env::var_os("PATH").unwrap();
         for name in BASICS.split(' ').chain(programs.iter().copied()) {
             let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.exists());
@@ -58,10 +63,23 @@ impl Machine {
         file
     }
 
+    /// Adds a test program that cargo has "built". It lists no test unless its script mentions `--list`.
+    fn program(&mut self, kind: &str, name: &str, script: &str) {
+        let listing = if script.contains("--list") { "" } else { "[ \"$1\" != --list ] || exit\n" };
+        let message = json!({
+            "profile": {"test": true},
+            "target": {"name": name, "kind": [kind]},
+            "executable": self.script(name, &format!("{listing}{script}")),
+            "manifest_path": format!("{ROOT}/lock-core/Cargo.toml"),
+        });
+        self.messages += &message.to_string();
+    }
+
     fn x(&self, arguments: &str) -> Ended {
         let mut x = Command::new(Path::new(ROOT).join("x"));
         x.args(arguments.split(' ')).stdin(Stdio::null()).env_clear().env("PATH", self.folder.path());
         x.env("CARGO_TARGET_DIR", self.file("target")).env("MESSAGES", &self.messages);
+        x.env("HASP_PROGRAM_SECONDS", self.seconds.to_string());
         let output = x.env("LOCK_BENCH", env!("CARGO_BIN_EXE_lock-bench")).output().unwrap();
         let [stdout, stderr] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         Ended { code: output.status.code().unwrap(), stdout, stderr }
@@ -142,6 +160,8 @@ fn nothing_is_installed_or_built_for_a_mistake() {
         ("compare --stores mysql", "there is no store `mysql`"),
         ("test --strategy postgres", "there is no strategy `postgres`"),
         ("test --stores redis --strategy etcd", "etcd is on none of the --stores"),
+        ("test --tools --full", "--full includes --tools"),
+        ("test --tools --stores redis", "the tools need all stores"),
         ("timeline S07 redis-token", "needs --strategy NAME"),
     ] {
         let Ended { code, stderr, .. } = machine.x(arguments);
@@ -179,20 +199,54 @@ fn x_knows_the_store_of_each_strategy_and_mutant() {
 fn the_tests_end_with_the_failed_ones_and_the_totals() {
     let mut machine = Machine::with(&["jq"]);
     for (name, script) in [
-        ("it \"passes\"", "echo 'test result: ok. 3 passed; 0 failed; 0 ignored'"),
+        ("it \"passes\"", "echo 'repeated: a, because b'; echo 'test result: ok. 3 passed; 0 failed; 0 ignored'"),
         ("fails", r"printf 'failures:\n    a::b\n\ntest result: FAILED. 2 passed; 1 failed; 0 ignored\n'; exit 101"),
         ("crashes", "exit 134"),
     ] {
-        let (executable, manifest) = (machine.script(name, script), format!("{ROOT}/lock-core/Cargo.toml"));
-        let message = json!({
-            "profile": {"test": true}, "target": {"name": name}, "executable": executable, "manifest_path": manifest
-        });
-        machine.messages += &message.to_string();
+        machine.program("test", name, script);
     }
     let Ended { code, stdout, stderr } = machine.x("test --stores memory");
     assert_eq!((code, stdout.matches("/4] ").count()), (1, 4), "{stdout}{stderr}");
-    let mut last: Vec<_> = stdout.lines().rev().take(3).collect();
+    let mut last: Vec<_> = stdout.lines().rev().take(4).collect();
     last.sort_unstable();
-    assert_eq!(last[1..], ["FAILED: lock-core crashes ended without a result", "FAILED: lock-core fails: a::b"]);
-    assert!(stdout.lines().last().unwrap().starts_with("6 passed, 2 failed, 0 ignored"), "{stdout}");
+    assert_eq!(last[1..3], ["FAILED: lock-core crashes ended without a result", "FAILED: lock-core fails: a::b"]);
+    assert!(
+        stdout.lines().last().unwrap().starts_with("6 passed, 2 failed, 0 ignored, 1 attempts repeated"),
+        "{stdout}"
+    );
+    assert_eq!(last[3], "repeated: a, because b");
+}
+
+#[test]
+fn a_program_that_hangs_fails_at_its_time_limit() {
+    let mut machine = Machine { seconds: 1, ..Machine::with(&["jq"]) };
+    machine.program("test", "hangs", "exec sleep 600");
+    let Ended { code, stdout, .. } = machine.x("test --stores memory");
+    assert!(
+        code == 1 && stdout.contains("time limit of 1 s") && stdout.contains("FAILED: lock-core hangs"),
+        "{stdout}"
+    );
+}
+
+#[test]
+fn tests_that_compute_run_before_those_that_wait() {
+    let mut machine = Machine::with(&["jq"]);
+    let log = machine.file("log");
+    let script = format!(r#"[ "$1" = --list ] && echo 'scale::a: test' || echo "${{0##*/}} $*" >>'{}'"#, log.display());
+    machine.program("test", "servers", &script);
+    machine.program("lib", "units", &script);
+    assert_eq!(machine.x("test --stores memory").code, 0);
+    let log = fs::read_to_string(log).unwrap();
+    let mut calls: Vec<_> = log.lines().collect();
+    calls[..2].sort_unstable();
+    assert_eq!(calls, ["servers scale:: --skip=full::", "units --skip=full::", "servers --skip=scale:: --skip=full::"]);
+}
+
+#[test]
+fn the_full_tier_sweeps_every_sound_strategy() {
+    let script = "source scripts/stores.sh; for store in ${STORES[*]}; do sound_strategies_of $store; done";
+    let listed = Command::new("bash").current_dir(ROOT).args(["-c", script]).output().unwrap().stdout;
+    let subjects: Vec<_> = Subject::all().iter().map(Subject::to_string).collect();
+    let sound: BTreeSet<_> = subjects.iter().filter_map(|subject| subject.split(' ').next()).collect();
+    assert_eq!(str::from_utf8(&listed).unwrap().lines().collect::<BTreeSet<_>>(), sound);
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 use lock_testkit::support::block_until;
 use tokio::runtime::Handle;
 
-use super::store::{Step, Store};
 use super::ms;
+use super::store::{Step, Store};
 use crate::blocking::Locks;
 use crate::{Effect, Error, ErrorKind, Lease, LossReason, Options, Owner, Release};
 
