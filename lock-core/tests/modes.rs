@@ -93,6 +93,35 @@ async fn one_attempt_asks_the_store_only_if_no_side_is_exclusive() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn one_attempt_asks_the_store_again_once_the_local_holders_have_left() {
+    for mode in [Mode::Exclusive, Mode::Shared] {
+        let write = Locks::new(Memory::new()).lock("k").unwrap();
+        let first = write.clone().with_mode(mode).acquire().await.unwrap();
+        // These are not polled again, and keep the key in the local queue.
+        let (mut second, mut third) = (write.acquire().boxed(), write.acquire().boxed());
+        assert!(poll!(&mut second).is_pending() && poll!(&mut third).is_pending());
+        drop(second);
+        tokio::time::sleep(SECOND).await;
+        first.release().await.unwrap();
+        assert!(write.try_acquire().await.unwrap().is_some(), "after a {mode} hold");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn readers_that_hold_the_lock_do_not_count_among_the_hundred_that_wait() {
+    let store = Memory::new();
+    let (write, locks) = (Locks::new(store.clone()).lock("k").unwrap(), Locks::new(store));
+    let read = locks.lock("k").unwrap().shared();
+    let _holding = try_join_all((0..3).map(|_| read.acquire())).await.unwrap();
+    let mut waiting = JoinSet::new();
+    for lock in [write].into_iter().chain(vec![read.clone(); 150]) {
+        waiting.spawn(async move { lock.acquire().await });
+        tokio::time::sleep(SECOND / 100).await;
+    }
+    assert_eq!(locks.backend().inspect(read.key()).await.unwrap().waiters, Some(101));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lost_permit_passes_on_although_its_guard_exists() {
     let mail = Locks::new(Memory::new()).semaphore("mail", 2).unwrap();
     let staying = mail.acquire().await.unwrap();

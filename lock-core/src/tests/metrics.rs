@@ -146,3 +146,17 @@ async fn a_gauge_decreases_under_the_name_under_which_it_increased() {
     assert_eq!((value("store", "hasp_locks_held"), value("scripted", "hasp_locks_held")), (0.0, 1.0));
     drop(guard);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_margin_is_the_part_of_the_lease_that_is_left_at_the_answer() {
+    let recorder = DebuggingRecorder::new();
+    let _local = metrics::set_default_local_recorder(&recorder);
+    let store = Store::new();
+    store.script("renew", [Step::Slow(ms(0), TTL / 3)]);
+    let _guard = locks(&store).lock("k").unwrap().acquire().await.unwrap();
+    pass(TTL).await;
+    let all = recorder.snapshotter().snapshot().into_vec();
+    let found = all.iter().find(|(key, ..)| key.key().name() == "hasp_renewal_margin_ratio");
+    let Some((.., DebugValue::Histogram(margins))) = found else { panic!("{all:?}") };
+    assert!((0.3..0.34).contains(&margins[0].into_inner()), "{margins:?}");
+}

@@ -2,7 +2,7 @@ use std::error::Error as _;
 
 use super::store::{Step, Store};
 use super::{TTL, locks, locks_with, ms, pass, settle, since};
-use crate::{Effect, ErrorKind, Locks, Moment, Options, Owner};
+use crate::{Effect, ErrorKind, Lease, Locks, Moment, Options, Owner};
 
 #[tokio::test(start_paused = true)]
 async fn acquire_retries_an_outage_for_unavailable_after_and_names_the_last_error() {
@@ -275,11 +275,23 @@ async fn an_outage_that_begins_during_the_wait_is_no_contention_for_the_tasks_in
 #[tokio::test(start_paused = true)]
 async fn acquire_without_a_limit_waits_on_if_another_task_finds_the_outage_over() {
     let store = Store::new();
-    let lock = locks(&store).lock("k").unwrap().with_lease(crate::Lease::renewed(TTL * 60));
+    let lock = locks(&store).lock("k").unwrap().with_lease(Lease::renewed(TTL * 60));
     store.script("acquire", [Step::Refused, Step::Slow(TTL * 6, ms(0))]);
     let (first, second) = tokio::join!(lock.acquire(), async {
         pass(TTL).await;
         lock.clone().with_owner(&Owner::random()).run(async |_| ()).await
     });
     assert!(first.is_ok() && second.is_ok(), "{first:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pauses_between_failed_renewals_grow_and_start_again_after_an_answer() {
+    let store = Store::new();
+    let guard = locks(&store).lock("k").unwrap().with_lease(Lease::renewed(TTL * 30)).acquire().await.unwrap();
+    store.script("renew", [[Step::Refused; 4].as_slice(), &[Step::Answer, Step::Refused]].concat());
+    pass(TTL * 25).await;
+    let calls = store.calls("renew");
+    let pauses: Vec<_> = calls.windows(2).map(|pair| pair[1].at.saturating_duration_since(pair[0].at)).collect();
+    assert!(pauses[0] < ms(70) && pauses[3] >= ms(300) && pauses[5] < ms(70), "{pauses:?}");
+    assert!(guard.is_held());
 }

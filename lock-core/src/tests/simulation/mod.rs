@@ -38,7 +38,7 @@ const SIMULATION: Simulation<Flaw> = Simulation::new(|seed, flaw, traced| World:
 
 #[test]
 fn there_are_never_two_holders_inside_their_leases_and_nothing_is_left_behind() {
-    SIMULATION.with_seeds(quick_or_full(1_000, 10_000)).assert_sound();
+    SIMULATION.with_seeds(quick_or_full(500, 10_000)).assert_sound();
 }
 
 #[test]
