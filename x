@@ -40,7 +40,7 @@ main() {
         simulate) setup; simulate "${1:-100000}" ;;
         interop) setup_stores "${STORES[*]}" languages; interop "$@" ;;
         compat) setup_stores "${STORES[*]}" git; compat/run.sh "$@" ;;
-        packages) setup_stores redis protoc git; compat/packages.sh "$@" ;;
+        packages) setup_stores redis protoc git; compat/packages.sh "$@"; check_features ;;
         check) setup_stores "${STORES[*]}" shellcheck jq; check ;;
         api) setup_stores "${STORES[*]}"; update_api ;;
         help | -h | --help) print_help "${1:-}" ;;

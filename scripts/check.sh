@@ -5,7 +5,7 @@ check() {
     step "formatting" cargo fmt --all --check
     step "lints" cargo clippy --quiet --workspace --all-targets --all-features -- -D warnings
     step "lints of scripts" shellcheck x scripts/*.sh benches/tests/path/cargo compat/*.sh docs/rustdoc .ci/run
-    step "each library by itself" each_library_by_itself
+    step "plain cargo test compiles" cargo check --quiet --tests
     step "programs for Redis alone" programs_for_redis
     step "docs" build_docs
     step "dependency directions" dependency_directions
@@ -31,6 +31,12 @@ check() {
     step "docs/api is up to date" compare_api
 }
 
+# For `./x packages`. Each of these builds has its own features, and so compiles the dependencies again.
+check_features() {
+    step "each library by itself" each_library_by_itself
+    step "hasp for Redis alone" names_missing_features
+}
+
 # With all features of the workspace, so that the tests can reuse this build.
 build_programs() {
     cargo build --quiet --workspace --all-features --examples --bin hasp --bin lock-bench --bin compat-interface
@@ -44,16 +50,20 @@ each_library_by_itself() {
     local crate
     for crate in $(published_libraries); do
         cargo clippy --quiet -p "$crate" -- -D warnings || return 1
+        cargo check --quiet -p "$crate" --tests || return 1
     done
 }
 
 # The README's first command, and `hasp` for Redis, must compile without protoc and the clients of the other stores.
-# That `hasp` must name the feature which the URL of another store needs.
 programs_for_redis() {
     local programs=(-p lock-bench -p lock-cli --no-default-features --features lock-cli/redis) crates
     crates=$(cargo tree "${programs[@]}" --edges normal,build --prefix none) || return 1
     if grep -E '^(etcd-client|rslock|sqlx|zookeeper-client) ' <<<"$crates"; then return 1; fi
-    cargo clippy --quiet "${programs[@]}" -- -D warnings || return 1
+    cargo clippy --quiet "${programs[@]}" -- -D warnings
+}
+
+# A `hasp` for Redis must name the feature which the URL of another store needs.
+names_missing_features() {
     local url said
     for url in etcd://host postgres://host/database zookeeper://host; do
         said=$(cargo run --quiet -p lock-cli --no-default-features --features redis -- status key --store "$url" 2>&1)

@@ -38,3 +38,5 @@ jobs:
         timeout-minutes: 90
       - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
         run: ./x test --full
+      - if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+        run: ./x packages
