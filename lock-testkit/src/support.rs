@@ -35,7 +35,7 @@ use tokio::task::JoinHandle;
 /// How long a condition may take to become true: 60 s, because the machine may be busy with other tests.
 pub const TEST_LIMIT: Duration = Duration::from_secs(60);
 
-/// How often a condition is checked.
+/// The shortest pause between two checks of a condition.
 const TICK: Duration = Duration::from_millis(3);
 
 /// A claim of a new owner for a fixed lease.
@@ -102,7 +102,7 @@ pub async fn acquire_with_retries(backend: &dyn Backend, claim: &Claim) -> Grant
     soon(acquired).await
 }
 
-/// Waits until `condition` returns true. It is checked every few milliseconds.
+/// Waits until `condition` returns true. It is checked every few milliseconds at first, and later every 50 ms.
 ///
 /// # Panics
 ///
@@ -125,10 +125,11 @@ pub async fn eventually(what: &str, condition: impl AsyncFnMut() -> bool) {
 ///
 /// Cancel safe if `condition` is.
 pub async fn eventually_within(limit: Duration, what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let end = Moment::now().saturating_add(limit);
+    let start = Moment::now();
+    let end = start.saturating_add(limit);
     while !condition().await {
         assert!(Moment::now() < end, "expected within {limit:?}, got no change: {what}");
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(next_pause(start)).await;
     }
 }
 
@@ -139,11 +140,18 @@ pub async fn eventually_within(limit: Duration, what: &str, mut condition: impl 
 /// After [`TEST_LIMIT`]. The message contains `what`.
 #[track_caller]
 pub fn block_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let end = Moment::now().saturating_add(TEST_LIMIT);
+    let start = Moment::now();
+    let end = start.saturating_add(TEST_LIMIT);
     while !condition() {
         assert!(Moment::now() < end, "expected within {TEST_LIMIT:?}, got no change: {what}");
-        thread::sleep(TICK);
+        thread::sleep(next_pause(start));
     }
+}
+
+/// The pause before the next check in a wait that began at `start`. It grows, because a check may cost the server a
+/// connection or a process, and so delay what the test waits for.
+pub(crate) fn next_pause(start: Moment) -> Duration {
+    (Moment::now().saturating_duration_since(start) / 10).clamp(TICK, Duration::from_millis(50))
 }
 
 /// The output of a future that must finish soon.

@@ -75,8 +75,7 @@ impl Servers {
             Store::Redis if way == Way::Cluster => {
                 let cluster = RedisCluster::start()?;
                 // An unplanned failover on a busy machine could lose holds.
-                let never = ["CONFIG", "SET", "cluster-node-timeout", "600000"];
-                cluster.iter().try_for_each(|node| node.command::<()>(&never))?;
+                cluster.set_automatic_failover(false)?;
                 (Deployment::redis(&cluster.iter().collect::<Vec<_>>()), Running::Cluster(cluster))
             }
             Store::Redis => {

@@ -144,7 +144,8 @@ pub(crate) async fn in_time<T, F: Future<Output = Result<T>>>(connect: impl Fn()
         match connect().await {
             Err(error) if error.to_string().contains(" within ") && Moment::now() < end => {
                 // The test harness would swallow `eprintln!`.
-                writeln!(std::io::stderr(), "repeated: a constructor with a short limit, because {error}").unwrap();
+                let line = format!("repeated: a constructor with a short limit, because {error}\n");
+                std::io::stderr().write_all(line.as_bytes()).unwrap();
             }
             connected => return connected.unwrap(),
         }

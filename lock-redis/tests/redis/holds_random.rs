@@ -105,7 +105,7 @@ impl World {
 #[test]
 fn no_order_of_requests_breaks_the_rule_or_blocks_the_queue() {
     let server = RedisServer::start().unwrap();
-    for seed in 0..20 {
+    for seed in 0..lock_testkit::tier::quick_or_full(6, 20) {
         println!("seed {seed}");
         let redis = redis::Client::open(server.url()).unwrap().get_connection().unwrap();
         let mut world = World { redis, holders: BTreeMap::new(), tokens: (0, 0) };

@@ -216,6 +216,7 @@ pub(crate) async fn assert_woken_by_push(fixture: &Fixture, backend: Arc<dyn Bac
 
 /// Plays waits for new locks, until one ends sooner than a waiter that only sleeps can ever try again. No option makes
 /// that sleep longer. A slow wait proves nothing, because the machine may be busy.
+#[allow(clippy::future_not_send, reason = "the test awaits it on its own thread")]
 async fn until_faster_than_the_floor(wait: impl AsyncFn(&str)) {
     eventually("a wait ends before the floor", async || {
         let floor = Moment::now().saturating_add(FLOOR * 3 / 4);

@@ -9,6 +9,7 @@ use std::{io, thread};
 use lock_core::Moment;
 
 use super::process::Process;
+use crate::support::next_pause;
 
 /// Starts a server with its output in `log`, and waits until `check` succeeds. The error contains what the server has
 /// logged since this start, and names it as its log file is named. If a port is in use, it is `AddrInUse`.
@@ -22,7 +23,8 @@ pub(super) fn start<T>(
     let logged_before = output.metadata()?.len();
     command.stdin(Stdio::null()).stdout(Stdio::from(output.try_clone()?)).stderr(Stdio::from(output));
     let process = Process::spawn(command)?;
-    let limit = Moment::now().saturating_add(limit);
+    let started = Moment::now();
+    let limit = started.saturating_add(limit);
     loop {
         let Err(error) = check() else { return Ok(process) };
         let ended = !process.is_running()?;
@@ -40,6 +42,6 @@ pub(super) fn start<T>(
             let what = if ended { "ended at once".to_owned() } else { format!("does not answer: {error}") };
             return Err(io::Error::new(kind, format!("{name} {what}; its log:\n{log}")));
         }
-        thread::sleep(Duration::from_millis(2));
+        thread::sleep(next_pause(started));
     }
 }

@@ -40,7 +40,7 @@ const SIMULATION: Simulation<Flaw> = Simulation::new(|seed, flaw, traced| World:
 
 #[test]
 fn no_two_clients_hold_within_their_leases_and_no_vote_stays() {
-    SIMULATION.with_seeds(lock_testkit::tier::quick_or_full(2_000, 10_000)).assert_sound();
+    SIMULATION.with_seeds(lock_testkit::tier::quick_or_full(1_000, 10_000)).assert_sound();
 }
 
 #[test]
