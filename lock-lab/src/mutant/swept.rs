@@ -7,23 +7,26 @@ use crate::mutant::Mutant;
 use crate::mutant::queue::trusting;
 use crate::strategy::kind::Kind;
 
-/// Each mutant, with a part of the sweep that is enough to detect it. If one disturbance is enough, that is a
-/// part of the aimed sweep.
+/// Each mutant, with a part of the sweep that is enough to detect it.
 pub fn all() -> impl Iterator<Item = (Mutant, Sweep)> {
     let part = |plot: &str, disturbances: &'static [&str]| {
         let mut sweep = Sweep::new();
         sweep.plot = Some(plot.to_owned());
         sweep.disturbances = disturbances;
         sweep.depth = disturbances.len();
-        sweep.is_aimed = sweep.depth == 1;
         sweep.max_failures = 1;
+        sweep
+    };
+    let aimed = |mut sweep: Sweep| {
+        sweep.is_aimed = true;
         sweep
     };
     let of_a_store = |name: &str| lock_stores::mutants().find(|mutant| mutant.name == name);
     let all = [
-        (Some(COUNTS_RECEIVERS), part("queue", &["event"])),
+        (Some(COUNTS_RECEIVERS), aimed(part("queue", &["event"]))),
+        // The one aimed case does not show this flaw in every run.
         (Some(MESSAGE_FIRST), part("queue", &["refused"])),
-        (of_a_store("mutant-lease-late-acquire"), part("extend", &["late"])),
+        (of_a_store("mutant-lease-late-acquire"), aimed(part("extend", &["late"]))),
         (of_a_store("mutant-lease-late-release"), part("free", &["error:locked", "late"])),
     ];
     all.into_iter().filter_map(|(mutant, sweep)| Some((mutant?, sweep)))

@@ -2,7 +2,7 @@
 
 use super::case::Disturbance::{Cancel, Cut, Error, Event, Late, Lost, Refused, ReplyLate, ReplyLost};
 use super::case::{Case, Position};
-use super::plot::Plot;
+use super::plot::{Plot, Step};
 use crate::fault::{Kind, Refusal};
 
 /// For each plot, the request that it is about: its client, its step, and its number from that step on.
@@ -42,7 +42,10 @@ pub(super) fn cases(plot: &'static Plot, protocol: Kind, events: &[&str]) -> Vec
     let error = Refusal::transient(protocol).iter().cycle().nth(index);
     disturbances.extend(error.map(|&(name, _)| Error(name.to_owned())));
     if matches!(protocol, Kind::Redis) {
-        disturbances.extend(["SET", "PEXPIRE"].map(|command| Refused(command.to_owned())));
+        // One of the first writes of a script, and one of the last. A hand-over ends by removing its waiter.
+        let has_waiter = plot.steps[..step - 1].iter().any(|earlier| matches!(earlier, Step::Wait(_)));
+        let last_write = if has_waiter { "ZREM" } else { "PEXPIRE" };
+        disturbances.extend(["SET", last_write].map(|command| Refused(command.to_owned())));
     }
     disturbances.extend(events.iter().map(|&event| Event(event.to_owned())));
 
