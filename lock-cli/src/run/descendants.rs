@@ -1,29 +1,62 @@
 //! All processes that the command has started. The supervisor is their subreaper: if their parent ends, they become its
 //! children. So a process that forks twice and calls `setsid` is found, too.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs;
+use std::path::Path;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpgid, getpid};
 
-/// The processes below this one.
+/// The processes below this one. A look at all processes of a busy machine can take longer than the rest of the lease,
+/// so it is only the fallback for a kernel without `CONFIG_PROC_CHILDREN`.
 fn descendants() -> Vec<Pid> {
-    let mut children: HashMap<Pid, Vec<Pid>> = HashMap::new();
-    for (pid, parent) in fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
-        let pid = entry.file_name().to_str()?.parse().ok()?;
-        Some((Pid::from_raw(pid), parent(&fs::read_to_string(entry.path().join("stat")).ok()?)?))
-    }) {
-        children.entry(parent).or_default().push(pid);
+    if Path::new("/proc/thread-self/children").exists() {
+        return below(getpid(), listed_children);
     }
+    let mut children = children_of_all();
+    below(getpid(), |parent| children.remove(&parent).unwrap_or_default())
+}
+
+fn below(root: Pid, mut children_of: impl FnMut(Pid) -> BTreeSet<Pid>) -> Vec<Pid> {
     let mut found = Vec::new();
-    let mut parents = vec![getpid()];
+    let mut parents = vec![root];
     while let Some(parent) = parents.pop() {
-        let next = children.remove(&parent).unwrap_or_default();
-        found.extend_from_slice(&next);
+        let next = children_of(parent);
+        found.extend(&next);
         parents.extend(next);
     }
     found
+}
+
+/// The running children of all threads of a process, from the kernel's lists.
+fn listed_children(process: Pid) -> BTreeSet<Pid> {
+    let mut children = BTreeSet::new();
+    for thread in fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten() {
+        // Twice, because the list may omit a child if another one ends while it is read (proc(5)).
+        for list in (0..2).flat_map(|_| fs::read_to_string(thread.path().join("children"))) {
+            children.extend(list.split_whitespace().flat_map(str::parse).map(Pid::from_raw));
+        }
+    }
+    children.retain(|child| parent_of(*child).is_some());
+    children
+}
+
+/// The running children of each process of the machine.
+fn children_of_all() -> HashMap<Pid, BTreeSet<Pid>> {
+    let mut children: HashMap<Pid, BTreeSet<Pid>> = HashMap::new();
+    for (pid, parent) in fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?);
+        Some((pid, parent_of(pid)?))
+    }) {
+        children.entry(parent).or_default().insert(pid);
+    }
+    children
+}
+
+fn parent_of(process: Pid) -> Option<Pid> {
+    // The kernel cuts the name of a program after 15 bytes, which may be inside a character.
+    parent(&String::from_utf8_lossy(&fs::read(format!("/proc/{process}/stat")).ok()?))
 }
 
 /// Reads the parent of a process from its `/proc/PID/stat`. Returns `None` if the process has ended.
@@ -57,7 +90,24 @@ pub(super) fn kill_all() {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::process::{Command, Stdio};
+
     use super::*;
+
+    #[test]
+    fn both_searches_find_a_grandchild_in_another_session_whose_name_is_not_utf_8() {
+        let grandchild = r"printf '\303' >/proc/self/comm; echo $$; read -r _";
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r#"setsid sh -c "$0"; :"#, grandchild]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = shell.spawn().unwrap();
+        let line = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let grandchild = Pid::from_raw(line.parse().unwrap());
+        let mut all = children_of_all();
+        let found = [descendants(), below(getpid(), |parent| all.remove(&parent).unwrap_or_default())];
+        child.wait().unwrap();
+        assert!(found.iter().all(|found| found.contains(&grandchild)), "{grandchild}: {found:?}");
+    }
 
     #[test]
     fn a_process_has_ended_when_its_last_thread_has_ended() {

@@ -302,8 +302,8 @@ impl Supervisor {
         }
     }
 
-    /// Warns if the command has left processes behind. Otherwise the last child has ended by now, and a look at all
-    /// processes of the machine is not needed.
+    /// Warns if the command has left processes behind. Otherwise the last child has ended by now, and no search
+    /// is needed.
     async fn report_processes_left(&mut self, command: StartedCommand) {
         const MOMENT: Duration = Duration::from_millis(10);
 

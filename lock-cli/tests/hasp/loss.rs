@@ -32,7 +32,9 @@ impl Stubborn {
         let folder = TempFolder::new("stubborn").unwrap();
         let beat = format!("trap '' TERM; while :; do echo $EPOCHREALTIME >> $0; sleep {}; done", BEAT.as_secs_f64());
         let mut command = hasp(store, "run k --ttl 6s --grace 500ms -- sh -c");
-        command.args([r#"setsid bash -c "$0" outside & exec bash -c "$0" inside"#, &beat]);
+        // `timeout` starts a group. With `setsid`, Linux would also give the process its own share of a busy processor,
+        // and its beats would not slow down with `hasp`.
+        command.args([r#"timeout 600 bash -c "$0" outside & exec bash -c "$0" inside"#, &beat]);
         command.current_dir(folder.path()).env("LC_ALL", "C");
         let stubborn = Self { running: Running::start(&mut command), folder };
         block_until("both processes run", || stubborn.beats().iter().all(|beats| !beats.is_empty()));
