@@ -22,6 +22,7 @@ fn locks(store: &Store) -> Locks {
 }
 
 /// A store that puts the background thread into virtual time, which passes whenever that thread is idle.
+#[allow(clippy::unused_async, reason = "it must run inside the background runtime")]
 async fn in_virtual_time(store: &Store) -> crate::Result<Store> {
     tokio::time::pause();
     Ok(store.clone())
