@@ -395,7 +395,8 @@ impl Group {
 async fn check_rights(connection: &Connection, prefix: &str) -> Result<Checked> {
     let claim = format!("{:032x}", fastrand::u128(..));
     let key = format!("{prefix}hasp-probe-{claim}");
-    let ttl = Ttl::new(Ttl::MIN, "redlock", "connect")?.millis;
+    // If the key expired on a slow connection, its renewal and release would skip the commands under test.
+    let ttl = Ttl::new(Duration::from_secs(10), "redlock", "connect")?.millis;
     let keys = &[&*key];
     let runs = [
         (&*scripts::ACQUIRE, Call { keys, args: &[&claim, "1", &ttl, "", "", ""] }),

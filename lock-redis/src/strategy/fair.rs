@@ -9,7 +9,6 @@ pub(crate) mod texts;
 pub(crate) mod tickets;
 
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
 use lock_core::backend::{
     Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, WakeUp, async_trait,
@@ -26,9 +25,6 @@ use crate::strategy::token::Token;
 use crate::strategy::{Scripts, keys, probe};
 
 const NAME: &str = "redis-fair";
-
-/// The ttl of a test lock that must not expire before its release.
-const LONG_ENOUGH: Duration = Duration::from_secs(10);
 
 /// A lock whose waiters are served in the order of their arrival. A release hands the lock over to the next waiter.
 ///
@@ -193,7 +189,7 @@ impl Fair {
     /// Lets a claim wait for a test lock and acquire it. So a missing right or command is reported now, and not when a
     /// real lock is busy.
     async fn rehearse_waiting(&self) -> Result<()> {
-        let holder = probe::claim(LONG_ENOUGH);
+        let holder = probe::claim();
         let next = Claim::new(holder.key.clone(), Owner::random(), holder.lease);
         let (texts, ticket) = (Texts::new(&self.queue, &next, "acquire")?, AtomicU64::new(0));
         self.queue.try_acquire(&holder).await?;

@@ -6,9 +6,11 @@ use futures_util::future::BoxFuture;
 use lock_core::backend::{Backend, Claim, Grant, Renew};
 use lock_core::{Effect, Error, Lease, LockKey, Moment, Owner, Result};
 
-use crate::connection::Ttl;
 use crate::error::is_acceptable;
 use crate::strategy::keys;
+
+/// The ttl of a test lock. If it expired on a slow connection, its renewal and release would skip the commands under test.
+const TTL: Duration = Duration::from_secs(10);
 
 /// Acquires, renews and releases a test lock. So a missing right or command is reported now, and not while a lock is
 /// held. Afterwards the server has the scripts.
@@ -16,7 +18,7 @@ use crate::strategy::keys;
 /// `is_prefixed`: the keys of all locks have the same prefix as the key of the test lock.
 pub(crate) fn rehearse(backend: &dyn Backend, is_prefixed: bool) -> BoxFuture<'_, Result<()>> {
     Box::pin(async move {
-        let claim = claim(Ttl::MIN);
+        let claim = claim();
         let passed = |error| passed(error, is_prefixed);
         let grant = match backend.try_acquire(&claim).await {
             Ok(grant) => grant,
@@ -25,8 +27,8 @@ pub(crate) fn rehearse(backend: &dyn Backend, is_prefixed: bool) -> BoxFuture<'_
                 None
             }
         };
-        let grant = grant.unwrap_or_else(|| Grant::new(claim, Moment::now(), Ttl::MIN));
-        for renewed in backend.renew(&[Renew::new(&grant, Ttl::MIN)]).await {
+        let grant = grant.unwrap_or_else(|| Grant::new(claim, Moment::now(), TTL));
+        for renewed in backend.renew(&[Renew::new(&grant, TTL)]).await {
             renewed.map(drop).or_else(passed)?;
         }
         backend.release(&grant).await.map(drop).or_else(passed)
@@ -34,12 +36,12 @@ pub(crate) fn rehearse(backend: &dyn Backend, is_prefixed: bool) -> BoxFuture<'_
 }
 
 /// A claim for a new test lock.
-pub(crate) fn claim(ttl: Duration) -> Claim {
+pub(crate) fn claim() -> Claim {
     let mut name = "hasp-probe-".to_owned();
     let owner = Owner::random();
     keys::push_hex(&mut name, owner.bits());
     let key = LockKey::new(&name).expect("the name of the test lock is valid");
-    Claim::new(key, owner, Lease::fixed(ttl))
+    Claim::new(key, owner, Lease::fixed(TTL))
 }
 
 /// Accepts the error of a test lock if real locks may work.

@@ -7,7 +7,7 @@ use lock_core::backend::{Backend, WakeUp};
 use lock_core::{Effect, ErrorKind, LockKey, Release};
 use lock_redis::{Connection, Token, TokenOptions, Unlock};
 use lock_testkit::RedisServer;
-use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::fault::{Direction, Proxy, Request};
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
 use crate::fixture::{key_of, long_limit, millis, pool, reentrant_at, renewed, token_at};
@@ -196,6 +196,8 @@ async fn unlocking_by_watch_deletes_nothing_if_multi_is_refused() {
     assert!(server.command::<bool>(&["EXISTS", "hasp:a"]).unwrap());
 
     let connection = Connection::from_pool(pool(&url), long_limit()).await.unwrap();
+    // The test lock must outlast round trips that are longer than the shortest ttl.
+    proxy.set_delay(Direction::ToClient, Token::GUARANTEES.min_ttl);
     let error = Token::from_connection(connection, by_watch).await.unwrap_err();
     assert!(error.to_string().contains("'multi'"), "the constructor reports the missing right: {error}");
 }
