@@ -315,24 +315,21 @@ impl Waiter {
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        if let Some(entry) = self.take_entry() {
-            drop(entry);
-        } else if let Some(waiter) = self.state.take() {
-            let mut slots = self.queue.slots();
-            let Some(slot) = slots.get_mut(&self.key) else { return };
-            let was_first = slot.is_first(self.ticket);
-            slot.crowd().waiters.remove(&self.ticket);
-            if was_first {
-                slot.wake_first();
-            }
-            // The turn may have arrived after the check above and before the mutex was locked.
-            if waiter.has_turn.load(Ordering::Acquire) {
-                slot.entries -= 1;
-                slot.pass_turn();
-            }
-            if slot.is_idle() {
-                slots.remove(&self.key);
-            }
+        let Some(waiter) = self.state.take() else { return };
+        let mut slots = self.queue.slots();
+        let Some(slot) = slots.get_mut(&self.key) else { return };
+        let was_first = slot.is_first(self.ticket);
+        slot.crowd().waiters.remove(&self.ticket);
+        if was_first {
+            slot.wake_first();
+        }
+        // The turn cannot arrive after this check, because the mutex is locked.
+        if waiter.has_turn.load(Ordering::Acquire) {
+            slot.entries -= 1;
+            slot.pass_turn();
+        }
+        if slot.is_idle() {
+            slots.remove(&self.key);
         }
     }
 }
@@ -453,6 +450,7 @@ mod tests {
         drop(a);
         drop(b);
         assert!(c.take_entry().is_some());
+        assert!(queue.is_empty());
     }
 
     #[test]

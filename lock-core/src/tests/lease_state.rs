@@ -333,3 +333,18 @@ fn an_overtaken_renewal_may_have_shortened_the_lease() {
     assert_eq!(overtaken(Lease::renewed(ms(8_000))).next_due(start), Some(at(6_000)), "it is renewed at once");
     assert!(overtaken(Lease::fixed(ms(8_000))).deadline() <= at(12_000), "it uses the earlier deadline");
 }
+
+#[test]
+fn an_expired_lease_is_released_only_if_its_unanswered_renewal_asked_for_a_longer_ttl() {
+    for (ttl, needs_release) in [(9_000, false), (9_001, true)] {
+        let start = Moment::now();
+        let at = |millis| start.saturating_add(ms(millis));
+        let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), Lease::renewed(ms(9_000)));
+        let mut state = LeaseState::new(&Grant::new(claim, start, ms(9_000)), None, false);
+        let _extension = state.extend(ms(ttl), at(3_000));
+        state.begin_renewal(at(3_000)).unwrap();
+        state.forget_renewal(at(5_000));
+        state.end(Phase::Lost(LossReason::Expired));
+        assert_eq!(state.take_loss(false).unwrap().0, needs_release, "{ttl}");
+    }
+}

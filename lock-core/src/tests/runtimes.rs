@@ -152,7 +152,8 @@ fn a_lost_lease_leaves_the_local_queue_even_if_its_keeper_is_not_driven() {
     };
     let (waited_for, tried) = (hold("waited for"), hold("tried"));
     continuing(&first).block_on(async {
-        let next = locks.lock("waited for").unwrap().acquire_within(TTL * 5).await.unwrap();
+        // This is too soon for another keeper to take over.
+        let next = locks.lock("waited for").unwrap().acquire_within(ms(600)).await.unwrap();
         assert!(next.is_held() && !waited_for.is_held());
         pass(ms(20)).await;
         assert!(locks.lock("tried").unwrap().try_acquire().await.unwrap().is_some());
