@@ -57,17 +57,19 @@ async fn removals_of_empty_parents_do_not_disturb_new_contenders() {
     let ensemble = builder.start().unwrap();
     let (ours, admin) =
         (open(&ensemble.hosts(), patient()).await, connector().connect(&ensemble.hosts()).await.unwrap());
-    // The test shows nothing unless the server has removed the parent several times.
-    let (mut round, mut recreated) = (0, 0);
-    eventually("the parent was removed", async || {
+    let mut recreated = 0;
+    let mut play = async |pause| {
         let grant = acquire(&ours, &claim("reaped")).await;
         recreated += u32::from(nodes(&admin, "/hasp/reaped").await[0].ends_with("0000000000"));
         assert_eq!(ours.release(&grant).await.unwrap(), Release::Released);
-        tokio::time::sleep(millis(round % 5)).await;
-        round += 1;
-        round >= quick_or_full(60, 300) && recreated > 3
-    })
-    .await;
+        tokio::time::sleep(millis(pause)).await;
+        recreated
+    };
+    for round in 0..quick_or_full(60, 300) {
+        play(round % 5).await;
+    }
+    // The test shows nothing unless the server has removed the parent several times.
+    eventually("the parent was removed", async || play(0).await > 3).await;
     eventually("no path is left", async || admin.check_stat("/hasp").await.unwrap().is_none()).await;
 }
 
