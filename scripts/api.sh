@@ -5,10 +5,11 @@
 # replaces this flag to write JSON. The flag also makes cargo distinguish these docs from those of `cargo doc`.
 build_docs() {
     local -x RUSTDOC=$PWD/docs/rustdoc RUSTDOCFLAGS="-D warnings --output-format=html"
-    cargo doc --quiet --workspace --no-deps --all-features || return 1
     # `cargo doc --workspace --open` opens the first crate by name. This must be lock-core, whose page has a map of the
-    # others. So the crates before it have `doc = false`, and are built only if they are named.
-    cargo doc --quiet --no-deps --all-features --lib --bins -p lock-bench -p lock-cli -p lock-clock
+    # others. So the crates before it have `doc = false`, and are built only if their targets are selected. With an
+    # example among the targets, cargo chooses the features of the lints, and reuses their build.
+    cargo doc --quiet --workspace --no-deps --all-features --lib \
+        --bin hasp --bin lock-bench --bin lock-interop --bin clock-probe --example hold_a_lock
 }
 
 # Updates the copies of the help texts of lock-bench's commands.

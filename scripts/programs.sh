@@ -9,7 +9,9 @@ run_programs() {
     read -ra targets <<<"$2"
     programs=$(cargo test "${crates[@]}" "${targets[@]}" --no-run --message-format=json-render-diagnostics |
         jq --slurp --raw-output 'map(select(.profile.test and .executable))
-            | sort_by(.target.name == "conformance", .manifest_path, .target.name)[]
+            # Those of Redis take longest. If they started late, they would end alone.
+            | sort_by(.target.name == "conformance", (.manifest_path | endswith("/lock-redis/Cargo.toml") | not),
+                .manifest_path, .target.name)[]
             | (.manifest_path | rtrimstr("/Cargo.toml")), .target.kind[0], .target.name, .executable') ||
         fail "the tests do not compile"
     [ -n "$programs" ] || fail "cargo has built no test program"
