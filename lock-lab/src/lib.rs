@@ -35,7 +35,6 @@ pub mod outline;
 pub mod progress;
 mod recorder;
 pub mod recording;
-pub mod repetition;
 pub mod scenario;
 pub mod script_mutants;
 pub mod soak;

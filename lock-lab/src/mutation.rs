@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use futures_util::future::try_join_all;
+use lock_testkit::repetition;
 use lock_testkit::sweep::Outcome;
 
 use crate::existing::ExistingServers;
@@ -11,7 +12,6 @@ use crate::figure::Figure;
 use crate::matrix::{self, Cell};
 use crate::mutant::{Mutant, catalogue as mutants, hidden, swept};
 use crate::progress::Progress;
-use crate::repetition;
 use crate::scenario::{Expected, Observed, catalogue as scenarios};
 use crate::sweep::Subject;
 

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lock_testkit::history::{Anomaly, History, Violation};
+use lock_testkit::repetition;
 
 use self::case::Case;
 use crate::failure::{Failure, NotPlayable, is_missing_program};
@@ -34,7 +35,6 @@ use crate::figure::Figure;
 use crate::lab::Lab;
 use crate::recorder::Play;
 use crate::recording::Recording;
-use crate::repetition;
 use crate::strategy::Strategy;
 use crate::strategy::kind::{Group, Kind};
 use crate::transcript::Transcript;

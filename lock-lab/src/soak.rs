@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use lock_core::Moment;
 use lock_testkit::history::{Anomaly, Event, write_jsonl};
+use lock_testkit::repetition;
 
 use self::expectation::{Expectation, NotSoakable, expectation};
 use self::play::{RoundResult, Runner};
@@ -30,7 +31,6 @@ use self::schedule::{PlannedFault, Schedule};
 use self::shrink::{Trial, shrink};
 use crate::contender::prove;
 use crate::failure::Failure;
-use crate::repetition;
 use crate::strategy::Strategy;
 
 /// The options of a soak.

@@ -9,14 +9,13 @@ use lock_core::backend::{Claim, Grant, async_trait};
 use lock_core::{Mode, Release, Result};
 use lock_lab::mutation;
 use lock_lab::named;
-use lock_lab::repetition;
 use lock_lab::sweep::{self, Subject};
 use lock_naive::{BlindDelete, NaiveOptions};
 use lock_stores::endpoint::Endpoint;
 use lock_stores::flawed::{Flaw, SharedBackend, with_flaw};
-use lock_testkit::RedisServer;
 use lock_testkit::history::Anomaly;
 use lock_testkit::sweep::{Protocol, Sweep, Target, on_servers};
+use lock_testkit::{RedisServer, repetition};
 use tokio::sync::Mutex;
 
 /// Each sweep uses all cores.

@@ -87,6 +87,8 @@ pub mod fault;
 pub mod history;
 mod immediate;
 mod port;
+#[doc(hidden)]
+pub mod repetition;
 mod resp;
 mod server;
 pub mod simulation;

@@ -153,7 +153,7 @@ impl SharedLock {
             if hasp.end().code() != Some(UNAVAILABLE) {
                 return hasp;
             }
-            eprintln!("repeated: hasp {arguments} {}, because the store did not answer", self.key);
+            lock_testkit::repetition::report(format_args!("hasp {arguments} {}", self.key), "the store did not answer");
         }
         self.start(version, arguments, command)
     }

@@ -5,8 +5,8 @@ use std::thread;
 use std::time::Duration;
 
 use lock_core::Moment;
-use lock_lab::repetition;
 use lock_stores::Failure;
+use lock_testkit::repetition;
 
 use crate::block_on;
 use crate::store::{Client, Servers, fresh_key, patient};

@@ -1,6 +1,5 @@
 //! Servers, proxies and clients for the tests.
 
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -143,9 +142,7 @@ pub(crate) async fn in_time<T, F: Future<Output = Result<T>>>(connect: impl Fn()
     loop {
         match connect().await {
             Err(error) if error.to_string().contains(" within ") && Moment::now() < end => {
-                // The test harness would swallow `eprintln!`.
-                let line = format!("repeated: a constructor with a short limit, because {error}\n");
-                std::io::stderr().write_all(line.as_bytes()).unwrap();
+                lock_testkit::repetition::report("a constructor with a short limit", error);
             }
             connected => return connected.unwrap(),
         }

@@ -221,7 +221,11 @@ async fn until_faster_than_the_floor(wait: impl AsyncFn(&str)) {
     eventually("a wait ends before the floor", async || {
         let floor = Moment::now().saturating_add(FLOOR * 3 / 4);
         wait(&fastrand::u64(..).to_string()).await;
-        Moment::now() < floor
+        let is_early = Moment::now() < floor;
+        if !is_early {
+            lock_testkit::repetition::report("a wait for a wake-up", "it was no faster than polling");
+        }
+        is_early
     })
     .await;
 }

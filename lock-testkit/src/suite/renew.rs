@@ -13,6 +13,7 @@ use super::steps::{
     key, long, renew, short, steady, store_ttl, take,
 };
 use super::trial::Suite;
+use crate::repetition;
 
 pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { entry, reentrant, checked_renewal, .. } = suite;
@@ -271,7 +272,7 @@ async fn held_and_renewed(
         match renew(client, &held, ttl).await {
             Ok(renewal) => return Ok((held, before, renewal)),
             Err(error) if matches!(error.kind(), ErrorKind::Lost | ErrorKind::Unavailable) && is_late() => {
-                eprintln!("repeated: a renewal of the suite, because it ended after its lease: {error}");
+                repetition::report("a renewal of the suite", format_args!("it ended after its lease: {error}"));
             }
             Err(error) => return Err(error),
         }

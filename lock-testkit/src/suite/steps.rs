@@ -9,6 +9,7 @@ use tokio::task::JoinHandle;
 
 use super::expect::{MARGIN, TRIAL_LIMIT, expect, expect_so, expect_some, output, release_held, within};
 use super::fixture::Fixture;
+use crate::repetition;
 
 /// The shortest pause between two checks of a condition.
 const TICK: Duration = Duration::from_millis(5);
@@ -115,7 +116,7 @@ pub(super) async fn take(client: &dyn Backend, claim: &Claim) -> Result<Grant> {
             Err(error)
                 if error.kind() == ErrorKind::Unavailable && Moment::now() >= end && claim.lease.ttl() < STALL =>
             {
-                eprintln!("repeated: an acquire of the suite, because it took longer than its lease: {error}");
+                repetition::report("an acquire of the suite", format_args!("it took longer than its lease: {error}"));
                 client.abandon(claim).await?;
             }
             answer => break answer?,

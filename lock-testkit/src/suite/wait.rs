@@ -16,6 +16,7 @@ use super::steps::{
 };
 use super::tiers::REQUEST_LIMIT;
 use super::trial::Suite;
+use crate::repetition;
 
 pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { entry, session, fair, idempotent, reentrant, notified, stride, .. } = suite;
@@ -370,6 +371,7 @@ pub(super) async fn hand_over_beats_polling(
         if quickest < FLOOR / 2 {
             break;
         }
+        repetition::report(format_args!("a hand-over by {by}"), "it was too slow to prove a notification");
     }
     let step = format!("the fastest of thirty hand-overs of `{key}` to a waiter by {by}");
     expect_so(step, quickest < FLOOR / 2, "less than half of the shortest polling interval", quickest);

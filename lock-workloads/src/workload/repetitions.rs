@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use lock_core::{Error, ErrorKind};
 use lock_lab::failure::Failure;
+use lock_testkit::repetition;
 
 use super::Workload;
 
@@ -33,7 +34,7 @@ impl Repetitions {
     ) -> Result<T, Failure> {
         for _ in 0..2 {
             let Some(outage) = result.as_ref().err().filter(|failure| is_outage(failure)) else { break };
-            eprintln!("repeated: workload {} of {subject}, because {outage}", self.workload.name());
+            repetition::report(format_args!("workload {} of {subject}", self.workload.name()), outage);
             self.count.fetch_add(1, Ordering::Relaxed);
             result = again().await;
         }
