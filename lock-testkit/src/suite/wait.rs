@@ -358,7 +358,7 @@ pub(super) async fn hand_over_beats_polling(
     let (ours, theirs) = (fixture.connect().await, fixture.connect().await);
     let key = key("notified");
     let mut quickest = Duration::MAX;
-    for _ in 0..30 {
+    for slow_before in 0..30 {
         let held = hold(fixture, &*ours, &key).await?;
         let waiter = Waiter::start(Arc::clone(&theirs), claim(fixture, &key, long(fixture))).await;
         // The backend reports the wait before it subscribes. This is time for the subscription.
@@ -369,9 +369,12 @@ pub(super) async fn hand_over_beats_polling(
         quickest = quickest.min(Moment::now().saturating_duration_since(released));
         release_held(&*theirs, &grant).await?;
         if quickest < FLOOR / 2 {
+            // Only now is it known that the machine was slow, and not the backend.
+            for _ in 0..slow_before {
+                repetition::report(format_args!("a hand-over by {by}"), "it was too slow to prove a notification");
+            }
             break;
         }
-        repetition::report(format_args!("a hand-over by {by}"), "it was too slow to prove a notification");
     }
     let step = format!("the fastest of thirty hand-overs of `{key}` to a waiter by {by}");
     expect_so(step, quickest < FLOOR / 2, "less than half of the shortest polling interval", quickest);
