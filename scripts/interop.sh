@@ -19,7 +19,9 @@ interop() {
     done
     if [ ${#missing[@]} -gt 0 ]; then
         echo "Downloading the foreign clients into $TARGET/interop with their package managers (takes minutes):"
-        step "fetch ${#missing[@]} clients" fetch_all "${missing[@]}"
+        for client in "${missing[@]}"; do
+            step "fetch $client" fetch "$client"
+        done
     fi
     # With an example among the targets, cargo chooses the features of the tests, and reuses their build.
     cargo build --quiet --workspace --all-features --example hold_a_lock --bin lock-interop
@@ -32,19 +34,6 @@ is_fetched() {
     for file in "interop/drivers/$1"/*; do
         [ "$TARGET/interop/$1/done" -nt "$file" ] || return 1
     done
-}
-
-# Downloads several clients together. Those of Maven take turns, because it does not lock its cache.
-fetch_all() {
-    local client pid pids=() status=0
-    for client in "$@"; do
-        [ -e "interop/drivers/$client/pom.xml" ] || { fetch "$client" & pids+=($!); }
-    done
-    for client in "$@"; do
-        [ ! -e "interop/drivers/$client/pom.xml" ] || fetch "$client" || status=1
-    done
-    for pid in "${pids[@]}"; do wait "$pid" || status=1; done
-    return $status
 }
 
 # Downloads a client in the version that its pom.xml, go.mod or requirements.txt names, and builds its driver.
