@@ -90,6 +90,8 @@ print_totals() {
         match($0, /repeated: .*, because /) {
             what = substr($0, RSTART, RLENGTH); example[what] = substr($0, RSTART); times[what]++; repeated++
         }
+        # `./x sweep` counts its own.
+        match($0, /[0-9]+ repeated, +[0-9]+ cases not reached/) { repeated += substr($0, RSTART) }
         /^failures:$/ { listing = 1; next }
         listing && /^    / { names[++count] = substr($0, 5); next }
         { listing = 0 }

@@ -202,16 +202,17 @@ fn the_tests_end_with_the_failed_ones_and_the_totals() {
         ("it \"passes\"", "echo 'repeated: a, because b'; echo 'test result: ok. 3 passed; 0 failed; 0 ignored'"),
         ("fails", r"printf 'failures:\n    a::b\n\ntest result: FAILED. 2 passed; 1 failed; 0 ignored\n'; exit 101"),
         ("crashes", "exit 134"),
+        ("sweeps", "echo 'etcd via direct  4002 runs of depth 1,   20 repeated,    7 cases not reached, 0 failed'"),
     ] {
         machine.program("test", name, script);
     }
     let Ended { code, stdout, stderr } = machine.x("test --stores memory");
-    assert_eq!((code, stdout.matches("/4] ").count()), (1, 4), "{stdout}{stderr}");
+    assert_eq!((code, stdout.matches("/5] ").count()), (1, 5), "{stdout}{stderr}");
     let mut last: Vec<_> = stdout.lines().rev().take(4).collect();
     last.sort_unstable();
     assert_eq!(last[1..3], ["FAILED: lock-core crashes ended without a result", "FAILED: lock-core fails: a::b"]);
     assert!(
-        stdout.lines().last().unwrap().starts_with("6 passed, 2 failed, 0 ignored, 1 attempts repeated"),
+        stdout.lines().last().unwrap().starts_with("6 passed, 2 failed, 0 ignored, 21 attempts repeated"),
         "{stdout}"
     );
     assert_eq!(last[3], "repeated: a, because b");
