@@ -65,18 +65,21 @@ async fn a_transaction_that_works_is_named_and_only_a_forced_release_ends_it() {
     end_lease(&fixture, "a");
     let operator = async {
         // The second one waits behind the first, in the queue of this process.
-        let lock = locks.lock("a").unwrap();
+        let waiters = fixture.locks().await;
+        let lock = waiters.lock("a").unwrap();
         let within = |seconds| lock.acquire_within(BRIEF + Duration::from_secs(seconds));
         for error in <[_; 2]>::from(tokio::join!(within(2), within(1))).map(Result::unwrap_err) {
             assert!(error.kind() == ErrorKind::TimedOut && error.to_string().contains(&process), "{error}");
         }
+        // An attempt can outlast its call. It would take the lock for a moment as soon as that is free.
+        waiters.shutdown().await.unwrap();
         let found = locks.backend().inspect(guard.key()).await.unwrap();
         assert_eq!((found.held, found.fencing_token), (true, guard.fencing_token()));
         assert!(found.blocked_by.unwrap().contains(&process));
         assert_eq!(locks.backend().list("").await.unwrap(), [guard.key().clone()]);
         assert_eq!(locks.backend().force_release(guard.key()).await.unwrap(), Release::Released);
         assert!(!locks.backend().inspect(guard.key()).await.unwrap().held);
-        let _next = soon(lock.acquire()).await.unwrap();
+        let _next = soon(locks.lock("a").unwrap().acquire()).await.unwrap();
     };
     let (work, ()) = soon(async { tokio::join!(transaction.execute("SELECT pg_sleep(600)"), operator) }).await;
     work.unwrap_err();
