@@ -168,7 +168,7 @@ pub(crate) fn granted_ttl(guard: &LockGuard, max_hold: Option<Duration>) -> Dura
 
 /// Releases what is left, and leaves every queue. Call it before the program ends.
 pub(crate) async fn shut_down(locks: &Locks) {
-    if let Err(error) = locks.shutdown_within(SHUTDOWN).await {
+    if let Err(error) = locks.shutdown_within(SHUTDOWN.max(locks.backend().guarantees().request_limit)).await {
         tracing::warn!("{error}");
     }
 }

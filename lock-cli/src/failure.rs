@@ -59,6 +59,6 @@ impl From<Error> for Failure {
             ErrorKind::Lost => LOST,
             _ => UNAVAILABLE,
         };
-        Self::new(code, error.to_string())
+        Self::new(code, error.to_string().replace("raise the request limit", "raise --request-limit"))
     }
 }

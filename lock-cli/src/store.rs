@@ -48,7 +48,7 @@ pub(crate) struct Store {
     urls: Vec<Url>,
     is_redlock: bool,
     sources: Sources,
-    pub(crate) connect_limit: Duration,
+    pub(crate) limits: Limits,
     pub(crate) kind: Kind,
 }
 
@@ -56,13 +56,13 @@ impl Store {
     /// The variables that the command of `hasp run` does not get. Two of them may contain a secret.
     pub(crate) const PRIVATE: &[&str] = &[STORE, PASSWORD, SOURCES];
 
-    fn new(urls: Vec<Url>, is_redlock: bool, mut connect_limit: Duration, sources: Sources) -> Result<Self, Failure> {
+    fn new(urls: Vec<Url>, is_redlock: bool, mut limits: Limits, sources: Sources) -> Result<Self, Failure> {
         if urls.iter().any(|url| url.password.len() > password::LIMIT) {
             let (source, limit) = (sources.password, password::LIMIT / 1024);
             return Err(Failure::usage(format!("the password in {source} is larger than {limit} KiB; correct it")));
         }
-        let kind = Kind::read(&urls, is_redlock, &mut connect_limit).map_err(|failure| sources.blame_url(failure))?;
-        let store = Self { urls, is_redlock, sources, connect_limit, kind };
+        let kind = Kind::read(&urls, is_redlock, &mut limits).map_err(|failure| sources.blame_url(failure))?;
+        let store = Self { urls, is_redlock, sources, limits, kind };
         if store.urls[0].scheme == Scheme::ZooKeeper
             && let Some((_, extras)) = store.login_extras()
         {
@@ -80,7 +80,7 @@ impl Store {
             && let Some((urls, extras)) = self.login_extras()
         {
             let sources = self.sources.clone();
-            let read = || Self::new(urls, self.is_redlock, self.connect_limit, sources);
+            let read = || Self::new(urls, self.is_redlock, self.limits, sources);
             let mut clean = with_default(NoSubscriber::new(), read)?;
             connected = clean.connect_as_written().await;
             if connected.is_ok() {
@@ -99,7 +99,7 @@ impl Store {
         const FIRST_PAUSE: Duration = Duration::from_millis(50);
         const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-        let give_up_at = Moment::now().saturating_add(self.connect_limit);
+        let give_up_at = Moment::now().saturating_add(self.limits.connect);
         let mut pause = FIRST_PAUSE;
         let mut connected = self.kind.connect().await;
         loop {
@@ -162,6 +162,14 @@ impl fmt::Debug for Store {
     }
 }
 
+/// How long the store may take.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) connect: Duration,
+    /// `None` for the default of the strategy.
+    pub(crate) request: Option<Duration>,
+}
+
 /// The stores that this program was built for.
 #[derive(Clone)]
 pub(crate) enum Kind {
@@ -180,8 +188,8 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// The URL may raise `limit`.
-    fn read(urls: &[Url], is_redlock: bool, limit: &mut Duration) -> Result<Self, Failure> {
+    /// The URL may raise the connect limit.
+    fn read(urls: &[Url], is_redlock: bool, limits: &mut Limits) -> Result<Self, Failure> {
         let url = urls[0].clone();
         let feature = match url.scheme {
             _ if is_redlock => "redis",
@@ -193,17 +201,17 @@ impl Kind {
         };
         match feature {
             #[cfg(feature = "local")]
-            "local" => local::Local::read(url).map(Self::Local),
+            "local" => local::Local::read(url, *limits).map(Self::Local),
             #[cfg(feature = "redis")]
-            "redis" if is_redlock => redlock::Redlock::read(urls.to_vec(), *limit).map(Self::Redlock),
+            "redis" if is_redlock => redlock::Redlock::read(urls.to_vec(), *limits).map(Self::Redlock),
             #[cfg(feature = "redis")]
-            "redis" => redis::Redis::read(url, *limit).map(Self::Redis),
+            "redis" => redis::Redis::read(url, *limits).map(Self::Redis),
             #[cfg(feature = "etcd")]
-            "etcd" => etcd::Etcd::read(url, *limit).map(Self::Etcd),
+            "etcd" => etcd::Etcd::read(url, *limits).map(Self::Etcd),
             #[cfg(feature = "postgres")]
-            "postgres" => postgres::Postgres::read(url, limit).map(Self::Postgres),
+            "postgres" => postgres::Postgres::read(url, limits).map(Self::Postgres),
             #[cfg(feature = "zookeeper")]
-            "zookeeper" => zookeeper::ZooKeeper::read(url, *limit).map(Self::ZooKeeper),
+            "zookeeper" => zookeeper::ZooKeeper::read(url, *limits).map(Self::ZooKeeper),
             _ => Err(Failure::usage(format!(
                 "this hasp was built without the feature `{feature}`, which the URL of the store needs; install it \
                  again, and add {feature} to --features"

@@ -38,10 +38,11 @@ pub(super) async fn check(backend: &Arc<dyn Backend>) -> Vec<Finding> {
 
 async fn try_lock(backend: &Arc<dyn Backend>, key: &LockKey) -> Result<(), Error> {
     let options = Options::new().with_label(holder::label("hasp doctor", process::id()));
+    let request_limit = backend.guarantees().request_limit;
     // Renewed, because ZooKeeper refuses a fixed lease that is longer than half of its session.
-    let lease = Lease::renewed(TTL.max(backend.guarantees().min_ttl));
+    let lease = Lease::renewed(TTL.max(request_limit.saturating_mul(2)).max(backend.guarantees().min_ttl));
     let locks = Locks::with_options(Arc::clone(backend), options);
-    let guard = locks.lock(key)?.with_lease(lease).acquire_within(LIMIT).await?;
+    let guard = locks.lock(key)?.with_lease(lease).acquire_within(LIMIT.max(request_limit)).await?;
     // A longer lease than before needs a request, as a renewal does.
     guard.extend(lease.ttl() * 2).await?;
     guard.release().await?;

@@ -3,8 +3,6 @@
 mod fences;
 mod server;
 
-use std::time::Duration;
-
 use futures_util::future::{join_all, select_ok};
 use lock_core::backend::{Backend, WakeUp};
 use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResult, cmd};
@@ -12,6 +10,7 @@ use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResu
 use self::server::{Place, Server, connect};
 use super::clock::SYNCHRONISED_MS;
 use super::finding::{Finding, merged};
+use crate::store::Limits;
 use crate::store::redis::{Access, Server as Address};
 
 /// The strategies that can use one Redis, and what is special about each.
@@ -37,7 +36,7 @@ pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>, acce
 }
 
 async fn check_single(url: &str, access: &Access) -> Vec<Finding> {
-    let server = async { Server::ask(&access.client(url)?, access.connect_limit).await };
+    let server = async { Server::ask(&access.client(url)?, access.limits).await };
     server.await.map_or_else(|error| vec![unreachable("this server", &error)], |server| server.findings(Place::Alone))
 }
 
@@ -48,7 +47,7 @@ async fn check_cluster(urls: &[String], access: &Access) -> Vec<Finding> {
             if masters.is_empty() {
                 findings.extend(Server::unknown("the cluster names no master"));
             }
-            findings.extend(check_each(&masters, Place::InCluster, access.connect_limit).await);
+            findings.extend(check_each(&masters, Place::InCluster, access.limits).await);
             findings
         }
         Err(error) => without_topology(&format!("CLUSTER NODES failed: {}", reason(&error))),
@@ -63,7 +62,7 @@ fn without_topology(why: &str) -> Vec<Finding> {
 /// Asks a node for the masters of its cluster.
 async fn masters(url: &str, access: &Access) -> RedisResult<(Vec<Finding>, Vec<Client>)> {
     let client = access.client(url)?;
-    let mut connection = connect(&client, access.connect_limit).await?;
+    let mut connection = connect(&client, access.limits).await?;
     let nodes: String = cmd("CLUSTER").arg("NODES").query_async(&mut connection).await?;
     let (mut masters, mut replicas, mut failed, mut findings) = (Vec::new(), 0, Vec::new(), Vec::new());
     for node in nodes.lines() {
@@ -133,7 +132,7 @@ async fn check_sentinel(sentinels: &[String], master: &str, access: &Access) -> 
     findings.extend(silent.first().map(|error| unreachable("a sentinel", error)));
     for address in addresses {
         match client_at(&settings, &address) {
-            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel, access.connect_limit).await),
+            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel, access.limits).await),
             Err(error) => findings.push(unreachable(&address, &error)),
         }
     }
@@ -141,7 +140,7 @@ async fn check_sentinel(sentinels: &[String], master: &str, access: &Access) -> 
 }
 
 async fn ask_sentinel(url: &str, master: &str, access: &Access) -> RedisResult<String> {
-    let mut connection = connect(&access.client(url)?, access.connect_limit).await?;
+    let mut connection = connect(&access.client(url)?, access.limits).await?;
     let address: (String, u16) =
         cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(master).query_async(&mut connection).await?;
     Ok(format!("{}:{}", address.0, address.1))
@@ -169,15 +168,14 @@ pub(super) async fn check_redlock(urls: &[String], access: &Access) -> Vec<Findi
         _ => Finding::ok("topology", found, format!("a majority decides, so {spare} may fail")),
     };
     let mut findings = vec![topology];
-    findings.extend(check_each(&clients, Place::InRedlock, access.connect_limit).await);
+    findings.extend(check_each(&clients, Place::InRedlock, access.limits).await);
     findings
 }
 
 /// Checks several servers at once.
-async fn check_each(clients: &[Client], place: Place, connect_limit: Duration) -> Vec<Finding> {
+async fn check_each(clients: &[Client], place: Place, limits: Limits) -> Vec<Finding> {
     let asked =
-        join_all(clients.iter().map(async |client| (address_of(client), Server::ask(client, connect_limit).await)))
-            .await;
+        join_all(clients.iter().map(async |client| (address_of(client), Server::ask(client, limits).await))).await;
     let clocks: Vec<_> =
         asked.iter().filter_map(|(_, server)| server.as_ref().ok()?.clock_ahead.clone().ok()).collect();
     let of_servers = asked.into_iter().map(|((host, port), server)| {

@@ -12,9 +12,6 @@ use super::command::{FENCING_TOKEN, FENCING_TOKENS};
 use crate::acquire::granted_ttl;
 use crate::enclosing;
 
-/// How long the program waits at its end for a store that does not answer.
-pub(super) const CLOSE_LIMIT: Duration = Duration::from_secs(2);
-
 /// The lock of the key, and those of `--also`.
 pub(super) struct Held(pub(super) LockSetGuard);
 
@@ -60,12 +57,13 @@ impl Held {
     }
 
     /// Releases the locks after `delay`. Returns false if the store had lost one while the command ran. It cannot tell
-    /// that if the locks are `kept_here` for the delay, because it may have lost them later.
-    pub(super) async fn release(self, delay: Duration, kept_here: bool) -> bool {
+    /// that if the locks are `kept_here` for the delay, because it may have lost them later. Without a
+    /// delay, it waits for the store for at most `limit`.
+    pub(super) async fn release(self, delay: Duration, kept_here: bool, limit: Duration) -> bool {
         let releases = self.0.into_guards().into_iter().map(async |guard| {
             let (key, deadline) = (guard.key().clone(), guard.deadline());
             let released = match delay {
-                Duration::ZERO => timeout(CLOSE_LIMIT, guard.release()).await.ok(),
+                Duration::ZERO => timeout(limit, guard.release()).await.ok(),
                 _ => Some(guard.release_after(delay).await),
             };
             match released {

@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::command::StartedCommand;
 use super::descendants;
 use super::events::{Event, Events, Exit};
-use super::held::{CLOSE_LIMIT, Held};
+use super::held::Held;
 use super::launcher::{CANNOT_SUSPEND, LAUNCHER, release_pipes};
 use super::terminal::Terminal;
 use super::{OnLost, Options};
@@ -142,7 +142,7 @@ impl Supervisor {
         };
         let client = self.options.acquire.client(backend, &self.options.program_name(), self.launcher.as_raw() as u32);
         let outcome = self.run_under_lock(&client).await;
-        if let Err(error) = client.locks.shutdown_within(CLOSE_LIMIT).await {
+        if let Err(error) = client.locks.shutdown_within(self.close_limit()).await {
             tracing::debug!(%error, "the connection was not closed cleanly");
         }
         outcome
@@ -410,6 +410,11 @@ impl Supervisor {
         }
     }
 
+    /// How long the program waits at its end for a store that does not answer.
+    fn close_limit(&self) -> Duration {
+        self.store.limits.request.unwrap_or_default().max(Duration::from_secs(2))
+    }
+
     fn tell_launcher(&self, signal: Signal) {
         // If the launcher has ended, this process gets an event.
         let _ = kill(self.launcher, signal);
@@ -424,7 +429,7 @@ impl Supervisor {
             let rest = duration::rounded(rest);
             tracing::info!("keeping the lock for another {rest}: on this store it would end with this program");
         }
-        let released = held.release(rest, is_kept_here);
+        let released = held.release(rest, is_kept_here, self.close_limit());
         // After a signal, the shutdown releases the locks.
         let was_held = if rest.is_zero() { released.await } else { self.until_ended(released).await.unwrap_or(true) };
         if was_held { exit.code() } else { failure::LOST }

@@ -1,7 +1,6 @@
 //! Locks in etcd.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_client::{Certificate, Identity, TlsOptions};
 use lock_core::Result;
@@ -9,6 +8,7 @@ use lock_core::backend::Backend;
 use lock_etcd::{EtcdOptions, Names};
 
 use crate::failure::Failure;
+use crate::store::Limits;
 use crate::store::tls::Files;
 use crate::store::url::Url;
 
@@ -20,9 +20,10 @@ pub(crate) struct Etcd {
 }
 
 impl Etcd {
-    pub(super) fn read(mut url: Url, connect_limit: Duration) -> Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, Failure> {
         url.take_strategy(&["etcd"], "")?;
-        let mut options = EtcdOptions::new().with_connect_limit(connect_limit);
+        let mut options = EtcdOptions::new().with_connect_limit(limits.connect);
+        options.request_limit = limits.request.unwrap_or(options.request_limit);
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }

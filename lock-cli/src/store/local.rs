@@ -8,6 +8,7 @@ use lock_core::backend::Backend;
 use lock_local::Options;
 
 use crate::failure::Failure;
+use crate::store::Limits;
 use crate::store::url::Url;
 
 /// The folder, and how the locks are named there.
@@ -19,9 +20,10 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(super) fn read(mut url: Url) -> std::result::Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, Failure> {
         url.take_strategy(&["local"], "")?;
         let mut options = Options::default();
+        options.request_limit = limits.request.unwrap_or(options.request_limit);
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }

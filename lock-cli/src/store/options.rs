@@ -9,7 +9,7 @@ use tracing::subscriber::{NoSubscriber, with_default};
 
 use super::sources::{PASSWORD_FILE, STORE, Sources};
 use super::url::Url;
-use super::{Store, password};
+use super::{Limits, Store, password};
 use crate::failure::Failure;
 use crate::{duration, input};
 
@@ -61,6 +61,10 @@ pub(crate) struct StoreOptions {
     #[arg(long, value_name = "DURATION", env = "HASP_CONNECT_LIMIT", default_value = CONNECT_LIMIT)]
     #[arg(value_parser = parse_connect_limit)]
     connect_limit: Duration,
+    /// How long the store may take for one request; at most 2s unless set. Raise it for a distant or busy store, but
+    /// keep it well below a third of the ttl.
+    #[arg(long, value_name = "DURATION", env = "HASP_REQUEST_LIMIT", value_parser = parse_request_limit)]
+    request_limit: Option<Duration>,
 }
 
 impl StoreOptions {
@@ -82,20 +86,26 @@ impl StoreOptions {
             }
             source.clone_into(&mut sources.password);
         }
-        Store::new(urls, is_redlock, self.connect_limit, sources)
+        let request = self.request_limit.filter(|limit| !limit.is_zero());
+        Store::new(urls, is_redlock, Limits { connect: self.connect_limit, request }, sources)
     }
 
     /// Reads the store of the parent process, as [`Store::environment`] describes it. A file with a password is not
     /// read again, because it may be a pipe: `--password-file <(vault read ...)`.
     pub(crate) fn read_inherited(&self) -> Result<Store, Failure> {
-        let inherited = Self { url: env::var(STORE).ok(), password_file: None, connect_limit: self.connect_limit };
+        let inherited = Self { url: env::var(STORE).ok(), password_file: None, ..*self };
         // The parent has printed the warnings.
         with_default(NoSubscriber::new(), || inherited.read())
     }
 
     #[cfg(test)]
     pub(crate) fn of(url: &str) -> Self {
-        Self { url: Some(url.to_owned()), password_file: None, connect_limit: Duration::from_secs(5) }
+        Self {
+            url: Some(url.to_owned()),
+            password_file: None,
+            connect_limit: Duration::from_secs(5),
+            request_limit: None,
+        }
     }
 }
 
@@ -109,4 +119,9 @@ impl fmt::Debug for StoreOptions {
 /// An empty variable counts as one that is not set.
 fn parse_connect_limit(text: &str) -> Result<Duration, String> {
     duration::parse_limit(if input::clean(text).is_empty() { CONNECT_LIMIT } else { text })
+}
+
+/// An empty variable gives zero, which counts as not set.
+fn parse_request_limit(text: &str) -> Result<Duration, String> {
+    if input::clean(text).is_empty() { Ok(Duration::ZERO) } else { duration::parse_limit(text) }
 }

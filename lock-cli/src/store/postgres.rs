@@ -9,7 +9,6 @@ use std::env;
 use std::error::Error as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind, LockKey, Result};
@@ -18,6 +17,7 @@ use lock_postgres::{Lease, LeaseOptions};
 use self::migrating::Migrating;
 use crate::failure::Failure;
 use crate::input;
+use crate::store::Limits;
 use crate::store::tls::Files;
 use crate::store::url::Url;
 
@@ -41,10 +41,11 @@ pub(crate) struct Postgres {
 }
 
 impl Postgres {
-    pub(super) fn read(mut url: Url, connect_limit: &mut Duration) -> std::result::Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: &mut Limits) -> std::result::Result<Self, Failure> {
         url.take_strategy(&["lease"], "postgres-")?;
-        *connect_limit = parameters::take_connect_limit(&mut url, *connect_limit)?;
-        let mut options = LeaseOptions::new().with_connect_limit(*connect_limit);
+        limits.connect = parameters::take_connect_limit(&mut url, limits.connect)?;
+        let mut options = LeaseOptions::new().with_connect_limit(limits.connect);
+        options.request_limit = limits.request.unwrap_or(options.request_limit);
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }

@@ -3,7 +3,6 @@
 mod access;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use lock_core::Result;
 use lock_core::backend::Backend;
@@ -11,6 +10,7 @@ use lock_redis::{Connection, Fair, FairOptions, Reentrant, ReentrantOptions, Tok
 
 pub(crate) use self::access::Access;
 use crate::failure::Failure;
+use crate::store::Limits;
 use crate::store::tls::Files;
 use crate::store::url::{SENTINEL_PASSWORD, SENTINEL_USER, Scheme, Url};
 
@@ -40,7 +40,7 @@ enum Strategy {
 }
 
 impl Redis {
-    pub(super) fn read(mut url: Url, connect_limit: Duration) -> Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, Failure> {
         let mut strategy = match (url.take_strategy(&["token", "reentrant", "fair"], "redis-")?, url.take("prefix")) {
             ("token", Some(prefix)) => Strategy::Token(TokenOptions::new().with_prefix(prefix)),
             ("token", None) => Strategy::Token(TokenOptions::new()),
@@ -60,7 +60,7 @@ impl Redis {
                 Strategy::Reentrant(options) => Strategy::Reentrant(options.with_fence_outlives(retention)),
             };
         }
-        let access = Access::read(Files::take(&mut url), url.is_tls, connect_limit)?;
+        let access = Access::read(Files::take(&mut url), url.is_tls, limits)?;
         Ok(Self { server: Server::read(url)?, access, strategy })
     }
 

@@ -1,13 +1,13 @@
 //! Locks that a majority of independent Redis servers keeps.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use lock_core::Result;
 use lock_core::backend::Backend;
 use lock_redlock::RedlockOptions;
 
 use crate::failure::Failure;
+use crate::store::Limits;
 use crate::store::redis::{self, Access};
 use crate::store::tls::Files;
 use crate::store::url::Url;
@@ -23,7 +23,7 @@ pub(crate) struct Redlock {
 }
 
 impl Redlock {
-    pub(super) fn read(mut nodes: Vec<Url>, connect_limit: Duration) -> Result<Self, Failure> {
+    pub(super) fn read(mut nodes: Vec<Url>, limits: Limits) -> Result<Self, Failure> {
         let (mut is_fenced, mut options, mut files) = (true, RedlockOptions::new(), Files::default());
         if let Some(last) = nodes.last_mut() {
             files = Files::take(last);
@@ -35,8 +35,9 @@ impl Redlock {
                 options = options.with_prefix(prefix);
             }
         }
-        let access = Access::read(files, nodes.iter().any(|node| node.is_tls), connect_limit)?;
+        let access = Access::read(files, nodes.iter().any(|node| node.is_tls), limits)?;
         options.connection = access.options();
+        options.node_limit = limits.request;
         let known = "db, and after the last node strategy, prefix, retention, sslrootcert, sslcert, sslkey";
         let nodes = nodes.into_iter().map(|node| redis::server(node, known)).collect::<Result<_, _>>()?;
         Ok(Self { nodes, access, is_fenced, options })

@@ -148,7 +148,7 @@ fn a_parameter_of_libpq_is_honoured_or_the_message_says_what_to_write() {
         let failure = client_url(query).unwrap_err();
         assert!(failure.message.contains(expected) && !failure.message.contains("hunter2"), "{query}: {failure}");
     }
-    let limit = |url| read(url).unwrap().connect_limit.as_secs();
+    let limit = |url| read(url).unwrap().limits.connect.as_secs();
     assert_eq!([limit("postgres://a?connect_timeout=30"), limit("postgres://a?connect_timeout=2")], [30, 5]);
 }
 

@@ -2,13 +2,13 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind, Result};
 use lock_zookeeper::{Naming, ZooKeeperOptions};
 
 use crate::failure::Failure;
+use crate::store::Limits;
 use crate::store::url::Url;
 
 /// The servers of a ZooKeeper ensemble, and how the locks are named there.
@@ -22,9 +22,10 @@ pub(crate) struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    pub(super) fn read(mut url: Url, connect_limit: Duration) -> Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, Failure> {
         url.take_strategy(&["zookeeper"], "")?;
-        let mut options = ZooKeeperOptions::new().with_connect_limit(connect_limit);
+        let mut options = ZooKeeperOptions::new().with_connect_limit(limits.connect);
+        options.request_limit = limits.request.unwrap_or(options.request_limit);
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }

@@ -2,10 +2,11 @@
 
 use std::fs;
 
-use lock_testkit::{Certificates, EtcdCluster, PostgresServer, RedisCluster, RedisSentinel, RedisServer, TempFolder};
+use lock_testkit::{Certificates, PostgresServer, RedisCluster, RedisSentinel, RedisServer, TempFolder};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 
 use crate::program::{HASP, Outcome, hasp, outcome};
+use crate::servers::quick_etcd;
 
 /// A folder with `ca.crt`, `own.crt` and `own.key`, and the same files of an `other` authority. The certificate of a
 /// server is also valid for a client.
@@ -107,7 +108,7 @@ fn a_cluster_and_sentinels_take_the_certificates_for_every_server() {
 #[test]
 fn etcd_takes_a_private_authority_and_a_client_certificate() {
     let files = Files::new();
-    let builder = EtcdCluster::builder().tls(files.own.server(), files.own.key());
+    let builder = quick_etcd().tls(files.own.server(), files.own.key());
     let cluster =
         builder.flag("trusted-ca-file", &files.path("ca.crt")).flag("client-cert-auth", "true").start().unwrap();
     files.check(&(cluster.member(0).tls_url().unwrap().replace("https:", "etcds:") + "?"));

@@ -3,11 +3,11 @@
 use std::fs;
 
 use crate::program::{Outcome, hasp, outcome, run};
-use crate::servers::ZOOKEEPER;
+use crate::servers::{ZOOKEEPER, quick_etcd};
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::{
-    Certificates, EtcdCluster, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer,
-    TempFolder, ZooKeeperEnsemble,
+    Certificates, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer, TempFolder,
+    ZooKeeperEnsemble,
 };
 use serde_json::Value;
 
@@ -189,12 +189,12 @@ fn the_nodes_of_a_redlock_are_checked_together() {
 
 #[test]
 fn etcd_is_checked() {
-    let single = EtcdCluster::start().unwrap();
+    let single = quick_etcd().start().unwrap();
     let report = Report::of(&single.urls()[0].replace("http:", "etcd:"));
     assert_eq!((report.dangers(), report.finding("topology").1), (vec![], "1 member"));
     assert_eq!(report.finding("test lock").0, "ok");
 
-    let cluster = EtcdCluster::builder().members(3).default_timing().start().unwrap();
+    let cluster = quick_etcd().members(3).default_timing().start().unwrap();
     let store = format!("etcd://{}", cluster.urls().join(",").replace("http://", ""));
     assert_eq!(Report::of(&store).finding("topology").1, "3 members");
     cluster.member((cluster.leader().unwrap() + 1) % 3).kill().unwrap();

@@ -1,22 +1,21 @@
 //! `hasp doctor` on etcd and ZooKeeper: checks that cannot run, and warnings before the store is full.
 
-use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Proxy, Request, WrongAddress};
 use lock_testkit::support::block_until;
 use serde_json::{Value, json};
 
 use crate::program::run;
-use crate::servers::ZOOKEEPER;
+use crate::servers::{ZOOKEEPER, quick_etcd};
 
 #[test]
 fn etcd_reports_each_check_that_could_not_run() {
-    let (cluster, closed) = (EtcdCluster::start().unwrap(), WrongAddress::closed().unwrap());
+    let (cluster, closed) = (quick_etcd().start().unwrap(), WrongAddress::closed().unwrap());
     let member = cluster.member(0).addr();
     let partly = findings(&format!("etcd://{member},{closed}"));
     assert_unchecked(&partly, "endpoint", &format!("{closed}: Connection refused"));
 
     // Without a majority, a member reports its state, but cannot agree on the alarms.
-    let cluster = EtcdCluster::builder().members(2).start().unwrap();
+    let cluster = quick_etcd().members(2).start().unwrap();
     cluster.member(1).kill().unwrap();
     let alone = findings(&format!("etcd://{}", cluster.member(0).addr()));
     assert_unchecked(&alone, "space", &format!("{}: ", cluster.member(0).addr()));
@@ -25,7 +24,7 @@ fn etcd_reports_each_check_that_could_not_run() {
 
 #[test]
 fn etcd_reports_a_database_that_is_nearly_full_and_its_compaction() {
-    let cluster = EtcdCluster::builder().flag("quota-backend-bytes", "4000000").start().unwrap();
+    let cluster = quick_etcd().flag("quota-backend-bytes", "4000000").start().unwrap();
     let store = format!("etcd://{}", cluster.member(0).addr());
     let fresh = findings(&store);
     assert_eq!(finding(&fresh, "quota")["level"], "ok", "{fresh:?}");

@@ -7,10 +7,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use crate::program::{HASP, Running, hasp, outcome, program, run, status};
-use crate::servers::ZOOKEEPER;
+use crate::servers::{ZOOKEEPER, quick_etcd};
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, RedisServer, TempFolder};
+use lock_testkit::{RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -123,7 +123,7 @@ fn a_waiter_that_ends_leaves_the_queue() {
 
 #[test]
 fn a_waiter_on_a_store_with_a_queue_leaves_it_and_the_next_one_gets_the_lock() {
-    let etcd = EtcdCluster::start().unwrap();
+    let etcd = quick_etcd().start().unwrap();
     let zookeeper = &*ZOOKEEPER;
     for store in [etcd.urls()[0].replace("http:", "etcd:"), format!("zookeeper://{}?prefix=/queue", zookeeper.hosts())]
     {

@@ -3,11 +3,11 @@
 use std::fs;
 use std::process::Command;
 
-use lock_testkit::{EtcdCluster, PostgresServer, RedisNodes, RedisServer, TempFolder};
+use lock_testkit::{PostgresServer, RedisNodes, RedisServer, TempFolder};
 use serde_json::json;
 
 use crate::program::{Outcome, Running, hasp, outcome, run};
-use crate::servers::ZOOKEEPER;
+use crate::servers::{ZOOKEEPER, quick_etcd};
 
 fn succeeds(command: &mut Command) -> Outcome {
     let ended = outcome(command);
@@ -17,7 +17,7 @@ fn succeeds(command: &mut Command) -> Outcome {
 
 #[test]
 fn each_form_of_a_store_meets_the_lock_of_the_clean_one() {
-    let (nodes, etcd) = (RedisNodes::start(3).unwrap(), EtcdCluster::start().unwrap());
+    let (nodes, etcd) = (RedisNodes::start(3).unwrap(), quick_etcd().start().unwrap());
     let (zookeeper, postgres) = (&*ZOOKEEPER, PostgresServer::start().unwrap());
     let folder = TempFolder::new("hasp-input-").unwrap();
     let (redis, socket) = (nodes[0].addr(), postgres.unix_socket());
@@ -78,7 +78,7 @@ fn an_invisible_character_in_a_name_stays_and_is_reported_once() {
 fn a_password_with_something_around_it_works_from_every_source() {
     let redis = RedisServer::builder().password("hunter2").start().unwrap();
     let postgres = PostgresServer::builder().password("hunter2").start().unwrap();
-    let etcd = EtcdCluster::start().unwrap();
+    let etcd = quick_etcd().start().unwrap();
     etcd.call("/v3/auth/user/add", &json!({ "name": "root", "password": "hunter2" })).unwrap();
     etcd.call("/v3/auth/user/grant", &json!({ "user": "root", "role": "root" })).unwrap();
     etcd.call("/v3/auth/enable", &json!({})).unwrap();
@@ -144,6 +144,7 @@ fn an_error_names_where_the_value_came_from() {
         ("HASP_STORE", "redis://a", "--store redis://:hunter2@a/nine", "--store: redis: connect: "),
         ("HASP_CONNECT_LIMIT", "5", "", "invalid value '5' for HASP_CONNECT_LIMIT"),
         ("HASP_CONNECT_LIMIT", "", "--min-hold 5M", "write `m` for minutes, or `months`"),
+        ("HASP_REQUEST_LIMIT", "0s", "", "invalid value '0s' for HASP_REQUEST_LIMIT"),
         ("HASP_PASSWORD", &large, "", "the password in HASP_PASSWORD is larger than 32 KiB"),
         ("HASP_PASSWORD_FILE", "/dev/zero", "", "it is larger than 32 KiB; correct HASP_PASSWORD_FILE"),
         ("HASP_PASSWORD_FILE", utf16, "", "saved as UTF-16"),

@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, mem};
 
 use crate::program::{Running, hasp, run, status};
-use crate::servers::{ZOOKEEPER, start_zookeeper};
+use crate::servers::{ZOOKEEPER, quick_etcd, start_zookeeper};
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder};
+use lock_testkit::{PostgresServer, RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
 const TTL: Duration = Duration::from_secs(6);
@@ -29,13 +29,17 @@ struct Stubborn {
 
 impl Stubborn {
     fn start(store: &str) -> Self {
+        Self::with_options(store, "")
+    }
+
+    fn with_options(store: &str, options: &str) -> Self {
         let folder = TempFolder::new("stubborn").unwrap();
         let beat = format!("trap '' TERM; while :; do echo $EPOCHREALTIME >> $0; sleep {}; done", BEAT.as_secs_f64());
-        let mut command = hasp(store, "run k --ttl 6s --grace 500ms -- sh -c");
+        let mut command = hasp(store, &format!("run k {options} --ttl 6s --grace 500ms -- sh -c"));
         // `timeout` starts a group. With `setsid`, Linux would also give the process its own share of a busy processor,
         // and its beats would not slow down with `hasp`.
         command.args([r#"timeout 600 bash -c "$0" outside & exec bash -c "$0" inside"#, &beat]);
-        command.current_dir(folder.path()).env("LC_ALL", "C");
+        command.current_dir(folder.path()).env("LC_ALL", "C").env_remove("HASP_REQUEST_LIMIT");
         let stubborn = Self { running: Running::start(&mut command), folder };
         block_until("both processes run", || stubborn.beats().iter().all(|beats| !beats.is_empty()));
         stubborn
@@ -85,6 +89,15 @@ fn redis_is_frozen() {
 }
 
 #[test]
+fn a_request_limit_beyond_the_lease_does_not_delay_the_kill() {
+    let server = RedisServer::start().unwrap();
+    let command = Stubborn::with_options(&server.url(), "--request-limit 8s");
+    server.stop().unwrap();
+    command.ends_in_time(now());
+    server.cont().unwrap();
+}
+
+#[test]
 fn redis_is_behind_a_black_hole() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
@@ -113,7 +126,7 @@ fn the_lock_is_taken_away() {
 
 #[test]
 fn an_etcd_lease_is_revoked() {
-    let cluster = EtcdCluster::start().unwrap();
+    let cluster = quick_etcd().start().unwrap();
     let command = Stubborn::start(&etcd_url(cluster.member(0).addr()));
     let leases = cluster.call("/v3/lease/leases", &serde_json::json!({})).unwrap();
     for lease in leases["leases"].as_array().unwrap() {
@@ -124,7 +137,7 @@ fn an_etcd_lease_is_revoked() {
 
 #[test]
 fn etcd_is_frozen() {
-    let cluster = EtcdCluster::start().unwrap();
+    let cluster = quick_etcd().start().unwrap();
     let command = Stubborn::start(&etcd_url(cluster.member(0).addr()));
     cluster.member(0).stop().unwrap();
     command.ends_in_time(now());

@@ -24,6 +24,7 @@ mod nested;
 mod once;
 mod postgres;
 mod program;
+mod request_limit;
 mod run;
 mod servers;
 mod status;

@@ -1,15 +1,15 @@
 //! `--shared` and `--permits`.
 
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, PgBouncer, PostgresServer, RedisNodes, RedisServer, TempFolder};
+use lock_testkit::{PgBouncer, PostgresServer, RedisNodes, RedisServer, TempFolder};
 
 use crate::program::{HASP, Running, hasp, run, status};
-use crate::servers::ZOOKEEPER;
+use crate::servers::{ZOOKEEPER, quick_etcd};
 
 #[test]
 fn readers_hold_together_and_a_writer_follows_the_last() {
     let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
-    let (etcd, zookeeper) = (EtcdCluster::start().unwrap(), &*ZOOKEEPER);
+    let (etcd, zookeeper) = (quick_etcd().start().unwrap(), &*ZOOKEEPER);
     let (etcd, zookeeper) = (etcd.urls()[0].replace("http:", "etcd:"), format!("zk://{}", zookeeper.hosts()));
     for store in [redis.url() + "?strategy=fair", postgres.url(), etcd, zookeeper] {
         let readers = [Running::hold(&store, "-s config"), Running::hold(&store, "config --shared")];

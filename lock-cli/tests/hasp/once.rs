@@ -7,11 +7,11 @@ use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
 use lock_testkit::support::block_until;
-use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder};
+use lock_testkit::{PostgresServer, RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
 use crate::program::{Running, hasp, outcome, run, status};
-use crate::servers::ZOOKEEPER;
+use crate::servers::{ZOOKEEPER, quick_etcd};
 
 const MODES: [&str; 2] = ["--at-most-once", "--at-least-once"];
 
@@ -31,7 +31,7 @@ fn started(store: &str, options: &str) -> Running {
 #[test]
 fn one_of_five_machines_runs_each_id_on_every_store_that_keeps_records() {
     let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
-    let (etcd, folder) = (EtcdCluster::start().unwrap(), TempFolder::new("once").unwrap());
+    let (etcd, folder) = (quick_etcd().start().unwrap(), TempFolder::new("once").unwrap());
     let local = format!("local:{}/locks", folder.path().display());
     for store in [redis.url(), postgres.url(), format!("etcd://{}", etcd.member(0).addr()), local] {
         for (id, mode) in MODES.iter().enumerate() {

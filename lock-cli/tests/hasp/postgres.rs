@@ -44,7 +44,8 @@ fn the_connect_limit_and_the_retention_can_be_set() {
 
     let proxy = Proxy::start_opaque(server.addr()).unwrap();
     proxy.black_hole();
-    let Outcome { code, messages, .. } = run(&server.url_at(proxy.addr()), "run k --connect-limit 1200ms -- true");
+    let Outcome { code, messages, .. } =
+        run(&server.url_at(proxy.addr()), "run k --connect-limit 1200ms --request-limit 1s -- true");
     assert!(code == 69 && messages.contains("within 1.2s") && messages.contains("--connect-limit"), "{messages}");
 }
 

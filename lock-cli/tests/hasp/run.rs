@@ -7,11 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::program::{HASP, Outcome, Running, hasp, outcome, program, run, status};
-use crate::servers::ZOOKEEPER;
+use crate::servers::{ZOOKEEPER, quick_etcd};
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::block_until;
 use lock_testkit::tier::quick_or_full;
-use lock_testkit::{EtcdCluster, RedisServer, TempFolder};
+use lock_testkit::{RedisServer, TempFolder};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -326,7 +326,7 @@ fn many_commands_run_one_after_the_other() {
 #[test]
 fn a_short_job_keeps_its_lock_for_the_minimum_time() {
     let redis = RedisServer::start().unwrap();
-    let etcd = EtcdCluster::start().unwrap();
+    let etcd = quick_etcd().start().unwrap();
     for store in [redis.url(), format!("etcd://{}", etcd.member(0).addr())] {
         // The program ends, and the lock stays.
         assert_eq!(Running::start(&mut hasp(&store, "run long --min-hold 1h -- true")).end().code, 0, "{store}");

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use lock_testkit::ZooKeeperEnsemble;
+use lock_testkit::{EtcdCluster, EtcdClusterBuilder, ZooKeeperEnsemble};
 
 /// One ZooKeeper for all tests that do not stop it, because its start is expensive. Each test needs its own keys or
 /// prefix. The server ends with this process.
@@ -12,4 +12,10 @@ pub(crate) static ZOOKEEPER: LazyLock<ZooKeeperEnsemble> = LazyLock::new(start_z
 /// Its sessions allow a lease of 9 s, which survives a stall of the machine.
 pub(crate) fn start_zookeeper() -> ZooKeeperEnsemble {
     ZooKeeperEnsemble::builder(1).tick(Duration::from_millis(900)).start().unwrap()
+}
+
+/// Members that do not wait for the disk, and check passwords cheaply.
+pub(crate) fn quick_etcd() -> EtcdClusterBuilder {
+    // Not a flag, which an older etcd would refuse.
+    EtcdCluster::builder().env("ETCD_UNSAFE_NO_FSYNC", "true").flag("bcrypt-cost", "4")
 }

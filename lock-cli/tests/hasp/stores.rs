@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 use lock_testkit::fault::{Direction, Message, Proxy, WrongAddress};
 use lock_testkit::{
-    Certificates, EtcdCluster, EtcdMember, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel,
-    RedisServer, TempFolder,
+    Certificates, EtcdMember, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer,
+    TempFolder,
 };
 use serde_json::json;
 
-use crate::program::Running;
-use crate::servers::ZOOKEEPER;
+use crate::program::{HASP, Running, program};
+use crate::servers::{ZOOKEEPER, quick_etcd};
 
 const USAGE: i32 = 64;
 const UNAVAILABLE: i32 = 69;
@@ -108,12 +108,8 @@ fn five_nodes_of_a_redlock_are_fenced_unless_the_url_says_plain() {
 #[test]
 fn etcd_is_reached_with_a_password_and_tls() {
     let certificates = Certificates::new().unwrap();
-    let cluster = EtcdCluster::builder()
-        .members(3)
-        .default_timing()
-        .tls(certificates.server(), certificates.key())
-        .start()
-        .unwrap();
+    let cluster =
+        quick_etcd().members(3).default_timing().tls(certificates.server(), certificates.key()).start().unwrap();
     let (_folder, authority) = file(certificates.authority());
     let hosts_of = |url: fn(&EtcdMember) -> String| hosts(&cluster.members().iter().map(url).collect::<Vec<_>>());
     let (plain, tls) = (hosts_of(EtcdMember::url), hosts_of(|member| member.tls_url().unwrap()));
@@ -215,7 +211,7 @@ fn the_arguments_of_a_running_hasp_never_contain_the_password() {
     let arguments = fs::read_to_string(format!("/proc/{}/cmdline", process.id())).unwrap();
     drop(process.stdin.take());
     assert!(has_token(&line), "{line}");
-    assert_eq!(arguments.split('\0').collect::<Vec<_>>(), [env!("CARGO_BIN_EXE_hasp"), "hold", "orders/42", ""]);
+    assert_eq!(arguments.split('\0').collect::<Vec<_>>(), [HASP, "hold", "orders/42", ""]);
     assert!(process.wait().unwrap().success());
 }
 
@@ -227,7 +223,11 @@ fn a_store_that_cannot_be_reached_is_tried_until_the_connect_limit() {
             let address = &address;
             scope.spawn(move || {
                 let since = Instant::now();
-                let ended = Running::start(hold(&format!("{store}{address}")).arg("--quiet")).end();
+                let mut command = hold(&format!("{store}{address}"));
+                let ended = Running::start(
+                    command.env_remove("HASP_CONNECT_LIMIT").env_remove("HASP_REQUEST_LIMIT").arg("--quiet"),
+                )
+                .end();
                 assert_eq!((ended.code, ended.messages.lines().count()), (UNAVAILABLE, 1), "{ended:?}");
                 assert!(ended.output.is_empty() && ended.messages.contains(&address.to_string()), "{ended:?}");
                 let took = since.elapsed();
@@ -327,7 +327,7 @@ fn hold(store: &str) -> Command {
 }
 
 fn hasp() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_hasp"));
+    let mut command = program(HASP);
     for variable in ["HASP_STORE", "HASP_PASSWORD", "HASP_PASSWORD_FILE", "HASP_KEY"] {
         command.env_remove(variable);
     }

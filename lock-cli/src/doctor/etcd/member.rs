@@ -7,13 +7,14 @@ use etcd_client::{Client, Error as ClientError, ResponseHeader, StatusResponse};
 use lock_etcd::EtcdOptions;
 use tokio::time::timeout;
 
-/// How long a member may take to answer once it is connected.
+/// How long a member may take to answer once it is connected, unless the request limit is longer.
 const LIMIT: Duration = Duration::from_secs(2);
 
 pub(super) struct Member {
     pub(super) host: String,
     pub(super) is_tls: bool,
     pub(super) connect_limit: Duration,
+    request_limit: Duration,
     pub(super) client: Client,
     pub(super) status: StatusResponse,
 }
@@ -25,7 +26,8 @@ impl Member {
             let mut client = Client::connect([endpoint], Some(options.client.clone())).await?;
             let status = client.status().await?;
             let is_tls = endpoint.starts_with("https://");
-            Ok(Self { host: host(endpoint), is_tls, connect_limit: options.connect_limit, client, status })
+            let (connect_limit, request_limit) = (options.connect_limit, options.request_limit.max(LIMIT));
+            Ok(Self { host: host(endpoint), is_tls, connect_limit, request_limit, client, status })
         };
         within(options.connect_limit, connecting).await
     }
@@ -36,7 +38,7 @@ impl Member {
 
     /// Waits for the answer to a request, or names this member and says why there is none.
     pub(super) async fn ask<T>(&self, request: impl Future<Output = Result<T, ClientError>>) -> Result<T, String> {
-        within(LIMIT, request).await.map_err(|why| format!("{}: {why}", self.host))
+        within(self.request_limit, request).await.map_err(|why| format!("{}: {why}", self.host))
     }
 }
 

@@ -11,8 +11,9 @@ use super::fences::{self, Fences};
 use super::reason;
 use crate::doctor::clock::{self, unix_ms};
 use crate::doctor::finding::Finding;
+use crate::store::Limits;
 
-/// How long a server may take for each answer.
+/// How long a server may take for each answer, unless the request limit is longer.
 const LIMIT: Duration = Duration::from_secs(2);
 
 /// The oldest version that can keep locks.
@@ -46,8 +47,8 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn ask(client: &Client, connect_limit: Duration) -> RedisResult<Self> {
-        let mut connection = connect(client, connect_limit).await?;
+    pub(super) async fn ask(client: &Client, limits: Limits) -> RedisResult<Self> {
+        let mut connection = connect(client, limits).await?;
         let asked = unix_ms();
         let time = known("TIME", cmd("TIME").query_async::<(i64, i64)>(&mut connection).await);
         let answered = unix_ms();
@@ -273,11 +274,11 @@ fn known<T>(command: &str, answer: RedisResult<T>) -> Known<T> {
     answer.map_err(|error| format!("{command} failed: {}", reason(&error)))
 }
 
-pub(super) async fn connect(client: &Client, connect_limit: Duration) -> RedisResult<MultiplexedConnection> {
+pub(super) async fn connect(client: &Client, limits: Limits) -> RedisResult<MultiplexedConnection> {
     // The response timeout would also limit the login.
-    let limits = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(Some(connect_limit));
-    let mut connection = client.get_multiplexed_async_connection_with_config(&limits).await?;
-    connection.set_response_timeout(LIMIT);
+    let config = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(Some(limits.connect));
+    let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
+    connection.set_response_timeout(LIMIT.max(limits.request.unwrap_or_default()));
     Ok(connection)
 }
 

@@ -33,9 +33,12 @@ impl Outcome {
 
 /// A program that gets every signal. The tests may run in the background or under `nohup`, where some are ignored, and
 /// children inherit that.
+///
+/// Each `hasp` among its processes has limits that outlast a stall of a busy machine. A test that waits for the end
+/// of one sets it shorter.
 pub(crate) fn program(name: &str) -> Command {
     let mut command = Command::new("env");
-    command.args(["--default-signal", name]);
+    command.args(["--default-signal", name]).env("HASP_CONNECT_LIMIT", "45s").env("HASP_REQUEST_LIMIT", "10s");
     command
 }
 
