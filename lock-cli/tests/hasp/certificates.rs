@@ -45,7 +45,10 @@ impl Files {
 
     /// Checks the exit code of `hasp run`, and that it prints nothing or one line with `message`.
     fn expect(&self, store: &str, code: i32, message: &str) {
-        let ended = self.hasp(store, "run job -- true");
+        // A Redis that ends the handshake can look like one that restarts, so `hasp` tries it until the limit.
+        let limit =
+            if store.contains("rediss:") && message.contains("client certificate") { "--connect-limit 5s" } else { "" };
+        let ended = self.hasp(store, &format!("run {limit} job -- true"));
         let lines = usize::from(!message.is_empty());
         assert_eq!((ended.code, ended.messages.lines().count()), (code, lines), "{store}: {}", ended.messages);
         assert!(ended.messages.contains(message), "{store}: {}", ended.messages);

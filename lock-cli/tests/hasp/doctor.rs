@@ -20,7 +20,11 @@ struct Report {
 
 impl Report {
     fn of(store: &str) -> Self {
-        let Outcome { code, output, messages } = run(store, "doctor --json");
+        Self::with_options(store, "")
+    }
+
+    fn with_options(store: &str, options: &str) -> Self {
+        let Outcome { code, output, messages } = run(store, &format!("doctor --json {options}"));
         assert!(code <= 1, "{messages}");
         let json: Value = serde_json::from_str(&output).unwrap();
         assert_eq!(json["endangers_locks"], code == 1);
@@ -225,7 +229,7 @@ fn postgres_is_checked() {
     let report = Report::of(&server.url());
     assert_eq!((report.finding("replication").0, report.finding("replication").1), ("note", "1 replica"));
     assert!(report.guarantee("postgres-lease").contains("unless a failover loses it"));
-    assert_eq!(Report::of(&replica.url()).dangers(), ["topology", "test lock"]);
+    assert_eq!(Report::with_options(&replica.url(), "--connect-limit 8s").dangers(), ["topology", "test lock"]);
 
     // As the testkit starts it.
     let careless = PostgresServer::start().unwrap();

@@ -17,7 +17,7 @@ fn etcd_reports_each_check_that_could_not_run() {
     // Without a majority, a member reports its state, but cannot agree on the alarms.
     let cluster = quick_etcd().members(2).start().unwrap();
     cluster.member(1).kill().unwrap();
-    let alone = findings(&format!("etcd://{}", cluster.member(0).addr()));
+    let alone = findings_with(&format!("etcd://{}", cluster.member(0).addr()), "--connect-limit 8s --request-limit 2s");
     assert_unchecked(&alone, "space", &format!("{}: ", cluster.member(0).addr()));
     assert_eq!(finding(&alone, "version")["checked"], true);
 }
@@ -63,7 +63,11 @@ fn zookeeper_reports_each_check_that_could_not_run() {
 }
 
 fn findings(store: &str) -> Vec<Value> {
-    let outcome = run(store, "doctor --json");
+    findings_with(store, "")
+}
+
+fn findings_with(store: &str, options: &str) -> Vec<Value> {
+    let outcome = run(store, &format!("doctor --json {options}"));
     assert!(outcome.code <= 1, "{}", outcome.messages);
     serde_json::from_str::<Value>(&outcome.output).unwrap()["findings"].as_array().unwrap().clone()
 }

@@ -16,7 +16,7 @@ const LOGIN: Duration = Duration::from_secs(3);
 fn assert_all_checked(scheme: &str, server: SocketAddr) {
     let proxy = Proxy::start_opaque(server).unwrap();
     proxy.set_connect_delay(LOGIN);
-    let outcome = run(&format!("{scheme}://{}", proxy.addr()), "doctor --json --request-limit 2s");
+    let outcome = run(&format!("{scheme}://{}", proxy.addr()), "doctor --json --connect-limit 20s --request-limit 2s");
     let report: Value = serde_json::from_str(&outcome.output).expect(&outcome.messages);
     assert_eq!(report["unchecked"], json!([]), "{report}");
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lock_testkit::fault::{Direction, Proxy};
 use lock_testkit::{PostgresServer, RedisServer};
 
-use crate::program::{Running, hasp, outcome};
+use crate::program::{Running, hasp};
 use crate::servers::{ZOOKEEPER, quick_etcd};
 
 /// Longer than any default.
@@ -43,10 +43,16 @@ fn each_store_may_answer_as_late_as_the_limit_allows() {
 #[test]
 fn a_request_without_an_answer_names_the_limit_and_its_option() {
     let server = RedisServer::start().unwrap();
-    server.command::<()>(&["CLIENT", "PAUSE", "600000", "WRITE"]).unwrap();
     for (variable, expected) in [("", "within 1s"), ("1500ms", "within 1.5s")] {
-        let ended = outcome(hasp(&server.url(), "status k").env("HASP_REQUEST_LIMIT", variable));
-        assert_eq!(ended.code, 69, "{ended:?}");
-        assert!(ended.messages.contains(expected) && ended.messages.contains("raise --request-limit"), "{ended:?}");
+        let mut command = hasp(&server.url(), "hold --ttl 10m --wait 1m");
+        let mut holder = Running::start(
+            command.arg(format!("k{variable}")).env("HASP_REQUEST_LIMIT", variable).stdin(Stdio::piped()),
+        );
+        assert_ne!(holder.line(), "", "{}", holder.messages());
+        server.stop().unwrap();
+        drop(holder.take_input());
+        holder.wait_for_message("raise --request-limit");
+        assert!(holder.messages().contains(expected), "{}", holder.messages());
+        server.cont().unwrap();
     }
 }

@@ -87,7 +87,7 @@ fn the_master_under_sentinels_is_reached_with_both_passwords() {
     sentinels.set_automatic_failover(false).unwrap();
     let store = format!("redis-sentinel://:{ENCODED}@{}/{}", hosts(&sentinels.urls()), RedisSentinel::NAME);
     assert!(has_token(&succeeds(&mut hold(&format!("{store}?sentinel-password=hunter2")))));
-    fails(&mut hold(&format!("{store}-2?sentinel-password=hunter2")), UNAVAILABLE);
+    fails(hold(&format!("{store}-2?sentinel-password=hunter2")).args(["--connect-limit", "1s"]), UNAVAILABLE);
     fails(&mut hold(&store), UNAVAILABLE);
 }
 
