@@ -59,6 +59,10 @@ impl From<Error> for Failure {
             ErrorKind::Lost => LOST,
             _ => UNAVAILABLE,
         };
-        Self::new(code, error.to_string().replace("raise the request limit", "raise --request-limit"))
+        let message = error.to_string();
+        match message.strip_suffix("raise the request limit") {
+            Some(start) => Self::new(code, format!("{start}raise --request-limit")),
+            None => Self::new(code, message),
+        }
     }
 }
