@@ -183,8 +183,9 @@ fn a_command_learns_of_a_new_window_size() {
     shell.enter("hasp run k -- bash -c 'trap \"stty size\" WINCH; tty; echo runs; while :; do sleep 0.1; done'");
     let printed = shell.await_text("runs");
     let device = printed.split_whitespace().find(|word| word.starts_with("/dev/pts/")).unwrap();
-    assert!(Command::new("stty").args(["-F", device, "rows", "17", "cols", "71"]).status().unwrap().success());
-    shell.await_text("17 71");
+    // Only one change: `stty` would signal each, and bash can miss a signal that arrives during its trap.
+    assert!(Command::new("stty").args(["-F", device, "rows", "17"]).status().unwrap().success());
+    shell.await_text("17 0");
 }
 
 #[test]
