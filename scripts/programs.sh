@@ -4,14 +4,13 @@
 # Tests the crates in the list of options $1, with the targets in the list $2. A test that fills the cores would starve
 # one with a short lease, so the tests run in groups by what they need.
 run_programs() {
-    local crates targets programs crate folder kind name program computing=() waiting=() alone=()
+    local crates targets programs crate folder kind name program computing=() waiting=() suites=() alone=()
     read -ra crates <<<"$1 --all-features"
     read -ra targets <<<"$2"
     programs=$(cargo test "${crates[@]}" "${targets[@]}" --no-run --message-format=json-render-diagnostics |
         jq --slurp --raw-output 'map(select(.profile.test and .executable))
             # Those of Redis take longest. If they started late, they would end alone.
-            | sort_by(.target.name == "conformance", (.manifest_path | endswith("/lock-redis/Cargo.toml") | not),
-                .manifest_path, .target.name)[]
+            | sort_by((.manifest_path | endswith("/lock-redis/Cargo.toml") | not), .manifest_path, .target.name)[]
             | (.manifest_path | rtrimstr("/Cargo.toml")), .target.kind[0], .target.name, .executable') ||
         fail "the tests do not compile"
     [ -n "$programs" ] || fail "cargo has built no test program"
@@ -24,22 +23,28 @@ run_programs() {
             computing+=("$crate unit tests" "$folder" "$program" "")
         elif is_among "$crate" benches lock-lab; then
             alone+=("$crate $name" "$folder" "$program" "")
+        elif [ "$crate $name" = "lock-postgres conformance" ]; then
+            # One process starts all its sessions in turn. Among many busy threads it would fall far behind.
+            alone+=("$crate $name" "$folder" "$program" "")
+        elif [ "$name" = conformance ]; then
+            # Each plays many trials at once.
+            suites+=("$crate $name" "$folder" "$program" "")
         else
             waiting+=("$crate $name" "$folder" "$program" --skip=scale::)
-            # The conformance suite has no such test, and would start its servers to say so.
-            if [ "$name" != conformance ] && [[ $(timeout 60 "$program" --list scale:: </dev/null) == *": test"* ]]; then
+            if [[ $(timeout 60 "$program" --list scale:: </dev/null) == *": test"* ]]; then
                 computing+=("$crate $name scale::" "$folder" "$program" scale::)
             fi
         fi
     done <<<"$programs"
 
     # Each program is four words, and the examples in the docs count as one more.
-    export LOGS PROGRAMS=$(((${#computing[@]} + ${#waiting[@]} + ${#alone[@]}) / 4 + 1))
+    export LOGS PROGRAMS=$(((${#computing[@]} + ${#waiting[@]} + ${#suites[@]} + ${#alone[@]}) / 4 + 1))
     : >"$LOGS/ended"
     echo "Running $PROGRAMS test programs"
     run_group 2 "${computing[@]}"
     run_program "examples in the docs" . cargo test "${crates[@]}" --doc --no-fail-fast
     RUST_TEST_THREADS=$(waiting_threads) run_group 3 "${waiting[@]}"
+    run_group 2 "${suites[@]}"
     RUST_TEST_THREADS=$(waiting_threads) run_group 1 "${alone[@]}"
 }
 

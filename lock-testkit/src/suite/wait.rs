@@ -280,7 +280,8 @@ pub(super) fn trials(suite: &mut Suite) {
             let client = Arc::clone(&clients[place % 2]);
             let waiter = Waiter::start(Arc::clone(&client), claim(fixture, &key, long(fixture))).await;
             waits.spawn(async move {
-                let grant = waiter.granted().await?;
+                // The five others may start and be served first.
+                let grant = waiter.granted_after(MARGIN * 5).await?;
                 release_held(&*client, &grant).await
             });
         }
