@@ -147,12 +147,17 @@ async fn a_held_call_is_applied_although_its_client_has_cancelled_it_or_disconne
             let key = format!("{key} {round}");
             let mut client = if is_disconnected { fixture.client().await } else { client.clone() };
             let held = fixture.proxy.when(Request::command("Put").with_argument(&key)).hold_request();
-            let put = key.clone();
-            let call = tokio::spawn(async move { client.put(put, "1", None).await });
+            let (mut caller, put) = (client.clone(), key.clone());
+            let call = tokio::spawn(async move { caller.put(put, "1", None).await });
             seen(&held).await;
             call.abort();
             assert!(call.await.unwrap_err().is_cancelled());
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            // The proxy drops a cancellation only while it holds the call. The client sends it during the first of
+            // these calls at the latest, and the proxy reads it before the second.
+            for _ in 0..2 {
+                assert!(!holds(&mut client, &key).await);
+            }
+            drop(client);
             assert!(!holds(&mut direct, &key).await);
             held.release();
             soon(async {
