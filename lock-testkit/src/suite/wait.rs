@@ -286,7 +286,7 @@ pub(super) fn trials(suite: &mut Suite) {
             });
         }
         release_held(&*clients[0], &held).await?;
-        while let Some(served) = waits.join_next().await {
+        while let Some(served) = soon("the turn of the next waiter", waits.join_next()).await {
             output(served)?;
         }
         assert_free(fixture, &*clients[0], &key).await
