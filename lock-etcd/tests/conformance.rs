@@ -8,11 +8,9 @@ use lock_testkit::EtcdCluster;
 use lock_testkit::suite::{self, REQUEST_LIMIT, on_servers};
 
 fn main() {
-    // No member is stopped, and a sync can take seconds on a busy disk.
-    let builder = || EtcdCluster::builder().env("ETCD_UNSAFE_NO_FSYNC", "true");
-    let one = builder().start().expect("etcd starts");
+    let one = EtcdCluster::builder().quick().start().expect("etcd starts");
     // With the short timing, a busy machine causes elections.
-    let three = builder().members(3).default_timing().start().expect("etcd starts three times");
+    let three = EtcdCluster::builder().quick().members(3).default_timing().start().expect("etcd starts three times");
     let conclusion = suite::run_with_variants(
         [on_servers("etcd, one member", one.urls(), connect)],
         [

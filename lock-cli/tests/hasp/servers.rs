@@ -14,8 +14,6 @@ pub(crate) fn start_zookeeper() -> ZooKeeperEnsemble {
     ZooKeeperEnsemble::builder(1).tick(Duration::from_millis(900)).start().unwrap()
 }
 
-/// Members that do not wait for the disk, and check passwords cheaply.
 pub(crate) fn quick_etcd() -> EtcdClusterBuilder {
-    // Not a flag, which an older etcd would refuse.
-    EtcdCluster::builder().env("ETCD_UNSAFE_NO_FSYNC", "true").flag("bcrypt-cost", "4")
+    EtcdCluster::builder().quick()
 }

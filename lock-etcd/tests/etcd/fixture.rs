@@ -22,10 +22,8 @@ pub(crate) const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// Members that do not wait for the disk, and check passwords cheaply.
 pub(crate) fn builder() -> EtcdClusterBuilder {
-    // Not a flag, which an older etcd would refuse.
-    EtcdCluster::builder().env("ETCD_UNSAFE_NO_FSYNC", "true").flag("bcrypt-cost", "4")
+    EtcdCluster::builder().quick()
 }
 
 /// Members that keep their leader through a stall of a busy machine. Their shortest ttl is 5 s.

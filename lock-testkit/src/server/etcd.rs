@@ -177,6 +177,13 @@ impl EtcdClusterBuilder {
         self
     }
 
+    /// Members do not wait for the disk, and check passwords cheaply. Both can take seconds on a busy machine. Not for
+    /// benchmarks.
+    pub fn quick(self) -> Self {
+        // Not a flag, which an older etcd would refuse.
+        self.env("ETCD_UNSAFE_NO_FSYNC", "true").flag("bcrypt-cost", "4")
+    }
+
     /// Adds a flag to every member, such as `("quota-backend-bytes", "16777216")`.
     pub fn flag(mut self, name: &str, value: &str) -> Self {
         self.flags.push(format!("--{name}={value}"));
