@@ -188,7 +188,7 @@ struct PendingRequest {
     arguments: Vec<Bytes>,
     /// The fault that applies to its reply.
     rule: Option<Arc<Rule>>,
-    _held: Option<watch::Receiver<()>>,
+    held: Option<watch::Receiver<()>>,
 }
 
 impl Connection {
@@ -237,10 +237,7 @@ impl Connection {
             }
             while let Some(frame) = next.pop_front().or_else(|| self.split(direction, &mut received)) {
                 if let Some(held) = held.iter_mut().find(|held| held.frame.lane == frame.lane) {
-                    // A held request must reach the server even if its client has cancelled it.
-                    if (direction, &frame.part) != (Direction::ToServer, &Part::End) {
-                        held.behind.push_back(frame);
-                    }
+                    held.behind.push_back(frame);
                     continue;
                 }
                 self.opened().await;
@@ -265,10 +262,7 @@ impl Connection {
         match (&frame.part, direction) {
             (Part::Other, _) => Next::Forward,
             (Part::Request(arguments), _) => self.ask(frame, arguments),
-            (Part::End, Direction::ToServer) => {
-                lock(&self.protocol).cancelled(frame.lane);
-                Next::Forward
-            }
+            (Part::End, Direction::ToServer) => self.cancel(frame.lane),
             (Part::Reply(_) | Part::End, _) => self.answer(frame),
         }
     }
@@ -286,21 +280,28 @@ impl Connection {
             Some(rule) if matches!(rule.action, Action::HoldRequest) => {
                 self.shared.report_fault("holds the request");
                 rule.see();
-                (
-                    PendingRequest { arguments, rule: None, _held: Some(self.held_requests.subscribe()) },
-                    Next::Hold(rule),
-                )
+                (PendingRequest { arguments, rule: None, held: Some(self.held_requests.subscribe()) }, Next::Hold(rule))
             }
             rule => {
                 let next = match rule.as_ref().map(|rule| &rule.action) {
                     Some(Action::Refuse(refusal)) => Next::Replace(refusal.request(frame, &arguments)),
                     _ => Next::Forward,
                 };
-                (PendingRequest { arguments, rule, _held: None }, next)
+                (PendingRequest { arguments, rule, held: None }, next)
             }
         };
         lock(&self.protocol).request_sent(frame, pending);
         next
+    }
+
+    fn cancel(&self, lane: u32) -> Next {
+        let mut protocol = lock(&self.protocol);
+        // The server must apply a request that was held, even if its client has cancelled it.
+        if protocol.has_pending(lane, |request| request.held.is_some()) {
+            return Next::Drop;
+        }
+        protocol.cancelled(lane);
+        Next::Forward
     }
 
     fn answer(&self, frame: &Frame) -> Next {

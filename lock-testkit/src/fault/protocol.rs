@@ -34,6 +34,11 @@ pub(super) trait Framing<T>: Send {
     /// Finds the request that a frame from the server answers. The frame is a reply, or ends its lane.
     fn match_reply(&mut self, frame: &Frame) -> io::Result<Reply<T>>;
 
+    /// Whether a lane that the client cancels has an unanswered request whose tag `matches`.
+    fn has_pending(&self, _lane: u32, _matches: fn(&T) -> bool) -> bool {
+        false
+    }
+
     /// Records that the client has cancelled a lane.
     fn cancelled(&mut self, _lane: u32) {}
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn, TxnOp, WatchStream};
 use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Armed, Direction, Proxy, Request, Segments};
-use lock_testkit::support::soon;
+use lock_testkit::support::{eventually, soon};
 use lock_testkit::tier::quick_or_full;
 
 /// Longer than a message needs to arrive if it is not held.
@@ -18,7 +18,7 @@ struct Fixture {
 
 impl Fixture {
     fn start() -> Self {
-        let etcd = EtcdCluster::start().unwrap();
+        let etcd = EtcdCluster::builder().quick().start().unwrap();
         let proxy = Proxy::start_etcd(etcd.member(0).addr()).unwrap();
         Self { etcd, proxy }
     }
@@ -147,28 +147,39 @@ async fn a_held_call_is_applied_although_its_client_has_cancelled_it_or_disconne
             let key = format!("{key} {round}");
             let mut client = if is_disconnected { fixture.client().await } else { client.clone() };
             let held = fixture.proxy.when(Request::command("Put").with_argument(&key)).hold_request();
-            let (mut caller, put) = (client.clone(), key.clone());
-            let call = tokio::spawn(async move { caller.put(put, "1", None).await });
+            let put = key.clone();
+            let call = tokio::spawn(async move { client.put(put, "1", None).await });
             seen(&held).await;
             call.abort();
             assert!(call.await.unwrap_err().is_cancelled());
-            // The proxy drops a cancellation only while it holds the call. The client sends it during the first of
-            // these calls at the latest, and the proxy reads it before the second.
-            for _ in 0..2 {
-                assert!(!holds(&mut client, &key).await);
-            }
-            drop(client);
+            tokio::time::sleep(Duration::from_millis(20)).await;
             assert!(!holds(&mut direct, &key).await);
             held.release();
-            soon(async {
-                while !holds(&mut direct, &key).await {
-                    tokio::time::sleep(Duration::from_millis(2)).await;
-                }
-            })
-            .await;
+            eventually("the call is applied", async || holds(&mut direct, &key).await).await;
         }
     }
     assert!(soon(client.put("a", "1", None)).await.is_ok(), "the connection is still open");
+}
+
+#[tokio::test]
+async fn a_held_call_is_applied_although_it_is_cancelled_after_its_release() {
+    let fixture = Fixture::start();
+    let (client, mut direct) = (fixture.client().await, fixture.direct().await);
+    for round in 0..10 {
+        let key = format!("key {round}");
+        let held = fixture.proxy.when(Request::command("Put").with_argument(&key)).hold_request();
+        let (mut client, put) = (client.clone(), key.clone());
+        let call = tokio::spawn(async move { client.put(put, "1", None).await });
+        seen(&held).await;
+        // The server would read the call and its cancellation together.
+        fixture.etcd.member(0).stop().unwrap();
+        held.release();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        call.abort();
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        fixture.etcd.member(0).cont().unwrap();
+        eventually("the call is applied", async || holds(&mut direct, &key).await).await;
+    }
 }
 
 #[tokio::test]

@@ -70,6 +70,10 @@ impl<T: Send> Framing<T> for Etcd<T> {
         Ok(Reply::Push(words))
     }
 
+    fn has_pending(&self, lane: u32, matches: fn(&T) -> bool) -> bool {
+        self.calls.get(&lane).is_some_and(|call| call.pending.iter().any(matches))
+    }
+
     fn cancelled(&mut self, lane: u32) {
         self.calls.remove(&lane);
     }
