@@ -1,11 +1,13 @@
 use std::collections::VecDeque;
 use std::fs;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 use std::sync::{Mutex, PoisonError};
+
+use tokio::net::TcpSocket;
 
 /// A reserved port of 127.0.0.1. No other user of this crate gets it while this value lives, in any process, so a
 /// server finds it free again after a restart. A program that does not use this crate may still take the port.
@@ -36,7 +38,7 @@ impl Port {
         for _ in 0..1_000 {
             let number = BLOCKS.lock().unwrap_or_else(PoisonError::into_inner).next(FIRST..outgoing);
             let port = Self::reserve(number).and_then(|port| {
-                TcpListener::bind((Ipv4Addr::LOCALHOST, number))?;
+                probe(number)?;
                 Ok(port)
             });
             match port {
@@ -89,13 +91,33 @@ impl Blocks {
     }
 }
 
+/// Fails if a server listens on the port. The socket itself does not listen, so a copy in a child process that is just
+/// starting takes no connection, and keeps no server from the port.
+fn probe(number: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, number).into())?;
+    Ok(socket)
+}
+
 fn reserve(what: &str, number: u16) -> io::Result<UnixListener> {
     UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("hasp-testkit-{what}-{number}"))?)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
+    use crate::support::block_until;
+
+    #[test]
+    fn a_probe_finds_a_server_and_hinders_none() {
+        let port = Port::free().unwrap();
+        let _probe = probe(port.number()).unwrap();
+        let _server = TcpListener::bind((Ipv4Addr::LOCALHOST, port.number())).unwrap();
+        assert_eq!(probe(port.number()).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
 
     #[test]
     fn a_port_is_not_used_again_soon() {
@@ -122,6 +144,7 @@ mod tests {
         drop(TcpListener::bind((Ipv4Addr::LOCALHOST, number)).unwrap());
         assert_eq!(Port::reserve(number).unwrap_err().kind(), io::ErrorKind::AddrInUse);
         drop(port);
-        drop(Port::reserve(number).unwrap());
+        // A child process that is just starting may have a copy of the reservation.
+        block_until("the port is free", || Port::reserve(number).is_ok());
     }
 }

@@ -1,5 +1,6 @@
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsFd;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -93,7 +94,7 @@ async fn run(
     mut commands: mpsc::Receiver<(Command, ResultSender)>,
 ) {
     let socket = tokio::net::TcpListener::from_std(socket).expect("the socket does not block and the runtime has I/O");
-    let mut listening = Some(socket);
+    let mut listening = Some(Listening(socket));
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -110,7 +111,7 @@ async fn run(
                         Ok(())
                     }
                     Command::Accept if listening.is_some() => Ok(()),
-                    Command::Accept => tokio::net::TcpListener::bind(addr).await.map(|socket| listening = Some(socket)),
+                    Command::Accept => tokio::net::TcpListener::bind(addr).await.map(|socket| listening = Some(Listening(socket))),
                 };
                 answer.send(done).expect("`execute` waits for the answer");
             }
@@ -128,9 +129,33 @@ async fn run(
     }
 }
 
-async fn accept(listening: Option<&tokio::net::TcpListener>) -> io::Result<tokio::net::TcpStream> {
+async fn accept(listening: Option<&Listening>) -> io::Result<tokio::net::TcpStream> {
     match listening {
-        Some(socket) => socket.accept().await.map(|(client, _)| client),
+        Some(Listening(socket)) => socket.accept().await.map(|(client, _)| client),
         None => std::future::pending().await,
+    }
+}
+
+/// A socket that stops listening when it is dropped. Closing it is not enough: a child process that another thread is
+/// starting has a copy until it executes its program. The copy would take connections and keep the port in use.
+struct Listening(tokio::net::TcpListener);
+
+impl Drop for Listening {
+    fn drop(&mut self) {
+        // Only a stream has `shutdown`. If this fails, the socket is still closed.
+        drop(self.0.as_fd().try_clone_to_owned().and_then(|socket| TcpStream::from(socket).shutdown(Shutdown::Both)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_copy_of_a_dropped_socket_does_not_listen() {
+        let (port, socket) = bind().unwrap();
+        let _copy = socket.try_clone().unwrap();
+        drop(Listening(tokio::net::TcpListener::from_std(socket).unwrap()));
+        TcpListener::bind(addr_of(&port)).unwrap();
     }
 }
