@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -12,8 +12,8 @@ use lock_lab::mutant::catalogue;
 use lock_lab::strategy::kind::Store;
 use lock_lab::strategy::ours;
 use lock_lab::sweep::Subject;
+use lock_testkit::TempFolder;
 use serde_json::json;
-use tempfile::TempDir;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
@@ -23,7 +23,7 @@ const BASICS: &str =
 
 /// A PATH with the basics, a cargo that builds nothing, and a sudo whose installations fail.
 struct Machine {
-    folder: TempDir,
+    folder: TempFolder,
     /// What cargo prints when it builds the tests.
     messages: String,
     /// The time limit of a test program.
@@ -38,7 +38,7 @@ struct Ended {
 
 impl Machine {
     fn with(programs: &[&str]) -> Self {
-        let machine = Self { folder: tempfile::tempdir().unwrap(), messages: String::new(), seconds: 600 };
+        let machine = Self { folder: TempFolder::new("machine").unwrap(), messages: String::new(), seconds: 600 };
         let path = std::env::var_os("PATH").unwrap();
         for name in BASICS.split(' ').chain(programs.iter().copied()) {
             let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.exists());
@@ -57,10 +57,7 @@ impl Machine {
     }
 
     fn script(&self, name: &str, text: &str) -> PathBuf {
-        let file = self.file(name);
-        fs::write(&file, format!("#!/bin/sh\n{text}\n")).unwrap();
-        fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
-        file
+        self.folder.write_script(name, &format!("#!/bin/sh\n{text}\n")).unwrap()
     }
 
     /// Adds a test program that cargo has "built". It lists no test unless its script mentions `--list`.

@@ -9,19 +9,20 @@ mod monitor;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 
 use lock_core::Locks;
 use lock_redis::Token;
+use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::eventually;
 use lock_testkit::{Process, RedisServer, TempFolder};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 struct Prometheus {
-    address: SocketAddr,
+    address: WrongAddress,
     _process: Process,
     _folder: TempFolder,
 }
@@ -39,8 +40,8 @@ impl Prometheus {
         );
         let file = folder.path().join("prometheus.yml");
         fs::write(&file, configuration).unwrap();
-        // Prometheus does not report a port that the system has chosen.
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        // Prometheus does not report a port that the system has chosen. This one is free, and reserved.
+        let address = WrongAddress::closed().unwrap();
         let mut command = Process::command("prometheus");
         command
             .arg(format!("--config.file={}", file.display()))
@@ -52,7 +53,7 @@ impl Prometheus {
 
     /// Returns the data of an answer; `None` until the server answers.
     async fn get(&self, path: &str) -> Option<Value> {
-        let answer = monitor::request(self.address, path).await.ok()?;
+        let answer = monitor::request(self.address.addr(), path).await.ok()?;
         let answer: Value = serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()?;
         assert_eq!(answer["status"], "success", "{path}: {answer}");
         Some(answer["data"].clone())

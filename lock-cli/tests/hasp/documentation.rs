@@ -2,7 +2,6 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -101,9 +100,7 @@ fn run(block: &Block) -> Result<(), String> {
     // Blocks run programs that readers have and this test lacks, such as `./deploy.sh`. Here they do nothing.
     let programs = block.script.split_whitespace().filter_map(|word| word.strip_prefix("./"));
     for name in programs.filter(|name| *name != "x") {
-        let command = folder.path().join(name);
-        fs::write(&command, "#!/bin/sh\n").unwrap();
-        fs::set_permissions(command, PermissionsExt::from_mode(0o755)).unwrap();
+        folder.write_script(name, "#!/bin/sh\n").unwrap();
     }
     let script = block.script.replace("redis://localhost", &redis.url());
     let script = script.replace("redis-cli", &format!("redis-cli -e -u {}", redis.url()));

@@ -1,7 +1,5 @@
 //! `hasp hold`, with real processes and a real Redis.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
@@ -224,9 +222,7 @@ fn the_script_in_the_help_works() {
     let script = help.split_once("if it is killed.\n").unwrap().1.split_once("\n\n").unwrap().0;
     assert!(script.contains("coproc"), "{script}");
     let folder = TempFolder::new("script").unwrap();
-    let deploy = folder.path().join("deploy.sh");
-    fs::write(&deploy, "#!/bin/sh\necho \"$1 $2\"\nhasp status --json deploy\n").unwrap();
-    fs::set_permissions(&deploy, fs::Permissions::from_mode(0o755)).unwrap();
+    folder.write_script("deploy.sh", "#!/bin/sh\necho \"$1 $2\"\nhasp status --json deploy\n").unwrap();
 
     let server = RedisServer::start().unwrap();
     let programs = Path::new(HASP).parent().unwrap().display().to_string();

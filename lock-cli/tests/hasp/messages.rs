@@ -1,8 +1,5 @@
 //! Messages contain no password and no control character, and name the real cause.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
-
 use lock_testkit::{RedisServer, TempFolder};
 
 use crate::program::{HASP, hasp, outcome, program};
@@ -50,10 +47,7 @@ fn a_script_that_cannot_start_is_explained() {
     .into_iter()
     .enumerate()
     {
-        // A shell writes the file, because a descriptor of this process could keep it busy in a child of another test.
-        let script = folder.path().join(format!("job-{number}.sh"));
-        assert_eq!(outcome(program("sh").args(["-c", r#"printf %s "$1" >"$0""#]).arg(&script).arg(text)).code, 0);
-        fs::set_permissions(&script, PermissionsExt::from_mode(0o755)).unwrap();
+        let script = folder.write_script(&format!("job-{number}.sh"), text).unwrap();
         let ended = outcome(hasp(&store, "run job --").arg(&script));
         assert!(ended.code == code && ended.messages.contains(expected), "{text:?}: {ended:?}");
     }

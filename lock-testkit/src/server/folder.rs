@@ -81,6 +81,21 @@ impl TempFolder {
     pub fn path(&self) -> &Path {
         &self.path
     }
+
+    /// Writes an executable file into the folder, and returns its path.
+    ///
+    /// A shell writes it. If this process did, a child that another thread is starting could keep the file open, and
+    /// running it would fail with "Text file busy".
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be written, or `text` cannot be an argument: it has a zero byte, or 128 KiB or more.
+    pub fn write_script(&self, name: &str, text: &str) -> io::Result<PathBuf> {
+        const WRITE: &str = r#"printf %s "$1" >"$0" && chmod 755 "$0""#;
+        let file = self.path.join(name);
+        let output = Command::new("sh").args(["-c", WRITE]).arg(&file).arg(text).output()?;
+        if output.status.success() { Ok(file) } else { Err(io::Error::other(String::from_utf8_lossy(&output.stderr))) }
+    }
 }
 
 impl Drop for TempFolder {
