@@ -25,7 +25,7 @@
 //!     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
 //!         self.0.try_acquire(claim).await
 //!     }
-//! // and so on: only `supports` has a default
+//! // and so on: only `supports` and `force_release_seen` have defaults
 //! #   fn guarantees(&self) -> Guarantees { self.0.guarantees() }
 //! #   async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> { self.0.acquire(claim, stop).await }
 //! #   async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> { self.0.renew(batch).await }
@@ -40,9 +40,10 @@
 //!
 //! # Versions
 //!
-//! A default that is wrong for a store would go unnoticed. So only [`Backend::supports`] has one, which is safe for
-//! every store. Later releases keep a backend working, so a method that they add must have a default too, and
-//! [`Guarantees`] gets no further field. A new variant of a `#[non_exhaustive]` enum breaks no backend.
+//! A default that is wrong for a store would go unnoticed. So only [`Backend::supports`] and
+//! [`Backend::force_release_seen`] have one, which refuses and so is safe for every store. Later releases keep a
+//! backend working, so a method that they add must have a default too, and [`Guarantees`] gets no further field. A new
+//! variant of a `#[non_exhaustive]` enum breaks no backend.
 
 mod claim;
 mod grant;
@@ -67,7 +68,7 @@ pub use self::yielding::yielding;
 use crate::flag::Flag;
 pub use crate::lease::drift;
 pub use crate::mode::Predecessors;
-use crate::{FencingToken, LockKey, Mode, Release, Result};
+use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Result};
 
 /// A way of keeping locks in a store. [`Locks`](crate::Locks) calls it. Users call only [`inspect`](Backend::inspect),
 /// [`list`](Backend::list) and [`force_release`](Backend::force_release), on [`Locks::backend`](crate::Locks::backend).
@@ -234,6 +235,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
 
     /// Releases the lock, no matter which client holds it. The holder notices at its next renewal.
     ///
+    /// It ends only the grants that it finds. A request may arrive after the call has failed, so it must name them.
+    ///
     /// # Contract
     ///
     /// - The lock is free afterwards, waiters are woken, and the next renewal of the former holder returns `Lost`.
@@ -244,6 +247,24 @@ pub trait Backend: Debug + Send + Sync + 'static {
     ///
     /// As for [`release`](Backend::release).
     async fn force_release(&self, key: &LockKey) -> Result<Release>;
+
+    /// Like [`force_release`](Backend::force_release), but only if the lock still has
+    /// [the grant](Inspection::has_grant_of) that [`inspect`](Backend::inspect) has shown as `seen`. So a caller may
+    /// take its time to decide, and may repeat the call. A backend that wraps another one must forward this call.
+    ///
+    /// # Contract
+    ///
+    /// - It ends the grant that was seen, also after a renewal.
+    /// - If the lock has passed on, or was seen free, it returns `NotHeld` and changes nothing.
+    ///
+    /// # Errors
+    ///
+    /// By default `Unsupported`. Otherwise as for [`release`](Backend::release).
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        let _ = seen;
+        let message = "this backend cannot end one particular grant; use `force_release`";
+        Err(Error::new(ErrorKind::Unsupported, Effect::None, self.name(), "force_release", message).with_key(key))
+    }
 
     /// Ends the sessions that are not in use. [`Locks::shutdown`](crate::Locks::shutdown) calls it last.
     ///
@@ -363,4 +384,12 @@ pub struct Inspection {
     pub waiters: Option<u64>,
     /// What keeps the lock held although its lease has ended, such as an open transaction; a text for people.
     pub blocked_by: Option<String>,
+}
+
+impl Inspection {
+    /// Returns whether the lock is held in both states, with the same holder and the same fencing token.
+    #[must_use]
+    pub fn has_grant_of(&self, earlier: &Self) -> bool {
+        self.held && earlier.held && self.holder == earlier.holder && self.fencing_token == earlier.fencing_token
+    }
 }

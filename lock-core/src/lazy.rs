@@ -206,6 +206,10 @@ impl Backend for Lazy {
         self.backend_for(key).await?.force_release(key).await
     }
 
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        self.backend_for(key).await?.force_release_seen(key, seen).await
+    }
+
     async fn close(&self) -> Result<()> {
         match self.backend.get() {
             Some(backend) => backend.close().await,

@@ -245,7 +245,20 @@ impl Backend for Local {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        self.free("force_release", key, Holder::Any).await
+        // Two requests, because a thread that hangs in the file system goes on after its call has failed.
+        let owned = key.clone();
+        let found = self.request("force_release", move |folder| protocol::last_grant(folder, &owned)).await;
+        match found.map_err(|error| error.with_key(key))? {
+            Some(grant) => self.free("force_release", key, grant).await,
+            None => Ok(Release::NotHeld),
+        }
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        match Holder::shown_by(seen) {
+            Some(grant) => self.free("force_release", key, grant).await,
+            None => Ok(Release::NotHeld),
+        }
     }
 
     async fn close(&self) -> Result<()> {

@@ -74,6 +74,12 @@ pub(crate) fn release(folder: &Folder, key: &LockKey, of: Holder) -> Result<Rele
     })
 }
 
+/// Returns the grant that a forced release has to end. Its lease may have ended already.
+pub(crate) fn last_grant(folder: &Folder, key: &LockKey) -> Result<Option<Holder>> {
+    let state = entry_of(folder, key).state()?;
+    Ok(state.and_then(|state| Some(Holder::Grant { claim: state.hold?.claim, token: state.token })))
+}
+
 /// Writes a state to the disk, so that it survives a power failure.
 pub(crate) fn sync(folder: &Folder, key: &LockKey, state: &State) -> Result<()> {
     entry_of(folder, key).sync(state).map_err(Failure::with_unknown_effect)
@@ -109,21 +115,22 @@ pub(crate) fn list(folder: &Folder, shard: &Path) -> Result<Vec<LockKey>> {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Holder {
     /// One grant. Its claim may be granted again after the lease has ended, but then with another token.
-    Grant {
-        claim: u128,
-        token: u64,
-    },
+    Grant { claim: u128, token: u64 },
     /// Every grant of a claim.
     Claim(u128),
-    Any,
 }
 
 impl Holder {
+    /// Returns the grant that [`inspect`] has found.
+    pub(crate) fn shown_by(seen: &Inspection) -> Option<Self> {
+        let claim = u128::from_str_radix(seen.holder.as_deref()?, 16).ok()?;
+        Some(Self::Grant { claim, token: seen.fencing_token?.value() })
+    }
+
     fn has(self, state: &State) -> bool {
         match self {
             Self::Grant { claim, token } => state.belongs_to(claim) && state.token == token,
             Self::Claim(claim) => state.belongs_to(claim),
-            Self::Any => state.hold.is_some(),
         }
     }
 }

@@ -189,6 +189,11 @@ impl Backend for Memory {
         Ok(outcome(self.table().force_release(key, Moment::now())))
     }
 
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        let (mut table, now) = (self.table(), Moment::now());
+        Ok(outcome(table.inspect(key, now).has_grant_of(seen) && table.force_release(key, now)))
+    }
+
     /// Does nothing: the table is dropped with its last clone.
     async fn close(&self) -> Result<()> {
         Ok(())

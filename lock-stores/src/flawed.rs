@@ -138,6 +138,10 @@ impl Backend for Flawed {
         self.inner.force_release(key).await
     }
 
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        self.inner.force_release_seen(key, seen).await
+    }
+
     async fn close(&self) -> Result<()> {
         self.inner.close().await
     }

@@ -51,6 +51,10 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
         (**self).force_release(key).await
     }
 
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        (**self).force_release_seen(key, seen).await
+    }
+
     async fn close(&self) -> Result<()> {
         (**self).close().await
     }

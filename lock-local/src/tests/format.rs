@@ -54,7 +54,7 @@ fn a_lock_is_written_in_format_1() {
     };
     protocol::acquire(&store.folder, &claim, TTL).unwrap();
     assert_eq!(stored(), (HELD.to_owned(), CONTENT.to_owned()));
-    protocol::release(&store.folder, &claim.key, Holder::Any).unwrap();
+    protocol::release(&store.folder, &claim.key, Holder::Claim(claim.id.bits())).unwrap();
     assert_eq!(stored().0, "v1.00c0ffee00c0ffee.1800000000000000.free");
 }
 

@@ -86,7 +86,9 @@ impl World {
             }
             Force => {
                 self.forced.set(self.last.get().0);
-                protocol::release(folder, key, Holder::Any).unwrap();
+                if let Some(grant) = protocol::last_grant(folder, key).unwrap() {
+                    protocol::release(folder, key, grant).unwrap();
+                }
             }
             LeaseEnds => pass(TTL),
             CleanUp => {
@@ -202,7 +204,8 @@ fn a_stopped_renewal_does_not_revive_a_lock_after_a_forced_release() {
     let key = held.claim.key.clone();
     let force = move || {
         pass(TTL);
-        assert_eq!(protocol::release(&administrator.folder, &key, Holder::Any).unwrap(), Release::NotHeld);
+        let grant = protocol::last_grant(&administrator.folder, &key).unwrap().unwrap();
+        assert_eq!(protocol::release(&administrator.folder, &key, grant).unwrap(), Release::NotHeld);
     };
     assert!(!stopped_before("rename", force, || store.renew(&held, TTL * 3)));
     assert_eq!(store.remaining(KEY), None);

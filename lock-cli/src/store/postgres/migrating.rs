@@ -84,6 +84,10 @@ impl Backend for Migrating {
         self.0.force_release(key).await
     }
 
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        self.0.force_release_seen(key, seen).await
+    }
+
     async fn close(&self) -> Result<()> {
         self.0.close().await
     }
