@@ -12,6 +12,8 @@
 //! | `cancel` | the first of two waiters gives up |
 //! | `release-after` | a delayed release that outlasts the lease |
 //! | `expiry` | a fixed lease ends, and a waiter takes the lock and renews it |
+//! | `force`, `permit-force` | a forced release; another client takes the lock, and the former holder notices |
+//! | `re-entry` | an owner extends its lease, enters twice more, and releases out of order |
 //! | `missing-vote` | a minority of the servers refuses the acquisition, and the holder restores those votes |
 //! | `fence`, `late-fence` | a transaction fenced before the deadline, or after the next grant, tries to commit |
 //! | `all` | two clients take turns with a set of two keys, which they name in opposite orders |
@@ -28,7 +30,8 @@
 //! `missing-vote` needs a target [with votes](Target::has_votes), and the fences need its
 //! [transactions](Target::transactions). The two plots with a job need a store that
 //! [keeps a lock without its client](lock_core::backend::Guarantees::outlives_client). Those with readers or permits
-//! need a backend that [supports](lock_core::backend::Backend::supports) the mode. Other targets leave them out.
+//! need a backend that [supports](lock_core::backend::Backend::supports) the mode, and `re-entry` a re-entrant one.
+//! Other targets leave them out.
 //!
 //! | disturbance | what happens |
 //! | --- | --- |

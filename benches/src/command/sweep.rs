@@ -26,10 +26,11 @@ pub(crate) struct Sweep {
     /// also pooler.
     #[arg(long, value_name = "WAY")]
     via: Option<String>,
-    /// Only this plot: free, queue, extend, cancel, release-after, expiry, batch or all (a set of two keys); except for
-    /// zookeeper and postgres-advisory also at-most-once or at-least-once; for postgres-lease also fence or late-fence;
-    /// for Redlock also missing-vote. With semaphores also permits or permit-expiry; with shared locks also shared,
-    /// shared-queue or shared-extend, and for postgres-lease shared-fence or shared-late-fence.
+    /// Only this plot: free, queue, extend, cancel, release-after, expiry, force, batch or all (a set of two keys);
+    /// except for zookeeper and postgres-advisory also at-most-once or at-least-once; for postgres-lease also fence or
+    /// late-fence; for Redlock also missing-vote; for redis-reentrant also re-entry. With semaphores also permits,
+    /// permit-expiry or permit-force; with shared locks also shared, shared-queue or shared-extend, and for
+    /// postgres-lease shared-fence or shared-late-fence.
     #[arg(long, value_name = "NAME", conflicts_with = "case")]
     plot: Option<Case>,
     /// How many disturbances a run has at most: 1 or 2 [default: 1].

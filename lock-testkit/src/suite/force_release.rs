@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use lock_core::Release;
 use lock_core::backend::{Backend, Grant};
+use lock_core::{ErrorKind, Release};
 
-use super::expect::{expect_force, expect_lost, expect_release, release_held};
+use super::expect::{expect, expect_force, expect_lost, expect_release, release_held};
 use super::steps::{Waiter, another, assert_free, claim, hold, hold_until_it_ends, key, long, renew, take};
 use super::trial::Suite;
 use super::wait::hand_over_beats_polling;
@@ -19,6 +19,30 @@ pub(super) fn trials(suite: &mut Suite) {
         expect_force(&*theirs, &held.claim.key, "while it is held", Release::Released).await?;
         assert_free(fixture, &*theirs, &held.claim.key).await?;
         expect_force(&*theirs, &held.claim.key, "while it is free", Release::NotHeld).await
+    });
+
+    suite.always("force_release::only_the_grant_that_was_seen_ends", async |fixture| {
+        let (ours, theirs, key) = (fixture.connect().await, fixture.connect().await, key("seen"));
+        let free = theirs.inspect(&key).await?;
+        let first = hold(fixture, &*ours, &key).await?;
+        let former = theirs.inspect(&key).await?;
+        release_held(&*ours, &first).await?;
+        let second = hold(fixture, &*ours, &key).await?;
+        let present = theirs.inspect(&key).await?;
+        renew(&*ours, &second, second.ttl).await?;
+        for (seen, what, wanted) in [
+            (&free, "no grant", Release::NotHeld),
+            (&former, "the former grant", Release::NotHeld),
+            (&present, "the present grant", Release::Released),
+            (&present, "that grant again", Release::NotHeld),
+        ] {
+            match theirs.force_release_seen(&key, seen).await {
+                // The default of the trait, which must change nothing.
+                Err(error) if error.kind() == ErrorKind::Unsupported => return release_held(&*ours, &second).await,
+                got => expect(format!("force_release_seen of `{key}` with {what}"), &got?, &wanted),
+            }
+        }
+        assert_free(fixture, &*theirs, &key).await
     });
 
     // The lease has ended, and no client has accessed the lock since.

@@ -28,6 +28,9 @@ const AIMS: &[(&str, &str, usize, usize)] = &[
     ("shared-late-fence", "a", 4, 1),
     ("permits", "b", 6, 1),
     ("permit-expiry", "b", 4, 1),
+    ("force", "a", 2, 1),
+    ("permit-force", "a", 2, 1),
+    ("re-entry", "a", 4, 1),
 ];
 
 /// Each kind of disturbance at the plot's aim.

@@ -62,7 +62,12 @@ impl Checks {
         }
         // Valid guards that exclude each other follow each other, so their tokens must grow even if they were requested
         // at the same time.
-        let hold = || self.history.actor(client).acquiring_in("lock", mode).granted(token, guard.deadline());
+        let hold = || {
+            let (actor, owner) = (self.history.actor(client), guard.grant().claim.owner.bits().to_string());
+            let attempt =
+                if mode.is_exclusive() { actor.acquiring_for("lock", owner) } else { actor.acquiring_in("lock", mode) };
+            attempt.granted(token, guard.deadline())
+        };
         promises.push(guard.is_held().then(|| Promise {
             client,
             mode,

@@ -3,9 +3,9 @@ use std::num::NonZeroU16;
 use lock_core::Mode::{self, Exclusive, Shared};
 
 use self::Step::{
-    Acquire, AcquireFixed, AtLeastOnce, AtMostOnce, DropEach, Expire, Extend, Fail, Finish, GiveUp, Occupy, Outlast,
-    Release, ReleaseAfter, ReleaseAll, ReleaseEach, ReleaseNewest, ReleaseNewestAfter, Serve, ServeAll, Try, TryEach,
-    Vacate, Wait, WaitForAll, Write,
+    Acquire, AcquireFixed, AtLeastOnce, AtMostOnce, DropEach, Enter, Expire, Extend, Fail, Finish, Force, GiveUp,
+    Notice, Occupy, Outlast, Release, ReleaseAfter, ReleaseAll, ReleaseEach, ReleaseNewest, ReleaseNewestAfter, Serve,
+    ServeAll, Try, TryEach, Vacate, Wait, WaitForAll, Write,
 };
 
 /// What a few clients do with one lock, one set of locks or one job.
@@ -75,6 +75,12 @@ pub(super) const PLOTS: &[Plot] = &[
     Plot::new("cancel", Exclusive, &[Acquire("a"), Wait("b"), Wait("c"), GiveUp("b"), Release, Serve, Release]),
     Plot::new("release-after", Exclusive, &[Acquire("a"), ReleaseAfter, Expire]),
     Plot::new("expiry", Exclusive, &[AcquireFixed("a"), Wait("b"), Expire, Serve, Release, Expire, Release]),
+    Plot::new("force", Exclusive, &[Acquire("a"), Force("a"), Try("b"), Release, Notice]),
+    Plot::new(
+        "re-entry",
+        Exclusive,
+        &[Enter("a"), Extend, Enter("a"), ReleaseNewest, Enter("a"), Release, Expire, Release],
+    ),
     Plot::new("missing-vote", Exclusive, &[Occupy, Acquire("a"), Vacate, Expire, Release, Acquire("b"), Release]),
     Plot::new("fence", Exclusive, &[AcquireFixed("a"), Write, Release]),
     Plot::new("late-fence", Exclusive, &[AcquireFixed("a"), Expire, Acquire("b"), Write, Release, Release]),
@@ -111,6 +117,7 @@ pub(super) const PLOTS: &[Plot] = &[
         ONE_OF_TWO,
         &[AcquireFixed("a"), Acquire("b"), Wait("c"), Expire, ServeAll, Release, Release, Release],
     ),
+    Plot::new("permit-force", ONE_OF_TWO, &[Acquire("a"), Force("a"), Try("b"), Notice, Release]),
 ];
 
 /// A step that names no client uses the oldest guard. It does nothing if a disturbance has left no guard.
@@ -119,6 +126,12 @@ pub(super) enum Step {
     /// Acquires a renewed lease.
     Acquire(&'static str),
     AcquireFixed(&'static str),
+    /// As `Acquire`, always with the same owner.
+    Enter(&'static str),
+    /// Releases the lock by force, which the rival repeats after a failure. Only `Notice` uses the former guards.
+    Force(&'static str),
+    /// Lasts until the guards that `Force` has ended are lost, and releases them.
+    Notice,
     /// Tries once.
     Try(&'static str),
     /// Starts to acquire, and goes on in the background.
@@ -164,11 +177,12 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// The client that starts to acquire in this step.
+    /// The client that starts to acquire or to force in this step.
     pub(super) const fn client(self) -> Option<&'static str> {
         match self {
             Acquire(client) | AcquireFixed(client) | Try(client) | TryEach(client) | Wait(client) => Some(client),
             WaitForAll(client, _) | AtMostOnce(client) | AtLeastOnce(client, _) => Some(client),
+            Enter(client) | Force(client) => Some(client),
             _ => None,
         }
     }

@@ -1,6 +1,7 @@
 //! One run of a case: its clients, its rival, and the checks of its end.
 
 mod batch;
+mod force;
 mod once;
 mod set;
 mod steps;
@@ -12,7 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::{ErrorKind, Lease, Lock, LockKey, Locks, Mode, Moment, Options};
+use lock_core::{ErrorKind, Lease, Lock, LockKey, Locks, Mode, Moment, Options, Owner};
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -70,6 +71,8 @@ pub(super) struct Run {
     /// Those of the set's second key, of the job's record, or of the other keys of a batch.
     others: Vec<Checks>,
     guards: Mutex<VecDeque<Held>>,
+    /// The guards whose grants a forced release has ended.
+    forced: Mutex<Vec<Held>>,
     sets: Mutex<VecDeque<HeldSet>>,
     batch: Mutex<Vec<HeldOfBatch>>,
     jobs: Jobs,
@@ -80,6 +83,7 @@ pub(super) struct Run {
 
 struct Client {
     locks: Locks,
+    owner: Owner,
     cancel: Notify,
 }
 
@@ -104,7 +108,7 @@ impl Run {
             };
             reserve_ports(proxies, &backend);
             let locks = Locks::with_options(backend, Options::new().with_label(name));
-            clients.insert(name, Client { locks, cancel: Notify::new() });
+            clients.insert(name, Client { locks, owner: Owner::random(), cancel: Notify::new() });
         }
         // All keys have one hash tag, so that one event in a Redis Cluster meets all runs.
         let name = format!("{{sweep}}{:016x}", fastrand::u64(..));
@@ -134,6 +138,7 @@ impl Run {
             timeline,
             jobs,
             guards: Mutex::default(),
+            forced: Mutex::default(),
             sets: Mutex::default(),
             batch: Mutex::default(),
             errors: Mutex::default(),

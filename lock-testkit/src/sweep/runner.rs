@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::case::{Case, Disturbance};
 use super::network::{Fault, reserve_ports, route};
-use super::plot::Plot;
+use super::plot::{Plot, Step};
 use super::run::{Outcome, Run};
 use super::target::Target;
 use crate::fault::{Proxy, Scripts};
@@ -52,6 +52,9 @@ impl Runner {
         let backend = self.rival.backend();
         if plot.has_record() && !backend.guarantees().outlives_client {
             return Some("a store that keeps a lock without its client".to_owned());
+        }
+        if matches!(plot.steps[0], Step::Enter(_)) && !backend.guarantees().reentrant {
+            return Some("a re-entrant backend".to_owned());
         }
         (!backend.supports(plot.mode)).then(|| format!("a backend that supports the mode `{}`", plot.mode))
     }

@@ -12,9 +12,9 @@ use crate::sweep::plot::{Step, Topic};
 use crate::sweep::timeline::lock;
 
 pub(super) struct Held {
-    client: &'static str,
-    number: usize,
-    guard: LockGuard,
+    pub(super) client: &'static str,
+    pub(super) number: usize,
+    pub(super) guard: LockGuard,
 }
 
 impl Run {
@@ -62,6 +62,12 @@ impl Run {
             Step::Try(client) => {
                 self.keep(client, self.call(client, self.wanted_by(client, renewed).try_acquire()).await??);
             }
+            Step::Enter(client) => {
+                let wanted = self.wanted_by(client, renewed).with_owner(&self.clients[client].owner);
+                self.keep(client, self.call(client, wanted.acquire()).await?);
+            }
+            Step::Force(client) => self.force(client).await,
+            Step::Notice => self.notice().await,
             Step::GiveUp(client) => self.clients[client].cancel.notify_waiters(),
             Step::Serve => {
                 while !lock(&self.guards).iter().any(|held| held.guard.is_held()) && !self.holds_a_set() {
@@ -119,7 +125,7 @@ impl Run {
         }
     }
 
-    async fn release(&self, Held { client, number, guard }: Held) {
+    pub(super) async fn release(&self, Held { client, number, guard }: Held) {
         self.checks.ends(number, Moment::now());
         if let Some(answer) = self.call(client, guard.release()).await {
             self.timeline.note(client, format_args!("{answer:?}"));
