@@ -3,8 +3,7 @@
 //! Every process calls `elect`. The one that gets the lock leads, and the others wait. A leader that loses the lock has
 //! its work cancelled, and stands again. An outage of the store ends no election.
 //!
-//! To stop a process, drop the election first, and call `shutdown` afterwards. Then the work has stopped before the
-//! next leader starts.
+//! To stop a process, call `shutdown`. It releases the lock when the work has stopped.
 
 use std::time::Duration;
 

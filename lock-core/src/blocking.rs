@@ -41,6 +41,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 use crate::backend::{Backend, Grant, Inspection};
+use crate::driver::Worker;
 use crate::{
     Effect, Error, ErrorKind, FencingToken, Lease, LockKey, LossReason, Mode, Moment, Options, Owner, Release, Result,
     Watch,
@@ -138,14 +139,15 @@ impl Locks {
         self.background.wait(async move { locks.backend().force_release(&key).await })
     }
 
-    /// Ends every lease and every wait, also those of other threads. Stop their work first.
+    /// Ends every lease and every wait, also those of other threads. The lock of a [`run`](Lock::run) is released
+    /// when its body has returned. The shutdown waits for that, unless this body has called it.
     ///
     /// # Errors
     ///
     /// As for [`crate::Locks::shutdown`].
     pub fn shutdown(&self) -> Result<()> {
-        let locks = self.background.locks().clone();
-        self.background.wait(async move { locks.shutdown().await })
+        let (locks, caller) = (self.background.locks().clone(), Worker::current());
+        self.background.wait(async move { locks.shut_down_for(caller, None).await })
     }
 
     /// Like [`shutdown`](Locks::shutdown), but waits for at most `limit`.
@@ -154,8 +156,8 @@ impl Locks {
     ///
     /// As for [`crate::Locks::shutdown_within`].
     pub fn shutdown_within(&self, limit: Duration) -> Result<()> {
-        let locks = self.background.locks().clone();
-        self.background.wait(async move { locks.shutdown_within(limit).await })
+        let (locks, caller) = (self.background.locks().clone(), Worker::current());
+        self.background.wait(async move { locks.shut_down_for(caller, Some(limit)).await })
     }
 }
 
@@ -337,6 +339,7 @@ impl LockGuard {
     ///
     /// As for [`crate::LockGuard::run`], but only when `body` has ended.
     pub fn run<T>(self, body: impl FnOnce(&Self) -> T) -> Result<T> {
+        self.guard.begin_work();
         self.check()?;
         let value = body(&self);
         self.end(|guard| guard.run(async |_| ())).map(|()| value)

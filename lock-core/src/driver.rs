@@ -4,7 +4,7 @@
 //! 2. `held_lease`: the grant becomes a lease. Its rules are in `lease_state`, and `schedule` says when it is due.
 //! 3. `keeper`: one task renews all leases and ends them on time. `supervision` makes sure that this task runs.
 //! 4. `release`: the holder ends the lease. What no caller waits for is `pending`, and the keeper sends it.
-//! 5. `shutdown`: all leases end at once.
+//! 5. `shutdown`: all leases end at once. Each lock is released when its `worker` has stopped.
 //!
 //! This file has the state that they share. It always contains everything that is held or still has to be released, so
 //! that a shutdown finds it and a new keeper can take it over. Mutexes are locked in this order: the driver's, a
@@ -30,6 +30,7 @@ mod report;
 mod schedule;
 mod shutdown;
 pub(crate) mod supervision;
+mod worker;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -53,6 +54,7 @@ use self::schedule::Schedule;
 use self::shutdown::Closing;
 pub(crate) use self::shutdown::Shutdown;
 use self::supervision::{KeeperState, Supervisor};
+pub(crate) use self::worker::Worker;
 use crate::backend::{Backend, Expiry, Guarantees};
 use crate::flag::Flag;
 use crate::owner::random_bits;
@@ -186,14 +188,16 @@ impl Driver {
     /// Ends a lease at once, and schedules its release if one is needed.
     fn lose(&self, held: &Arc<HeldLease>, reason: LossReason) {
         held.lose(reason);
-        self.finish_if_lost(held);
+        if !self.finish_if_lost(held) {
+            self.reschedule(held);
+        }
     }
 
     /// If the lease is lost, stops renewing it, lets the next task contend, and schedules a release if the entry in the
-    /// store would outlive the lease.
+    /// store would outlive the lease. Returns false if it is held, or kept for a body that has yet to stop.
     fn finish_if_lost(&self, held: &Arc<HeldLease>) -> bool {
         let _blocks_shutdown = InFlight::of(self);
-        let Some(needs_release) = held.take_loss(self.has_sessions()) else { return false };
+        let Some(needs_release) = held.take_loss(self.has_sessions(), self.options.grace) else { return false };
         if needs_release {
             self.add_pending_release(PendingRelease::of_lease(held));
         }

@@ -154,6 +154,9 @@ impl LockGuard {
     /// Tasks that `body` has spawned continue: give them a [`watch`](LockGuard::watch) and let them
     /// [`check`](Watch::check) it.
     ///
+    /// After a shutdown or `max_hold`, the lock is kept until `body` has stopped, within the limit of
+    /// [`Options::grace`](crate::Options::grace).
+    ///
     /// If the lock was lost, the value of a finished `body` is dropped too. To keep the value, use
     /// [`lost`](LockGuard::lost) and [`release`](LockGuard::release) instead.
     ///
@@ -204,6 +207,7 @@ impl LockGuard {
     where
         F: AsyncFnOnce(&Self) -> T, // write `async |guard| { ... }`; the compiler points here for other closures
     {
+        self.begin_work();
         let value = tokio::select! {
             biased;
             reason = self.lost() => return Err(self.watched().lost_error("run", reason)),
@@ -308,6 +312,12 @@ impl LockGuard {
             Some(Watch { held, .. }) => driver::release_lease_after(driver, held, delay, guarantees).await,
             None => Ok(Release::NotHeld),
         }
+    }
+
+    /// From now on, no end that this process causes frees the lock before this guard is dropped, or the lease has run
+    /// out. The caller checks the lock afterwards, and then starts its body.
+    pub(crate) fn begin_work(&self) {
+        self.watched().held.begin_work();
     }
 
     fn watched(&self) -> &Watch {

@@ -54,6 +54,9 @@ pub struct Lock {
 
 impl Lock {
     pub(crate) fn new(handle: &Arc<KeeperRef>, key: LockKey) -> Self {
+        if key.as_str().contains(once::SEPARATOR) {
+            handle.driver.report.names_record(&key);
+        }
         Self { lease: handle.driver.options.lease, handle: Arc::clone(handle), key, owner: None, mode: Mode::Exclusive }
     }
 
@@ -259,8 +262,8 @@ impl Lock {
     /// any length, and logs it once. The leader resigns when `body` returns or the future is dropped. If that
     /// release shows that the lock was lost before, it stands again instead.
     ///
-    /// **To stop a candidate, drop this future before [`Locks::shutdown`](crate::Locks::shutdown).** A shutdown frees
-    /// the lock at once, so the next leader could start before `body` has reached its next `await`.
+    /// To stop a candidate, drop this future or call [`Locks::shutdown`](crate::Locks::shutdown). The lock is released
+    /// when `body` has stopped.
     ///
     /// Keep state that outlives a term in a borrowed mutex or atomic. Give other tasks a [`watch`](LockGuard::watch).
     /// [`inspect`](crate::backend::Backend::inspect) names the leader, if the candidates have

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::Backend;
-use crate::driver::{Driver, KeeperRef, Shutdown};
+use crate::driver::{Driver, KeeperRef, Shutdown, Worker};
 use crate::{Lock, LockKey, LockSet, Mode, Options, Result};
 
 /// The locks in one store, and the entry point of this crate. Cheap to clone; all clones share one keeper, the
@@ -154,8 +154,12 @@ impl Locks {
     /// released, and closes the backend.
     ///
     /// Call it before `main` returns. Otherwise the locks of the last guards may stay in the store until their leases
-    /// expire. Stop the guarded work first: the locks are released at once, and work on another thread notices that
-    /// only at its next `await` or check.
+    /// expire.
+    ///
+    /// The body of [`run`](Lock::run), [`elect`](Lock::elect), [`at_least_once`](crate::Once::at_least_once) or
+    /// [a set](LockSet::run) is cancelled at its next `await`, and its lock is released only when it has stopped. The
+    /// shutdown waits for that for [`Options::grace`]. It does not wait for a body that its own caller blocks or no
+    /// longer polls. The lock of a bare guard is released at once, because nothing shows whether it guards work.
     ///
     /// It waits as long as the store keeps answering. It gives up if no answer arrives for twice the backend's request
     /// limit ([`Guarantees::request_limit`](crate::backend::Guarantees::request_limit)), but not before one second
@@ -164,15 +168,15 @@ impl Locks {
     ///
     /// # Errors
     ///
-    /// `Unavailable` if it gave up: locks that are left in the store expire with their leases. The backend's error if
-    /// it could not end a session cleanly; the locks of that session also expire with their leases.
+    /// `Unavailable` if it gave up on the store or on a body. The backend's error if it could not end a session
+    /// cleanly. In both cases, locks that are left in the store expire with their leases.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: the keeper continues what has started, and `shutdown` may be called again. The backend is closed
     /// once.
     pub async fn shutdown(&self) -> Result<()> {
-        Shutdown::run(&self.handle.driver).await
+        self.shut_down_for(Worker::current(), None).await
     }
 
     /// Like [`shutdown`](Locks::shutdown), but waits for at most `limit`: for a program that has limited time after a
@@ -188,7 +192,14 @@ impl Locks {
     ///
     /// As for [`shutdown`](Locks::shutdown).
     pub async fn shutdown_within(&self, limit: Duration) -> Result<()> {
-        Shutdown::run_within(&self.handle.driver, limit).await
+        self.shut_down_for(Worker::current(), Some(limit)).await
+    }
+
+    pub(crate) async fn shut_down_for(&self, caller: Worker, limit: Option<Duration>) -> Result<()> {
+        match limit {
+            Some(limit) => Shutdown::run_within(&self.handle.driver, caller, limit).await,
+            None => Shutdown::run(&self.handle.driver, caller).await,
+        }
     }
 }
 

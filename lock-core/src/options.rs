@@ -33,6 +33,9 @@ pub struct Options {
     /// [`LossReason::MaxHold`](crate::LossReason::MaxHold) and released, so that a hung holder does not keep it for
     /// ever. It does not limit the delay of [`LockGuard::release_after`](crate::LockGuard::release_after).
     pub max_hold: Option<Duration>,
+    /// How long the body of a [`run`](crate::LockGuard::run) may take to stop after a shutdown or `max_hold`. Default:
+    /// 10 s. For this time a renewed lease is still renewed, and a shutdown waits. Afterwards the lease runs out.
+    pub grace: Duration,
     /// The runtime of the keeper. Default: the runtime of the first use. If this runtime ends, has no timers or is not
     /// driven, the keeper moves to the runtime of a caller.
     pub keeper_on: Option<Handle>,
@@ -65,6 +68,7 @@ impl Options {
             lease: Lease::default(),
             unavailable_after: Duration::from_secs(5),
             max_hold: None,
+            grace: Duration::from_secs(10),
             keeper_on: None,
             label: None,
             hashed_keys: false,
@@ -90,6 +94,13 @@ impl Options {
     #[must_use]
     pub fn with_max_hold(mut self, limit: Duration) -> Self {
         self.max_hold = Some(limit);
+        self
+    }
+
+    /// Sets how long a body may take to stop after a shutdown or `max_hold`.
+    #[must_use]
+    pub fn with_grace(mut self, grace: Duration) -> Self {
+        self.grace = grace;
         self
     }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::Worker;
 use super::lease_state::{Extended, LeaseState, Phase, PlannedEnd, RenewalId};
 use super::metrics::Gauged;
 use super::queue::{LocalQueue, QueueEntry};
 use super::report::Reporter;
 use crate::backend::{Grant, LossSignal, Renewal};
-use crate::{Error, LossReason, Moment, Release, Result};
+use crate::{Effect, Error, LossReason, Moment, Release, Result};
 
 /// A grant and the state of its lease.
 #[derive(Debug)]
@@ -41,6 +42,8 @@ struct HeldState {
     ended_at: Option<Moment>,
     /// The number of the lease's group in the keeper's list.
     group: Option<NonZeroU32>,
+    /// How many releases may have reached the store.
+    releases: u8,
 }
 
 /// What follows from the answer to a renewal.
@@ -72,6 +75,7 @@ impl HeldLease {
             counted: Some(report.held()),
             ended_at: None,
             group: None,
+            releases: 0,
         };
         let report = Arc::downgrade(report);
         let held = Arc::new(Self { id, grant, granted_at, state: Mutex::new(state), changed: Notify::new(), report });
@@ -109,6 +113,21 @@ impl HeldLease {
         })
     }
 
+    /// Records that the caller starts a body, unless the lease has ended.
+    pub(crate) fn begin_work(&self) {
+        let worker = Worker::current();
+        let lease = &mut self.state().lease;
+        if lease.phase == Phase::Held {
+            lease.worker = Some(worker);
+        }
+    }
+
+    /// What runs the body for which the lock is held or kept.
+    pub(crate) fn worker(&self) -> Option<Worker> {
+        let lease = &self.state().lease;
+        lease.worker.filter(|_| !lease.is_over())
+    }
+
     /// Why the last renewal failed, if it did.
     pub(crate) fn renewal_error(&self) -> Option<Error> {
         self.state().lease.last_error().cloned()
@@ -140,22 +159,24 @@ impl HeldLease {
 
     /// Waits until no renewal is in flight, so that no renewal reaches the store after the next request.
     pub(crate) async fn renewal_ended(&self) {
-        loop {
-            let mut changed = pin!(self.changed.notified());
-            changed.as_mut().enable();
-            if !self.is_renewing() {
-                return;
-            }
-            changed.await;
-        }
+        self.wait_until(|lease| !lease.is_renewing()).await;
     }
 
     /// Waits until the lease has ended for any reason.
     pub(crate) async fn ended(&self) {
+        self.wait_until(|lease| lease.phase != Phase::Held).await;
+    }
+
+    /// Waits until the body has stopped, or the lock is no longer kept for it.
+    pub(crate) async fn work_ended(&self) {
+        self.wait_until(LeaseState::is_over).await;
+    }
+
+    async fn wait_until(&self, is_so: fn(&LeaseState) -> bool) {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
-            if self.state().lease.phase != Phase::Held {
+            if is_so(&self.state().lease) {
                 return;
             }
             changed.await;
@@ -170,6 +191,34 @@ impl HeldLease {
 
     pub(crate) fn is_uncertain(&self) -> bool {
         self.state().lease.uncertain
+    }
+
+    /// Counts a release that is about to be sent.
+    pub(crate) fn begin_release(&self) {
+        let mut state = self.state();
+        state.releases = state.releases.saturating_add(1);
+    }
+
+    /// Reports a loss if this release finds the lock gone, and no other one can have freed it.
+    pub(crate) fn end_release(&self, answer: &Result<Release>) {
+        match answer {
+            Ok(Release::NotHeld) if self.state().releases == 1 => self.note_missing(),
+            Err(error) if error.effect() == Effect::None => self.state().releases -= 1,
+            _ => {}
+        }
+    }
+
+    /// Reports the loss of a lock that the store no longer has, unless its holder knows of one. After the deadline or
+    /// the planned end, the entry may simply have expired.
+    pub(crate) fn note_missing(&self) {
+        let is_news = matches!(self.loss(), Some(LossReason::Released | LossReason::ShutDown));
+        let end = self.planned_end().map_or(Moment::NEVER, |end| end.at).min(self.deadline());
+        if is_news
+            && Moment::now() < end
+            && let Some(report) = self.report.upgrade()
+        {
+            report.lost(&self.grant, LossReason::NotHeld, self.held_for(), None);
+        }
     }
 
     /// Reports the store's answer to a release.
@@ -201,9 +250,9 @@ impl HeldLease {
 
     /// If the lease is lost, lets the next task contend, and returns whether a release must be sent because the entry
     /// in the store would outlive the lease.
-    pub(crate) fn take_loss(&self, has_sessions: bool) -> Option<bool> {
-        let (needs_release, left) = self.with(|state, _| {
-            let (needs_release, extensions) = state.lease.take_loss(has_sessions)?;
+    pub(crate) fn take_loss(&self, has_sessions: bool, grace: Duration) -> Option<bool> {
+        let (needs_release, left) = self.with(|state, now| {
+            let (needs_release, extensions) = state.lease.take_loss(has_sessions, grace, now)?;
             Some((needs_release, (state.queue.take(), extensions)))
         })?;
         let (queue, extensions) = left;

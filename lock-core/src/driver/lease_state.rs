@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::LATE;
 use super::backoff::Backoff;
+use super::{LATE, Worker};
 use crate::backend::{Grant, Renewal};
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result, lease};
 
@@ -34,6 +34,8 @@ pub(crate) struct LeaseState {
     renewals: u32,
     /// Whether the last renewal is in flight.
     renewing: bool,
+    /// What runs a body under this lease, until the guard is released.
+    pub(crate) worker: Option<Worker>,
     rare: Option<Box<Rare>>,
     /// Whether a copy of an acquiring request may still be applied.
     pub(crate) uncertain: bool,
@@ -94,6 +96,8 @@ struct Rare {
     failure: Option<Failure>,
     /// Set when the holder has released a lock that stays held in the store for some time.
     planned_end: Option<PlannedEnd>,
+    /// Until when a lost lease is renewed for a body that has yet to stop.
+    grace_ends: Option<Moment>,
 }
 
 /// Why the last renewal failed, and the pauses until the next ones.
@@ -142,6 +146,7 @@ impl LeaseState {
             renew_at: grant.sent_at.saturating_add(given / 3),
             renewals: 0,
             renewing: false,
+            worker: None,
             rare: None,
             uncertain,
             release_pending: false,
@@ -182,6 +187,7 @@ impl LeaseState {
             self.rare().planned_end = planned_end;
         }
         self.end(Phase::Released);
+        self.changed |= self.worker.take().is_some();
         self.finished = true;
     }
 
@@ -270,17 +276,41 @@ impl LeaseState {
 
     /// Handles a loss. Returns whether a release must be sent, and the extensions that will get no result. The caller
     /// drops these after it has unlocked the mutex.
-    pub(crate) fn take_loss(&mut self, has_sessions: bool) -> Option<(bool, Vec<Extension>)> {
+    ///
+    /// While a body still runs, this only starts its `grace`. The guard releases the lock, or else the entry runs out.
+    pub(crate) fn take_loss(
+        &mut self,
+        has_sessions: bool,
+        grace: Duration,
+        now: Moment,
+    ) -> Option<(bool, Vec<Extension>)> {
         let Phase::Lost(reason) = self.phase else { return None };
+        if self.worker.is_some() && !self.finished && reason != LossReason::NotHeld && now < self.kept_until {
+            self.rare().grace_ends.get_or_insert_with(|| now.saturating_add(grace));
+            return None;
+        }
         let outlives = match reason {
+            LossReason::NotHeld => false,
+            _ if self.worker.is_some() => has_sessions,
             LossReason::Expired => has_sessions || self.deadline < self.kept_until,
             LossReason::MaxHold | LossReason::ShutDown | LossReason::Released => true,
-            LossReason::NotHeld => false,
         };
         let needs_release = outlives && !self.release_pending;
         self.release_pending |= needs_release;
+        self.changed |= !self.finished;
         self.finished = true;
         Some((needs_release, self.take_extensions()))
+    }
+
+    /// The end of the grace, if the lease is lost and its entry is kept for a body that has yet to stop.
+    fn grace_ends(&self) -> Option<Moment> {
+        self.rare.as_ref()?.grace_ends.filter(|_| !self.finished)
+    }
+
+    /// Whether such an entry gets another renewal. It does not if the lease has ended by itself.
+    fn renews_in_grace(&self, now: Moment) -> bool {
+        let is_in_time = self.grace_ends().is_some_and(|end| self.renew_at.max(now) < end.min(self.kept_until));
+        is_in_time && self.renewed && self.phase != Phase::Lost(LossReason::Expired)
     }
 
     pub(crate) fn is_over(&self) -> bool {
@@ -315,7 +345,7 @@ impl LeaseState {
         }
         let soon = now.saturating_add(self.ttl / 30);
         let due = self.is_extended() || (self.renewed && self.renew_at <= soon);
-        if self.phase != Phase::Held || self.renewing || !due {
+        if (self.phase != Phase::Held && !self.renews_in_grace(now)) || self.renewing || !due {
             return None;
         }
         self.renewals = self.renewals.wrapping_add(1);
@@ -355,6 +385,10 @@ impl LeaseState {
         }
         let extended = answered.iter().rfind(|extension| !extension.replaced).map(|extension| extension.ttl);
         let (outcome, needs_release) = match (self.loss(), answer) {
+            (Some(reason), answer) if self.worker.is_some() => {
+                self.note_answer_in_grace(answer, now);
+                (Err(Err(reason)), false)
+            }
             (Some(reason), answer) => {
                 let outlives = answer.is_ok() || self.deadline < self.kept_until;
                 let needs_release = outlives && reason != LossReason::Released && !self.release_pending;
@@ -383,6 +417,15 @@ impl LeaseState {
             }
         };
         (needs_release, answered.into_iter().map(|extension| (extension.answer, outcome.clone())).collect())
+    }
+
+    /// The answer moves the end of the entry, but not the holder's deadline.
+    fn note_answer_in_grace(&mut self, answer: Result<Renewal>, now: Moment) {
+        match answer {
+            Ok(renewal) => self.note_renewal(renewal, now),
+            Err(error) if error.kind() == ErrorKind::Lost => self.kept_until = now,
+            Err(_) => self.renew_at = now.saturating_add(self.given() / 10),
+        }
     }
 
     pub(crate) fn forget_renewal(&mut self, now: Moment) {
@@ -430,13 +473,8 @@ impl LeaseState {
             None if self.renewed => asked.max(self.deadline),
             None => self.deadline,
         };
-        self.answered_at = renewal.sent_at;
-        self.kept_until = lease::deadline(renewal.sent_at, renewal.ttl);
+        self.note_renewal(renewal, now);
         self.deadline = asked.min(self.kept_until);
-        let given = self.ttl.min(renewal.ttl);
-        // If the store gives a tiny ttl, there is still a pause before the next renewal.
-        let floor = now.saturating_add(Backoff::of_renewal(self.ttl).first());
-        self.renew_at = renewal.sent_at.saturating_add(given / 3).max(floor);
         if self.take_failure().is_some() {
             self.spread(now);
             // After an outage, every lease has one.
@@ -445,11 +483,24 @@ impl LeaseState {
         self.expire(false, now);
     }
 
+    /// Records until when the store keeps the entry, and plans the next renewal.
+    fn note_renewal(&mut self, renewal: Renewal, now: Moment) {
+        self.answered_at = renewal.sent_at;
+        self.kept_until = lease::deadline(renewal.sent_at, renewal.ttl);
+        let given = self.ttl.min(renewal.ttl);
+        // If the store gives a tiny ttl, there is still a pause before the next renewal.
+        let floor = now.saturating_add(Backoff::of_renewal(self.ttl).first());
+        self.renew_at = renewal.sent_at.saturating_add(given / 3).max(floor);
+    }
+
     /// When the keeper has to handle the lease next. `None` if it has ended and no renewal is in flight.
     pub(crate) fn next_due(&self, now: Moment) -> Option<Moment> {
         let end = self.deadline();
         if self.is_over() {
             return self.is_renewing().then_some(Moment::NEVER);
+        }
+        if self.grace_ends().is_some() {
+            return Some(if !self.renewing && self.renews_in_grace(now) { self.renew_at } else { self.kept_until });
         }
         if self.phase != Phase::Held {
             return Some(end);

@@ -68,19 +68,22 @@ impl Metrics {
     }
 
     pub(super) fn hold(&self, end: HoldEnd, duration: Duration) {
-        let series = self.series();
-        let (end, loss) = match end {
-            HoldEnd::Released => ("released", None),
-            HoldEnd::Expired => ("expired", None),
-            HoldEnd::ShutDown => ("shut_down", None),
-            HoldEnd::Lost(LossReason::MaxHold) => ("lost", Some("max_hold")),
-            HoldEnd::Lost(LossReason::NotHeld) => ("lost", Some("not_held")),
-            HoldEnd::Lost(_) => ("lost", Some("expired")),
+        let end = match end {
+            HoldEnd::Released => "released",
+            HoldEnd::Expired => "expired",
+            HoldEnd::ShutDown => "shut_down",
+            HoldEnd::Lost(_) => "lost",
         };
-        of(&series.hold_duration, end, |histogram| histogram.record(duration));
-        if let Some(reason) = loss {
-            of(&series.losses, reason, |counter| counter.increment(1));
-        }
+        of(&self.series().hold_duration, end, |histogram| histogram.record(duration));
+    }
+
+    pub(super) fn loss(&self, reason: LossReason) {
+        let reason = match reason {
+            LossReason::MaxHold => "max_hold",
+            LossReason::NotHeld => "not_held",
+            _ => "expired",
+        };
+        of(&self.series().losses, reason, |counter| counter.increment(1));
     }
 
     pub(super) fn renewal(&self, outcome: &'static str) {

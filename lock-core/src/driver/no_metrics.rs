@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::lease_state::HoldEnd;
+use crate::LossReason;
 use crate::backend::Backend;
 
 #[derive(Debug)]
@@ -35,6 +36,8 @@ impl Metrics {
     pub(super) fn acquisition(&self, _outcome: &'static str, _duration: impl FnOnce() -> Duration) {}
 
     pub(super) fn hold(&self, _: HoldEnd, _: Duration) {}
+
+    pub(super) fn loss(&self, _: LossReason) {}
 
     pub(super) fn renewal(&self, _outcome: &'static str) {}
 

@@ -7,7 +7,7 @@ use super::backoff::Backoff;
 use super::lease_state::PlannedEnd;
 use super::pending::{OrphanedCall, PendingRelease};
 use super::{BoxFuture, Driver, HeldLease, InFlight, LATE, supervision};
-use crate::backend::{Grant, Guarantees, Renew};
+use crate::backend::{Guarantees, Renew};
 use crate::clock::sleep_until;
 use crate::{Effect, ErrorKind, LossReason, Moment, Release, Result};
 
@@ -122,16 +122,22 @@ pub(super) async fn send_release(driver: &Arc<Driver>, held: &HeldLease) -> Resu
         }
     }
     let _freed = OnDrop(|| held.leave_queue());
-    match held.planned_end().and_then(PlannedEnd::ttl) {
-        Some(ttl) => renew_last(driver, &held.grant, ttl).await,
-        None => driver.backend.release(&held.grant).await,
+    if let Some(ttl) = held.planned_end().and_then(PlannedEnd::ttl) {
+        return renew_last(driver, held, ttl).await;
     }
+    held.begin_release();
+    let answer = driver.backend.release(&held.grant).await;
+    held.end_release(&answer);
+    answer
 }
 
-async fn renew_last(driver: &Driver, grant: &Grant, ttl: Duration) -> Result<Release> {
-    match driver.backend.renew(&[Renew::last(grant, ttl)]).await.pop() {
+async fn renew_last(driver: &Driver, held: &HeldLease, ttl: Duration) -> Result<Release> {
+    match driver.backend.renew(&[Renew::last(&held.grant, ttl)]).await.pop() {
         Some(Ok(_)) => Ok(Release::Released),
-        Some(Err(error)) if error.kind() == ErrorKind::Lost => Ok(Release::NotHeld),
+        Some(Err(error)) if error.kind() == ErrorKind::Lost => {
+            held.note_missing();
+            Ok(Release::NotHeld)
+        }
         Some(Err(error)) => Err(error),
         None => {
             let message = "the backend returned no answer to a renewal; this is a bug in the backend, report it";

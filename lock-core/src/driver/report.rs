@@ -14,7 +14,7 @@ use tracing::{Level, Span};
 use super::lease_state::HoldEnd;
 use super::metrics::{self, Gauged, Metrics};
 use crate::backend::{Backend, Grant};
-use crate::{Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
+use crate::{Error, ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result};
 
 #[derive(Debug)]
 pub(crate) struct Reporter {
@@ -46,19 +46,36 @@ impl Reporter {
     }
 
     pub(super) fn hold_ended(&self, grant: &Grant, end: HoldEnd, held: Duration, last_error: Option<&Error>) {
-        let key = &grant.claim.key;
         self.metrics.hold(end, held);
         if let HoldEnd::Lost(reason) = end {
-            tracing::warn!(
-                key = %self.key(key),
-                backend = self.backend.name(),
-                token = grant.fencing_token.map(FencingToken::value),
-                %reason,
-                held = ?held,
-                error = last_error.map(|error| display(self.error(key, error))),
-                "a lock is lost; the work that it guards must stop"
-            );
+            self.lost(grant, reason, held, last_error);
         }
+    }
+
+    pub(super) fn lost(&self, grant: &Grant, reason: LossReason, held: Duration, last_error: Option<&Error>) {
+        let key = &grant.claim.key;
+        self.metrics.loss(reason);
+        tracing::warn!(
+            key = %self.key(key),
+            backend = self.backend.name(),
+            token = grant.fencing_token.map(FencingToken::value),
+            %reason,
+            held = ?held,
+            error = last_error.map(|error| display(self.error(key, error))),
+            "a lock is lost; the work that it guards must stop"
+        );
+    }
+
+    /// Reports a lock that a shutdown cannot release, because its caller also runs the body.
+    pub(super) fn kept_for_caller(&self, key: &LockKey) {
+        let (key, backend) = (self.key(key), self.backend.name());
+        tracing::warn!(%key, backend, "the caller of the shutdown still has work under a lock; it is released later");
+    }
+
+    /// Reports an ordinary lock with the key of a record.
+    pub(crate) fn names_record(&self, key: &LockKey) {
+        let (key, backend) = (self.key(key), self.backend.name());
+        tracing::warn!(%key, backend, "a lock has the key of a record; that run is skipped while the lock is held");
     }
 
     /// Reports the answer to a renewal of a lock that is still held. `remaining` is what was left of the lease when the

@@ -1,4 +1,4 @@
-//! The shutdown of a `Locks`: held leases are lost and released, running calls are awaited, and the backend is closed.
+//! The shutdown of a `Locks`: held leases are lost, their work and all calls are awaited, and the backend is closed.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -11,9 +11,13 @@ use futures_util::future::Shared;
 
 use super::keeper::panic_message;
 use super::schedule::BATCH;
-use super::{BoxFuture, Driver, HeldLease, LATE};
+use super::{BoxFuture, Driver, HeldLease, LATE, Worker};
 use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
+
+/// How long a shutdown waits for a body of its own caller. In a `join!`, that body stops when the task is next polled.
+/// Otherwise it cannot stop before the shutdown has returned.
+const OWN_WORK: Duration = Duration::from_millis(100);
 
 /// A running shutdown.
 pub(crate) struct Shutdown<'a> {
@@ -23,25 +27,28 @@ pub(crate) struct Shutdown<'a> {
 }
 
 impl<'a> Shutdown<'a> {
-    /// Ends every lease, waits until every call and every release has ended, and closes the backend.
-    pub(crate) async fn run(driver: &'a Arc<Driver>) -> Result<()> {
-        let drained = Self::begin(driver).await.drain().await;
+    /// Ends every lease, waits until every body, call and release has ended, and closes the backend.
+    pub(crate) async fn run(driver: &'a Arc<Driver>, caller: Worker) -> Result<()> {
+        let shutdown = Self::begin(driver).await;
+        let stopped = shutdown.await_work(caller).await;
+        let drained = shutdown.drain().await;
         let closed = Closing::begin(driver).await;
-        drained.and(closed)
+        stopped.and(drained).and(closed)
     }
 
     /// Like `run`, but leaves to the keeper what is not done at the limit.
-    pub(crate) async fn run_within(driver: &'a Arc<Driver>, limit: Duration) -> Result<()> {
+    pub(crate) async fn run_within(driver: &'a Arc<Driver>, caller: Worker, limit: Duration) -> Result<()> {
         let give_up_at = Moment::now().saturating_add(limit);
         tokio::select! {
             biased;
-            answer = Self::run(driver) => answer,
+            answer = Self::run(driver, caller) => answer,
             () = sleep_until(give_up_at) => {
                 let (calls, releases) = count_left(driver);
                 drop(Closing::begin(driver));
-                let awaited = match releases + calls {
-                    0 => "the backend to close".to_owned(),
-                    _ => unfinished(releases, calls),
+                let awaited = match at_work(driver).first() {
+                    Some(held) => format!("the work under `{}`", held.grant.claim.key),
+                    None if releases + calls == 0 => "the backend to close".to_owned(),
+                    None => unfinished(releases, calls),
                 };
                 let message = format!(
                     "after {limit:?}, the shutdown was still waiting for {awaited}; locks that are left in the store \
@@ -69,6 +76,44 @@ impl<'a> Shutdown<'a> {
             self.driver.lose(&held, LossReason::ShutDown);
         }
         !self.leases.is_empty()
+    }
+
+    /// Waits for at most the grace until each body has stopped. Its guard then releases the lock.
+    async fn await_work(&self, caller: Worker) -> Result<()> {
+        let (driver, grace) = (self.driver, self.driver.options.grace);
+        let (own, others): (Vec<_>, _) = at_work(driver).into_iter().partition(|held| held.worker() == Some(caller));
+        for held in self.still_at_work(own, OWN_WORK).await {
+            driver.report.kept_for_caller(&held.grant.claim.key);
+        }
+        let Some(held) = self.still_at_work(others, grace).await.pop() else { return Ok(()) };
+        let message = format!(
+            "the work under this lock has not stopped within {grace:?}, so the lock stays until it stops or the lease \
+             ends; let the work await or check its guard more often, or set a longer `grace`"
+        );
+        let error = driver.error(ErrorKind::Unavailable, "shutdown", message);
+        Err(error.with_key(&held.grant.claim.key).with_effect(Effect::Unknown))
+    }
+
+    /// Returns those of these leases whose work does not end within `limit`.
+    async fn still_at_work(&self, mut leases: Vec<Arc<HeldLease>>, limit: Duration) -> Vec<Arc<HeldLease>> {
+        let ended = async {
+            for held in &leases {
+                held.work_ended().await;
+            }
+        };
+        let is_late = async {
+            // However late this task runs, its other futures are polled once before the limit ends.
+            tokio::task::yield_now().await;
+            sleep_until(Moment::now().saturating_add(limit)).await;
+        };
+        tokio::select! {
+            biased;
+            () = ended => {}
+            () = is_late => {}
+            never = self.driver.supervisor().supervise(Some(LATE)) => match never {},
+        }
+        leases.retain(|held| held.worker().is_some());
+        leases
     }
 
     /// Waits until no call is running and the store has answered every release. Gives up if there is no progress for
@@ -157,6 +202,13 @@ impl Closing {
     pub(super) fn take_for_keeper(&mut self) -> Option<CloseCall> {
         (!std::mem::replace(&mut self.keeper_has_it, true)).then(|| self.call.clone())
     }
+}
+
+/// The leases under which a body runs.
+fn at_work(driver: &Driver) -> Vec<Arc<HeldLease>> {
+    let mut leases = driver.state().schedule.all();
+    leases.retain(|held| held.worker().is_some());
+    leases
 }
 
 /// How many calls are running, and how many releases the store has not answered.

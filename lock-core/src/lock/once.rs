@@ -11,7 +11,7 @@ use crate::{Effect, Error, ErrorKind, Lease, LockGuard, LockKey, Moment, Release
 
 /// Stands between the key and the id. A bare `#` would make the run 42 of `issue` the lock `issue#42`. No id contains
 /// it, so each record belongs to one key and one id.
-const SEPARATOR: &str = "#hasp-once:";
+pub(super) const SEPARATOR: &str = "#hasp-once:";
 
 /// One run of a scheduled job, from [`Lock::once`].
 ///
@@ -128,6 +128,7 @@ impl Once {
             return Ok(Run::Skipped);
         }
         let guard = self.job.acquire().await?;
+        guard.begin_work();
         let work = async {
             if self.is_recorded().await? {
                 return Ok(Run::Skipped);

@@ -315,6 +315,7 @@ impl LockSetGuard {
     where
         F: AsyncFnOnce(&Self) -> T, // write `async |held| { ... }`; the compiler points here for other closures
     {
+        self.guards.iter().for_each(LockGuard::begin_work);
         self.check()?;
         let value = tokio::select! {
             biased;

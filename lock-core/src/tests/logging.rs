@@ -105,6 +105,56 @@ async fn each_loss_of_a_renewed_lease_is_one_warning_with_key_reason_and_last_er
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_loss_that_only_the_release_reveals_is_one_warning() {
+    let log = Log::new(Level::WARN);
+    let _default = log.start();
+    for way in ["release", "drop", "run", "release_after", "shutdown"] {
+        for first in [Step::Answer, Step::Refused] {
+            let store = Store::new();
+            let locks = locks(&store);
+            let guard = locks.lock("k").unwrap().acquire().await.unwrap();
+            store.seize("k", TTL * 100);
+            store.script("release", [first]);
+            match way {
+                "release" => assert_eq!(guard.release().await.unwrap(), Release::NotHeld),
+                "drop" => drop(guard),
+                "run" => assert!(guard.run(async |_| ()).await.is_err()),
+                "release_after" => assert_eq!(guard.release_after(TTL).await.unwrap(), Release::NotHeld),
+                _ => locks.shutdown().await.unwrap(),
+            }
+            pass(TTL * 2).await;
+            let lines = log.take();
+            assert!(lines.len() == 1 && lines[0].contains("a lock is lost"), "{way}, {first:?}: {lines:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_is_repeated_or_late_reveals_no_loss() {
+    let log = Log::new(Level::WARN);
+    let _default = log.start();
+    for first in [Step::ReplyLost(ms(10)), Step::Slow(TTL * 2, ms(0))] {
+        let store = Store::new();
+        store.script("release", [first]);
+        drop(locks(&store).lock("k").unwrap().acquire().await.unwrap());
+        pass(TTL * 3).await;
+        assert_eq!(log.take(), [""; 0], "{first:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_ordinary_lock_with_the_key_of_a_record_is_a_warning() {
+    let log = Log::new(Level::WARN);
+    let _default = log.start();
+    let locks = locks(&Store::new());
+    let once = locks.lock("job").unwrap().once("1", TTL).unwrap();
+    assert!(once.record().await.unwrap());
+    let _ordinary = locks.lock(once.record_key()).unwrap();
+    let lines = log.take();
+    assert!(lines.len() == 1 && lines[0].contains("the key of a record"), "{lines:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_panic_of_the_backend_is_logged_with_its_message() {
     let log = Log::new(Level::WARN);
     let _default = log.start();

@@ -84,6 +84,11 @@ async fn the_number_of_held_locks_is_right_after_every_end() {
     pass(TTL * 3).await;
     totals.check(&[("releases_total unconfirmed", 0.0), ("pending_releases", 0.0)]);
 
+    let seized = lock.acquire().await.unwrap();
+    store.seize("a", ms(10));
+    seized.release().await.unwrap();
+    totals.check(&[("locks_held", 0.0), ("losses_total not_held", 1.0)]);
+
     let _shut_down = lock.acquire().await.unwrap();
     locks.shutdown().await.unwrap();
     totals.check(&[("locks_held", 0.0), ("hold_duration_seconds shut_down", 1.0), ("pending_releases", 0.0)]);

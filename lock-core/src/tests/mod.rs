@@ -6,6 +6,7 @@ mod blocking;
 mod cancel;
 mod delayed_release;
 mod election;
+mod grace;
 mod granted_ttl;
 mod keeper;
 mod lazy;

@@ -17,4 +17,5 @@ mod members;
 mod modes;
 mod names;
 mod requests;
+mod stopping;
 mod waiting;

@@ -46,6 +46,7 @@ pub(crate) enum Flaw {
     ListsNeighbours,
     ForceReleasesNothing,
     ForceReleasesNeighbours,
+    ForceReleasesUnseen,
     InspectsFreeLocksAsHeld,
     MintsATokenForEachReply,
     MintsOneToken,
@@ -172,6 +173,7 @@ pub(crate) const FLAWS: &[(Flaw, &[&str])] = &[
             "force_release::waiters_are_woken",
         ],
     ),
+    (Flaw::ForceReleasesUnseen, &["force_release::only_the_grant_that_was_seen_ends"]),
     (Flaw::ForceReleasesNeighbours, &["key::a_free_name_is_not_confused_with_a_similar_one"]),
     (Flaw::InspectsFreeLocksAsHeld, &["inspect::it_reports_whether_the_lock_is_held_and_what_the_store_knows"]),
     (Flaw::MintsATokenForEachReply, &["fencing::a_token_stays_the_same_while_its_owner_holds"]),
@@ -460,6 +462,13 @@ impl Backend for Broken {
             return self.memory.force_release(found).await;
         }
         self.memory.force_release(&self.altered_key(key)).await
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        if self.has(Flaw::ForceReleasesUnseen) && seen.held {
+            return self.memory.force_release(key).await;
+        }
+        self.memory.force_release_seen(&self.altered_key(key), seen).await
     }
 
     async fn close(&self) -> Result<()> {

@@ -1,0 +1,177 @@
+//! Each way to run work, and each way to stop it in the middle of a step, beside a rival. The table runs in memory and
+//! on etcd, where a shutdown also ends the sessions.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use lock_core::backend::Backend;
+use lock_core::{Lease, LockGuard, Locks, Options, Watch, blocking};
+use lock_etcd::{Etcd, EtcdOptions};
+use lock_memory::Memory;
+use lock_testkit::EtcdCluster;
+use lock_testkit::support::{block_until, eventually, soon};
+use tokio::task::{AbortHandle, block_in_place, spawn_blocking};
+use tokio::time::timeout;
+
+use self::Stop::{Abort, AbortAndShutdown, MaxHold, ShortenedLease, Shutdown, ShutdownInside, ShutdownWithin};
+
+/// The lease and the grace. So only a release lets the rival in.
+const LONG: Duration = Duration::from_secs(3_600);
+
+/// The time after which a lock ends without a call.
+const SHORT: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Work {
+    Run,
+    Reader,
+    Elect,
+    Once,
+    Set,
+    Blocking,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Stop {
+    Shutdown,
+    ShutdownWithin,
+    ShutdownInside,
+    Abort,
+    AbortAndShutdown,
+    MaxHold,
+    ShortenedLease,
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_memory_a_lock_lasts_as_long_as_its_work() {
+    let memory = Memory::new();
+    play_table(async || Arc::new(memory.clone()) as _).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_etcd_a_lock_lasts_as_long_as_its_work() {
+    let cluster = EtcdCluster::builder(1).quick().start().unwrap();
+    let options = EtcdOptions::new().with_request_limit(Duration::from_secs(30));
+    play_table(async || Arc::new(Etcd::connect_with(cluster.endpoints(), options.clone()).await.unwrap()) as _).await;
+}
+
+async fn play_table(connect: impl AsyncFn() -> Arc<dyn Backend>) {
+    let (rival, mut cells) = (Locks::new(connect().await), Vec::new());
+    for work in [Work::Run, Work::Reader, Work::Elect, Work::Once, Work::Set, Work::Blocking] {
+        for stop in [Shutdown, ShutdownWithin, ShutdownInside, Abort, AbortAndShutdown, MaxHold, ShortenedLease] {
+            cells.push(Cell::new(work, stop).play(connect().await, &rival));
+        }
+    }
+    assert_eq!(join_all(cells).await.into_iter().flatten().collect::<Vec<_>>(), [""; 0], "the rival has overlapped");
+}
+
+struct Cell {
+    work: Work,
+    stop: Stop,
+    key: String,
+    /// Set when the step has begun.
+    watch: OnceLock<Watch>,
+    may_end: AtomicBool,
+}
+
+/// Shuts the holder down within a limit, and returns whether it has finished.
+type ShutDown = Box<dyn Fn(Duration) -> bool + Send>;
+
+impl Cell {
+    fn new(work: Work, stop: Stop) -> Arc<Self> {
+        let key = format!("{work:?}-{stop:?}");
+        Arc::new(Self { work, stop, key, watch: OnceLock::new(), may_end: AtomicBool::new(false) })
+    }
+
+    /// Returns the key if the rival got the lock during the step.
+    async fn play(self: Arc<Self>, backend: Arc<dyn Backend>, rival: &Locks) -> Option<String> {
+        let lease = if self.stop == ShortenedLease { Lease::fixed(LONG) } else { Lease::renewed(LONG) };
+        let mut options = Options::new().with_lease(lease).with_grace(LONG);
+        options.max_hold = (self.stop == MaxHold).then_some(SHORT);
+        let start = if self.work == Work::Blocking { Self::start_thread } else { Self::start_task };
+        let (holder, shut_down) = start(Arc::clone(&self), backend, options);
+        eventually("the step begins", async || self.watch.get().is_some()).await;
+
+        let lock = rival.lock(&self.key).unwrap();
+        let cell = Arc::clone(&self);
+        let mut rival = tokio::spawn(async move { lock.run(async |_| !cell.may_end.load(Ordering::SeqCst)).await });
+        if matches!(self.stop, Abort | AbortAndShutdown) {
+            holder.abort();
+        }
+        let stop = self.stop;
+        let stopper = spawn_blocking(move || match stop {
+            Shutdown | AbortAndShutdown => assert!(shut_down(LONG)),
+            ShutdownWithin => _ = shut_down(Duration::ZERO),
+            ShutdownInside | Abort | MaxHold | ShortenedLease => {}
+        });
+        if stop != Abort {
+            soon(self.watch.get().unwrap().lost()).await;
+        }
+        // The time for a release that comes too early.
+        let early = timeout(Duration::from_millis(500), &mut rival).await;
+        self.may_end.store(true, Ordering::SeqCst);
+        let has_overlapped = if let Ok(early) = early { early } else { soon(rival).await };
+        soon(stopper).await.unwrap();
+        holder.abort();
+        has_overlapped.unwrap().unwrap().then(|| self.key.clone())
+    }
+
+    fn start_task(self: Arc<Self>, backend: Arc<dyn Backend>, options: Options) -> (AbortHandle, ShutDown) {
+        let locks = Locks::with_options(backend, options);
+        let (outside, runtime) = (locks.clone(), tokio::runtime::Handle::current());
+        let task = tokio::spawn(async move {
+            let lock = locks.lock(&self.key)?;
+            let body = async |guard: &LockGuard| self.body(&locks, guard).await;
+            match self.work {
+                Work::Run | Work::Blocking => lock.run(body).await,
+                Work::Reader => lock.shared().run(body).await,
+                Work::Elect => lock.elect(body).await,
+                Work::Once => {
+                    let job = async |guard: &LockGuard| self.body(&locks, guard).map(Ok::<_, ()>).await;
+                    lock.once("1", LONG)?.at_least_once(job).await.map(drop)
+                }
+                Work::Set => {
+                    let set = locks.all([locks.lock(format!("1-{}", self.key))?, lock])?;
+                    set.run(async |held| self.body(&locks, &held.guards()[1]).await).await
+                }
+            }
+        });
+        (task.abort_handle(), Box::new(move |limit| runtime.block_on(outside.shutdown_within(limit)).is_ok()))
+    }
+
+    async fn body(&self, locks: &Locks, guard: &LockGuard) {
+        match self.stop {
+            ShortenedLease => guard.extend(SHORT).await.unwrap(),
+            ShutdownInside => drop(locks.shutdown().now_or_never()),
+            _ => {}
+        }
+        block_in_place(|| self.step(guard.watch()));
+    }
+
+    fn start_thread(self: Arc<Self>, backend: Arc<dyn Backend>, options: Options) -> (AbortHandle, ShutDown) {
+        let locks = blocking::Locks::connect_with(async { Ok(backend) }, options).unwrap();
+        let outside = locks.clone();
+        let thread = spawn_blocking(move || {
+            let ended = locks.lock(&self.key).unwrap().run(|guard| {
+                match self.stop {
+                    ShortenedLease => guard.extend(SHORT).unwrap(),
+                    ShutdownInside => locks.shutdown().unwrap(),
+                    _ => {}
+                }
+                self.step(guard.watch());
+            });
+            // The last handle would wait for the release for only a second.
+            ended.or_else(|_| locks.shutdown())
+        });
+        (thread.abort_handle(), Box::new(move |limit| outside.shutdown_within(limit).is_ok()))
+    }
+
+    /// Has no `await`, so nothing can cancel it.
+    fn step(&self, watch: Watch) {
+        self.watch.get_or_init(|| watch);
+        block_until("the step may end", || self.may_end.load(Ordering::SeqCst));
+    }
+}
