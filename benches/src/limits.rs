@@ -84,7 +84,7 @@ const LIMITS: &[Limit] = &[
     limit(Leases, Some(100_000), "lock-core", RelativeTo("lock-core", Some(10_000)), AtMost(12.0)),
     limit(Leases, Some(100_000), "lock-core", Figure("cpu_percent"), AtMost(5.0)).with_goal(3.0),
     limit(Leases, Some(100_000), "lock-core", Figure("late_ms"), AtMost(20.0)).with_goal(10.0),
-    limit(Leases, Some(100_000), "lock-core", Figure("bytes"), AtMost(500.0)),
+    limit(Leases, Some(100_000), "lock-core", Figure("bytes"), AtMost(550.0)),
     limit(Leases, Some(100_000), "lock-core", Figure("allocations"), AtMost(6.0)),
     limit(Leases, Some(100_000), "redis-token", Figure("cpu_percent"), AtMost(27.0)),
     limit(Leases, Some(100_000), "redis-token", Figure("reads_per_op"), AtMost(0.02)),

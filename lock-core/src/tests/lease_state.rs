@@ -275,7 +275,7 @@ impl Pair {
         assert_eq!(self.reported_ends, usize::from(model.loss.is_some()), "an end is reported once");
 
         self.releases += usize::from(
-            self.state.take_loss(false, Duration::ZERO, Moment::now()).is_some_and(|(needs_release, _)| needs_release),
+            self.state.take_loss(false, ms(0), Moment::now()).is_some_and(|(needs_release, _)| needs_release),
         );
         let outlives = match model.loss {
             Some(LossReason::Expired) => model.deadline < model.confirmed.1,
@@ -347,6 +347,6 @@ fn an_expired_lease_is_released_only_if_its_unanswered_renewal_asked_for_a_longe
         state.begin_renewal(at(3_000)).unwrap();
         state.forget_renewal(at(5_000));
         state.end(Phase::Lost(LossReason::Expired));
-        assert_eq!(state.take_loss(false, Duration::ZERO, Moment::now()).unwrap().0, needs_release, "{ttl}");
+        assert_eq!(state.take_loss(false, ms(0), Moment::now()).unwrap().0, needs_release, "{ttl}");
     }
 }

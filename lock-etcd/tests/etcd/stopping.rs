@@ -53,9 +53,9 @@ async fn in_memory_a_lock_lasts_as_long_as_its_work() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn on_etcd_a_lock_lasts_as_long_as_its_work() {
-    let cluster = EtcdCluster::builder(1).quick().start().unwrap();
+    let cluster = EtcdCluster::builder().quick().start().unwrap();
     let options = EtcdOptions::new().with_request_limit(Duration::from_secs(30));
-    play_table(async || Arc::new(Etcd::connect_with(cluster.endpoints(), options.clone()).await.unwrap()) as _).await;
+    play_table(async || Arc::new(Etcd::connect_with(cluster.urls(), options.clone()).await.unwrap()) as _).await;
 }
 
 async fn play_table(connect: impl AsyncFn() -> Arc<dyn Backend>) {
