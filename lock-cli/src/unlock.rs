@@ -18,7 +18,7 @@ Examples:
 The holder is not asked. It learns at its next renewal that it has lost the lock,
 and until then two clients may work at once. So end the holder first if you can:
 a lock of a dead process becomes free by itself when its lease ends, and
-`hasp status deploy` shows when.
+`hasp status deploy` shows when. To end your own grant, use `hasp release`.
 
 In PostgreSQL, a fenced transaction keeps the lock beyond its lease. If the lease
 has ended, this command ends that transaction.
@@ -63,35 +63,38 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let mut store = options.store.read()?;
     runtime::block_on(async {
         let backend = store.connect().await?;
-        let found = backend.inspect(key).await?;
-        if !found.held {
+        let mut shown = backend.inspect(key).await?;
+        if !shown.held {
             tracing::info!("`{key}` was free already");
             runtime::close(&backend).await;
             return Ok(0);
         }
-        let mut last = found;
         if !options.yes {
-            if !confirm(format!("`{key}` is held by {}. Take it away?", describe(&last))).await? {
+            if !confirm(format!("`{key}` is held by {}. Take it away?", describe(&shown))).await? {
                 return Err(Failure::new(UNCHANGED, format!("`{key}` was left as it is")));
             }
+            // The holder may have renewed its lease during the question.
             let now = backend.inspect(key).await?;
-            if now.held && now.holder != last.holder {
-                let message = format!("`{key}` has passed on to {}; to take it away, start again", describe(&now));
-                return Err(Failure::new(UNCHANGED, message));
+            if now.has_grant_of(&shown) {
+                shown.remaining = now.remaining;
             }
-            last = now;
         }
-        let released = backend.force_release(key).await?;
-        // The release stands, even if this fails.
-        let blocker = backend.inspect(key).await.ok().and_then(|found| found.blocked_by);
+        let released = backend.force_release_seen(key, &shown).await?;
+        let now = backend.inspect(key).await;
         runtime::close(&backend).await;
-        match (blocker, released) {
+        // A release stands, even if the store does not answer afterwards.
+        let now = if released == Release::Released { now.unwrap_or_default() } else { now? };
+        if released == Release::NotHeld && now.held && !(now.blocked_by.is_some() && now.has_grant_of(&shown)) {
+            let message = format!("`{key}` has passed on to {}; to take it away, start again", describe(&now));
+            return Err(Failure::new(UNCHANGED, message));
+        }
+        match (now.blocked_by, released) {
             (Some(blocker), _) => tracing::warn!(
                 "the lease of `{key}` has ended, but the lock is free only after {}; to end that too, unlock it again",
                 holder::printable(&blocker)
             ),
             (None, Release::NotHeld) => tracing::info!("`{key}` was free already"),
-            (None, Release::Released) => tracing::info!("`{key}` is free; {}", warn_of(&last)),
+            (None, Release::Released) => tracing::info!("`{key}` is free; {}", warn_of(&shown)),
         }
         Ok(0)
     })
