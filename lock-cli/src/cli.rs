@@ -8,7 +8,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::failure::{Failure, NOT_OBTAINED, USAGE};
 use crate::log::LogOptions;
-use crate::{completions, doctor, hold, log, output, run, status, store, unlock, usage_error};
+use crate::{completions, doctor, grant, hold, log, output, run, status, store, unlock, usage_error};
 
 const HELP: &str = "\
 Examples:
@@ -42,6 +42,8 @@ enum Command {
     Status(status::Options),
     Unlock(unlock::Options),
     Hold(hold::Options),
+    Check(grant::CheckOptions),
+    Release(grant::ReleaseOptions),
     Doctor(doctor::Options),
     Completions(completions::Options),
     Man(completions::ManOptions),
@@ -52,6 +54,8 @@ enum Command {
     },
     #[command(name = run::EXECUTE, hide = true)]
     Execute(run::ExecuteOptions),
+    #[command(name = run::OBSERVE, hide = true)]
+    Observe(run::ObserveOptions),
 }
 
 /// The definition of the command line without hidden commands, for completions, man pages and errors.
@@ -97,9 +101,12 @@ fn execute(command: Command) -> Result<u8, Failure> {
     match command {
         Command::Run(options) => run::run(options),
         Command::Execute(options) => run::execute(&options),
+        Command::Observe(options) => run::observe(&options),
         Command::Status(options) => status::run(&options),
         Command::Unlock(options) => unlock::run(&options),
         Command::Hold(options) => hold::run(&options),
+        Command::Check(options) => grant::check(&options),
+        Command::Release(options) => grant::release(&options),
         Command::Doctor(options) => doctor::run(&options),
         Command::Completions(options) => completions::run(&options, definition()),
         Command::Man(options) => completions::write_man_pages(&options, definition()),

@@ -9,37 +9,38 @@ use std::{process, slice};
 
 use clap::Args;
 use lock_core::{LockGuard, LockKey, Locks, LossReason, Moment, Release};
-use nix::sys::signal::Signal;
+use nix::sys::signal::{SigSet, Signal};
 use tokio::sync::oneshot;
 
 use crate::acquire::{self, AcquireOptions};
 use crate::failure::{Failure, LOST, NOT_OBTAINED};
 use crate::signals::{self, Signals};
 use crate::store::StoreOptions;
-use crate::{duration, key, output, runtime};
+use crate::{duration, grant, key, output, runtime};
 
 /// How long before the end of its lease a lock that the store does not renew is given up, so that the script can stop
 /// its work in time.
 const GRACE: Duration = Duration::from_secs(10);
 
 const HELP: &str = r#"Examples:
-  # In a bash script. The lock is free when the script ends, even if it is killed.
-  coproc LOCK { hasp hold deploy --wait 5m; }
-  read -r token pid <&"${LOCK[0]}" || exit 1
-  ./deploy.sh --fencing-token "$token"
-  kill -0 "$pid" || exit 76   # the lock was lost meanwhile
-  kill "$pid"; wait           # releases the lock
+  # In a bash script. The lock is free when the script and its programs have ended.
+  coproc LOCK { hasp hold --ignore-signals --wait 5m deploy; }
+  read -r token pid <&"${LOCK[0]}" && exec 9>"/dev/fd/${LOCK[1]}" || exit 1
+  ./build && hasp check deploy --token "$token" && ./publish --fencing-token "$token"
+
+  # For steps that each run in a new shell; see `hasp check` and `hasp release`
+  hasp hold --detach 1h --wait 5m deploy
 
   # On a terminal, until Ctrl-C
   hasp hold deploy
 
 Once hasp holds the lock, it prints one line with the fencing token (or `-` if the
 store has none) and its process id. If standard input is a terminal or /dev/null, as
-after `&` in a script, only a signal ends it. To run one command under a lock, use
-`hasp run`, which also stops the command when the lock is lost.
+after `&` in a script, only a signal ends it. It cannot stop your script when the
+lock is lost or --max-hold is over. `hasp run` can, so prefer that.
 
 Exit codes:
-  0    the lock was held, and is released
+  0    the lock was held, and is released; with --detach, it is held
   64   wrong usage
   69   the store cannot be reached, or refuses the request
   75   the lock was not obtained in time; -E changes this code
@@ -53,6 +54,13 @@ pub(crate) struct Options {
     /// The name of the lock, such as `deploy` or `orders/42`
     #[arg(value_parser = key::parse)]
     key: LockKey,
+    /// Leave the lock in the store for this time or until `hasp release`, print only its fencing token, and exit
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_ttl)]
+    #[arg(conflicts_with_all = ["ignore_signals", "max_hold", "shared", "permits"])]
+    detach: Option<Duration>,
+    /// End only when standard input closes, so that an interrupted script keeps the lock while it cleans up
+    #[arg(long)]
+    ignore_signals: bool,
     #[command(flatten)]
     acquire: AcquireOptions,
     #[command(flatten)]
@@ -62,12 +70,24 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let mut store = options.store.read()?;
     key::check(&options.key);
+    if options.ignore_signals {
+        if !input_can_close() {
+            return Err(Failure::usage(
+                "with --ignore-signals nothing would release the lock; give it a pipe as input",
+            ));
+        }
+        SigSet::from_iter(signals::INTERRUPTING).thread_block().expect("the arguments are valid");
+    }
     let outcome = runtime::block_on(async {
-        let mut end = End::listen()?;
+        let mut end = End::listen(options.detach.is_none() && input_can_close())?;
         let backend = tokio::select! {
             backend = store.connect() => backend?,
             reason = end.reached() => return reason.before_the_lock(&options.key),
         };
+        if options.detach.is_some() && !backend.guarantees().outlives_client {
+            runtime::close(&backend).await;
+            return Err(Failure::usage("on this store a lock ends with its process; leave out --detach"));
+        }
         let client = options.acquire.client(backend, "hasp hold", process::id());
         let locks = &client.locks;
         let acquired = tokio::select! {
@@ -76,13 +96,16 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
             },
             reason = end.reached() => Ok(Err(reason)),
         };
-        let failed = match acquired {
-            Ok(Ok(guard)) => return hold(locks, guard, options.acquire.max_hold, &mut end).await,
+        let outcome = match acquired {
+            Ok(Ok(guard)) => match options.detach {
+                Some(time) => detach(locks, guard, time).await,
+                None => return hold(locks, guard, options.acquire.max_hold, &mut end).await,
+            },
             Ok(Err(reason)) => reason.before_the_lock(&options.key),
             Err(failure) => Err(failure),
         };
         acquire::shut_down(locks).await;
-        failed
+        outcome
     });
     options.acquire.with_conflict_code(outcome)
 }
@@ -148,6 +171,23 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
     }
 }
 
+/// Leaves the lock to the store. It then needs no process, whose death a later step could not see.
+async fn detach(locks: &Locks, guard: LockGuard, time: Duration) -> Result<u8, Failure> {
+    let token = guard.fencing_token().ok_or_else(grant::without_tokens)?;
+    let (backend, granted) = (locks.backend(), guard.grant().clone());
+    let detached = async {
+        guard.release_after(time).await?;
+        grant::find(&**backend, &granted.claim.key, token).await?;
+        output::print(&format!("{token}\n"))
+    };
+    let Err(failure) = detached.await else { return Ok(0) };
+    // No later step knows the token.
+    if let Err(error) = backend.release(&granted).await {
+        tracing::warn!("{error}; if the lock is still held, use `hasp release` with --token {token}");
+    }
+    Err(failure)
+}
+
 /// What ends the hold.
 struct End {
     signals: Signals,
@@ -161,9 +201,9 @@ enum Reason {
 }
 
 impl End {
-    fn listen() -> Result<Self, Failure> {
+    fn listen(reads_input: bool) -> Result<Self, Failure> {
         let signals = Signals::listen()?;
-        if !input_can_close() {
+        if !reads_input {
             return Ok(Self { signals, input: None });
         }
         let (closed, input) = oneshot::channel();

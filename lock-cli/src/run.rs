@@ -1,18 +1,21 @@
 //! `hasp run`: runs a command under a lock.
 //!
-//! Three processes take part. The *launcher* is the one that the user has started. It starts the *supervisor*, which keeps
+//! Four processes take part. The *launcher* is the one that the user has started. It starts the *supervisor*, which keeps
 //! the lock and is the parent of the *command*. So the lock is kept while the user has suspended the job, and if the
 //! launcher is killed, the supervisor still stops everything that the command has started.
 //!
 //! The launcher stays in the process group of the shell's job, because Ctrl-Z must stop the process that the shell has
-//! started. The supervisor and the command each have a group of their own.
+//! started. The supervisor and the command each have a group of their own. The *observer* notices the signals to the
+//! group of the command.
 
 mod command;
 mod descendants;
 mod events;
 mod held;
 mod launcher;
+mod observer;
 mod once;
+mod progress;
 mod script;
 mod signals;
 mod supervisor;
@@ -27,6 +30,7 @@ use clap::{Args, ValueEnum};
 use lock_core::LockKey;
 
 pub(crate) use self::command::ExecuteOptions;
+pub(crate) use self::observer::ObserveOptions;
 use self::once::OnceOptions;
 use crate::acquire::AcquireOptions;
 use crate::failure::Failure;
@@ -35,6 +39,9 @@ use crate::{duration, input, key};
 
 /// The hidden command that becomes the user's command.
 pub(crate) const EXECUTE: &str = "__execute";
+
+/// The hidden command of the observer.
+pub(crate) const OBSERVE: &str = "__observe";
 
 /// This program, even if its file has been replaced meanwhile.
 const PROGRAM: &str = "/proc/self/exe";
@@ -45,6 +52,9 @@ Examples:
 
   # cron starts this on ten machines, and one of them runs it
   hasp run --at-most-once \"$(date +%F)\" --keep 2d nightly-report -- ./report
+
+  # the same for every hour: in UTC, because a local hour repeats when summer time ends
+  hasp run --at-most-once \"$(date -u +%FT%H)\" --keep 2d hourly-sync -- ./sync
 
   # two locks, without a deadlock
   hasp run db/old --also db/new -- ./copy
@@ -98,7 +108,8 @@ pub(crate) struct Options {
     /// Keep the lock for at least this time, even if the command ends sooner, so that no other run starts within it.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse_ttl)]
     min_hold: Option<Duration>,
-    /// How long the command has to end after SIGTERM when the lock is about to be lost. At most a third of the ttl.
+    /// How long the command has to end after SIGTERM when the lock is about to be lost; then at most a third of the
+    /// ttl. Also how long its other processes have to end after a signal has stopped the command.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     grace: Duration,
     /// What to do when the lock is lost.
@@ -180,4 +191,8 @@ pub(crate) fn run(options: Options) -> Result<u8, Failure> {
 
 pub(crate) fn execute(options: &ExecuteOptions) -> Result<u8, Failure> {
     command::execute(options)
+}
+
+pub(crate) fn observe(options: &ObserveOptions) -> Result<u8, Failure> {
+    observer::run(options).map_err(|error| Failure::of_system("cannot observe the command", &error))
 }

@@ -1,11 +1,16 @@
 //! Signals: those that end a command, and how they appear in exit codes.
 
+use std::fmt::Display;
 use std::fs;
 
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use tokio::signal::unix::{self, SignalKind};
 
 use crate::failure::{Failure, UNAVAILABLE};
+
+/// The signals with which a person, a terminal or a service manager asks a program to end.
+pub(crate) const INTERRUPTING: [Signal; 4] = [Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM];
 
 /// Receives INT, TERM and HUP. From now on they do not end the process.
 #[derive(Debug)]
@@ -57,8 +62,22 @@ pub(crate) fn exit_code(signal: Signal) -> u8 {
 
 /// Reads whether the parent has switched the signal off. `sigaction` would need unsafe code.
 pub(crate) fn is_ignored(signal: Signal) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    is_in_mask("self", "SigIgn:", signal)
+}
+
+pub(crate) fn is_ignored_by(process: Pid, signal: Signal) -> bool {
+    is_in_mask(process, "SigIgn:", signal)
+}
+
+/// Whether the signal was sent to the process, which has not taken it yet.
+pub(crate) fn is_pending_in(process: Pid, signal: Signal) -> bool {
+    is_in_mask(process, "ShdPnd:", signal)
+}
+
+fn is_in_mask(process: impl Display, field: &str, signal: Signal) -> bool {
+    let status = fs::read(format!("/proc/{process}/status")).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let mask = status.lines().find_map(|line| line.strip_prefix(field));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     mask.is_some_and(|mask| mask >> (signal as i32 - 1) & 1 == 1)
 }

@@ -16,7 +16,7 @@ use crate::{help, json};
 /// Each scheme, parameter and value. Nothing listens at `HOST` or `PATH`.
 const URLS: &str = include_str!("urls.txt");
 
-/// They run in this order, while another process holds the lock `held`.
+/// They run in this order, while another process holds the lock `held` with the fencing token `TOKEN`.
 const COMMANDS: &[&str] = &[
     "--json-log --no-such-option",
     "run free -- true",
@@ -44,6 +44,12 @@ const COMMANDS: &[&str] = &[
     "status --json group",
     "help run",
     "hold --no-wait held",
+    "hold --detach 1h detached",
+    "hold --detach 1h --no-wait detached",
+    "check held --token TOKEN",
+    "check held --token TOKEN --for 1h",
+    "check held --token 1",
+    "release held --token 1",
     "status --json held",
     "status --json free",
     "status --exit-code held",
@@ -77,8 +83,9 @@ fn results(hasp: impl Fn() -> Command) -> Result<Vec<String>> {
         Err(_) => word,
     });
     let mut lines = vec![format!("hasp hold prints {}", words.collect::<Vec<_>>().join(" "))];
+    let token = first.split(' ').next().unwrap_or_default();
     for arguments in COMMANDS {
-        let Output { code, printed, messages } = Output::of(hasp().args(arguments.split(' ')))?;
+        let Output { code, printed, messages } = Output::of(hasp().args(arguments.replace("TOKEN", token).split(' ')))?;
         let subject = format!("hasp {arguments}");
         lines.push(format!("{subject} exits with {code}"));
         if arguments.contains("--json") {
@@ -94,6 +101,9 @@ fn results(hasp: impl Fn() -> Command) -> Result<Vec<String>> {
             }
         }
     }
+    let token: u64 = Output::text(hasp().args(["hold", "--detach", "1h", "own"]))?.trim_end().parse()?;
+    let code = Output::of(hasp().args(["release", "own", "--token", &token.to_string()]))?.code;
+    lines.push(format!("hasp hold --detach prints NUMBER, with which hasp release exits with {code}"));
     let environment = Output::text(hasp().args(["run", "free", "--", "env"]))?;
     let names = environment.lines().filter_map(|line| line.split('=').next()).filter(|name| name.starts_with("HASP_"));
     lines.extend(names.map(|name| format!("hasp run sets {name}")).collect::<BTreeSet<_>>());

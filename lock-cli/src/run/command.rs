@@ -3,16 +3,16 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::process;
+use std::process::{self, Stdio};
 
 use clap::Args;
 use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::unistd::{Pid, getpgrp, getppid};
 
 use super::launcher::{LAUNCHER, pid_of};
 use super::terminal::{Terminal, is_interactive};
-use super::{EXECUTE, Options, PROGRAM, descendants, script, signals};
+use super::{EXECUTE, OBSERVE, Options, PROGRAM, descendants, script, signals};
 use crate::failure::Failure;
 use crate::signals::exit_code;
 use crate::store::Store;
@@ -24,21 +24,21 @@ pub(super) const FENCING_TOKENS: &str = "HASP_FENCING_TOKENS";
 #[derive(Clone, Copy, Debug)]
 pub(super) struct StartedCommand {
     pub(super) group: Pid,
+    pub(super) observer: Pid,
 }
 
 impl StartedCommand {
     /// Starts the command, with these variables in its environment. `job` is the process group of the shell's job.
     pub(super) fn start(options: &Options, variables: &[(&str, String)], job: Pid) -> io::Result<Self> {
-        let mut command = process::Command::new(PROGRAM);
-        command.arg0("hasp").arg(EXECUTE).args(options.json_log.then_some("--json-log"));
-        command.arg(process::id().to_string()).arg(job.to_string()).arg("--").args(options.words());
-        // An enclosing `hasp run` may have set a token, and this lock may have none to replace it.
-        for name in Store::PRIVATE.iter().chain(&[LAUNCHER, FENCING_TOKEN, FENCING_TOKENS]) {
-            command.env_remove(name);
-        }
+        let mut command = hidden(EXECUTE);
+        command.args(options.json_log.then_some("--json-log")).arg(job.to_string()).arg("--").args(options.words());
         command.envs(variables.iter().map(|(name, value)| (name, value)));
-        let child = command.process_group(0).spawn()?;
-        Ok(Self { group: pid_of(child.id()) })
+        let group = pid_of(command.process_group(0).spawn()?.id());
+        let mut observer = hidden(OBSERVE);
+        observer.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let observer = pid_of(observer.process_group(group.as_raw()).spawn()?.id());
+        kill(group, signals::PROCEED)?;
+        Ok(Self { group, observer })
     }
 
     /// Sends a signal to the group. The group may have ended already.
@@ -49,10 +49,19 @@ impl StartedCommand {
     /// Asks all processes of the command to end, also those that have left its group.
     pub(super) fn terminate(self) {
         self.signal(Signal::SIGTERM);
-        descendants::signal_outside(self.group, Signal::SIGTERM);
-        // A stopped process receives the signal only when it continues.
-        self.signal(Signal::SIGCONT);
+        descendants::terminate_unreached(self.group, Signal::SIGTERM);
     }
+}
+
+/// A hidden command of this program, with the id of the supervisor as its first argument.
+fn hidden(name: &str) -> process::Command {
+    let mut command = process::Command::new(PROGRAM);
+    command.arg0("hasp").arg(name).arg(process::id().to_string());
+    // An enclosing `hasp run` may have set a token, and this lock may have none to replace it.
+    for name in Store::PRIVATE.iter().chain(&[LAUNCHER, FENCING_TOKEN, FENCING_TOKENS]) {
+        command.env_remove(name);
+    }
+    command
 }
 
 /// Become the command: this process replaces itself.
@@ -73,6 +82,8 @@ pub(super) fn execute(options: &ExecuteOptions) -> Result<u8, Failure> {
         // The supervisor has ended in the meantime, and the lock with it.
         return Ok(exit_code(Signal::SIGKILL));
     }
+    // The observer has to join the group first.
+    SigSet::from(signals::PROCEED).wait().map_err(|error| failed(error.into()))?;
     if is_interactive()
         && let Some(terminal) = Terminal::open(Pid::from_raw(options.job))
     {

@@ -8,6 +8,8 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpgid, getpid};
 
+use crate::signals::is_ignored_by;
+
 /// The processes below this one. A look at all processes of a busy machine can take longer than the rest of the lease,
 /// so it is only the fallback for a kernel without `CONFIG_PROC_CHILDREN`.
 fn descendants() -> Vec<Pid> {
@@ -74,10 +76,15 @@ pub(super) fn ids() -> Vec<i32> {
     descendants().into_iter().map(Pid::as_raw).collect()
 }
 
-/// Sends a signal to every process below this one that is not in `group`.
-pub(super) fn signal_outside(group: Pid, signal: Signal) {
-    for pid in descendants().into_iter().filter(|pid| getpgid(Some(*pid)) != Ok(group)) {
-        let _ = kill(pid, signal);
+/// Sends SIGTERM to every process below this one, unless it has got `sent` as a member of `group` and does not ignore
+/// that. Many programs take a second signal as the order to skip their clean-up.
+pub(super) fn terminate_unreached(group: Pid, sent: Signal) {
+    for pid in descendants() {
+        if getpgid(Some(pid)) != Ok(group) || is_ignored_by(pid, sent) {
+            let _ = kill(pid, Signal::SIGTERM);
+        }
+        // A stopped process receives a signal only when it continues.
+        let _ = kill(pid, Signal::SIGCONT);
     }
 }
 

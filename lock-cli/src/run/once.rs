@@ -23,7 +23,7 @@ pub(super) struct OnceOptions {
     #[arg(requires = "keep", conflicts_with_all = ["restart", "shared", "permits"])]
     at_most_once: Option<String>,
     /// Record the run with this id after the command has exited with 0. If it is recorded already, skip the command and
-    /// exit with 75. A machine that waits for the lock repeats a command that fails.
+    /// exit with 75. A machine that waits for the lock repeats a command that fails or is interrupted.
     #[arg(long, value_name = "ID", value_parser = parse_id, group = "once")]
     #[arg(requires = "keep", conflicts_with_all = ["restart", "shared", "permits"])]
     at_least_once: Option<String>,
@@ -37,6 +37,11 @@ impl OnceOptions {
     /// Whether a command that cannot start would use up its run.
     pub(super) const fn records_first(&self) -> bool {
         self.at_most_once.is_some()
+    }
+
+    /// Whether the exit code 0 records the run.
+    pub(super) const fn records_last(&self) -> bool {
+        self.at_least_once.is_some()
     }
 
     /// Warns if the id is not what it seems to be.

@@ -28,6 +28,10 @@ const PASSED_ON: [Signal; 10] = [
     Signal::SIGWINCH,
 ];
 
+/// What the supervisor sends to a child that waits for it. It is blocked there from the start, and has no other use in
+/// a process without children.
+pub(super) const PROCEED: Signal = Signal::SIGCHLD;
+
 /// Reads the signals of this process.
 pub(super) struct Signals(SignalFd);
 
@@ -49,7 +53,12 @@ impl Signals {
             restore_child_signal()?;
         }
         let passed_on = PASSED_ON.into_iter().filter(|signal| !is_ignored(*signal));
-        let read: SigSet = passed_on.chain([Signal::SIGCHLD]).collect();
+        Self::of(passed_on.chain([Signal::SIGCHLD]))
+    }
+
+    /// Blocks and reads exactly these signals.
+    pub(super) fn of(signals: impl Iterator<Item = Signal>) -> io::Result<Self> {
+        let read: SigSet = signals.collect();
         read.thread_block()?;
         Ok(Self(SignalFd::with_flags(&read, SfdFlags::SFD_CLOEXEC)?))
     }

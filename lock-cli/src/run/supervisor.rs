@@ -20,6 +20,7 @@ use super::descendants;
 use super::events::{Event, Events, Exit};
 use super::held::Held;
 use super::launcher::{CANNOT_SUSPEND, LAUNCHER, release_pipes};
+use super::progress::Progress;
 use super::terminal::Terminal;
 use super::{OnLost, Options};
 use crate::acquire::Client;
@@ -32,6 +33,10 @@ const KILL_MARGIN: Duration = Duration::from_millis(500);
 
 /// How long the command has to end if another client may already hold the lock.
 const GRACE_AFTER_LOSS: Duration = Duration::from_secs(1);
+
+/// How long after the end of the command a signal still counts as its cause. A service manager signals one process
+/// after another, and the command may be the first.
+const LATE_SIGNAL: Duration = Duration::from_millis(100);
 
 /// How long `--restart` waits after a loss or a failure, so that another client can take over.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -60,6 +65,7 @@ pub(super) fn run(options: Options, store: Store, launcher: &str) -> Result<u8, 
         had_terminal: false,
         needs_terminal: false,
         end_requested: None,
+        progress: Progress::default(),
     };
     runtime.block_on(supervisor.run())
 }
@@ -93,6 +99,7 @@ struct Supervisor {
     needs_terminal: bool,
     /// The signal that has asked the program to end. After it, `--restart` does not start the command again.
     end_requested: Option<Signal>,
+    progress: Progress,
 }
 
 /// How much time the command gets to end.
@@ -188,7 +195,7 @@ impl Supervisor {
                 Outcome::Ended(exit) => {
                     if let (Some(record), Exit::Code(0)) = (&record, exit) {
                         // This takes a few seconds at most, so a signal can wait.
-                        record.succeeded(&held, self.end_requested).await;
+                        record.succeeded(&held, self.progress.interruption).await;
                     }
                     return Ok(self.finish(&client.locks, held, since, exit).await);
                 }
@@ -255,79 +262,79 @@ impl Supervisor {
         Ok(self.supervise(held, command).await)
     }
 
-    /// Waits for the end of the command, and stops it when a lock is about to be lost.
+    /// Waits for the end of the work, and stops it when a lock is about to be lost.
     async fn supervise(&mut self, held: &Held, command: StartedCommand) -> Outcome {
-        let limits = Limits::new(held.ttl(self.options.acquire.max_hold), self.options.grace);
-        let notice = if self.options.on_lost == OnLost::Warn { Duration::ZERO } else { limits.grace };
+        let (max_hold, only_warns) = (self.options.acquire.max_hold, self.options.on_lost == OnLost::Warn);
+        let limits = Limits::new(held.ttl(max_hold), self.options.grace);
         let mut is_lost = false;
-        loop {
-            tokio::select! {
-                biased;
-                event = self.events.next() => match event {
-                    Event::Ended(pid, exit) if pid == command.group => {
-                        self.note_end(command, exit);
-                        if is_lost {
-                            return Outcome::Lost;
-                        }
-                        self.report_processes_left(command).await;
-                        return Outcome::Ended(exit);
-                    }
-                    Event::LauncherDied => {
-                        self.pass_on(event, command);
-                        self.kill(command).await;
-                        return Outcome::Lost;
-                    }
-                    event => self.pass_on(event, command),
-                },
-                guard = held.expires_within(notice), if !is_lost => {
-                    is_lost = true;
-                    let loss = if guard.is_held() { None } else { Some(guard.lost().await) };
-                    let (key, reason) = (guard.key(), self.reason(loss, guard));
-                    if self.options.on_lost == OnLost::Warn {
-                        tracing::error!("the lock `{key}` is lost: {reason}; the command runs on without it");
-                        continue;
-                    }
-                    let verb = if loss.is_some() { "is lost" } else { "ends soon" };
-                    tracing::error!("stopping the command, because the lock `{key}` {verb}: {reason}");
-                    command.terminate();
-                    tokio::select! {
-                        biased;
-                        () = self.all_ended(command) => return Outcome::Lost,
-                        () = limits.time_to_kill(held, loss) => {}
-                    }
-                    self.kill(command).await;
-                    return Outcome::Lost;
+        let has_to_stop = async {
+            let guard = held.expires_within(if only_warns { Duration::ZERO } else { limits.grace }).await;
+            is_lost = true;
+            let loss = if guard.is_held() { None } else { Some(guard.lost().await) };
+            let (key, reason) = (guard.key(), reason(loss, guard, max_hold));
+            if only_warns {
+                tracing::error!("the lock `{key}` is lost: {reason}; the command runs on without it");
+                return std::future::pending().await;
+            }
+            let verb = if loss.is_some() { "is lost" } else { "ends soon" };
+            tracing::error!("stopping the command, because the lock `{key}` {verb}: {reason}");
+            loss
+        };
+        self.progress = Progress::default();
+        tokio::select! {
+            biased;
+            () = self.work_ended(command) => {}
+            loss = has_to_stop => {
+                command.terminate();
+                tokio::select! {
+                    biased;
+                    () = self.until(command, |now| now.all_ended) => {}
+                    () = limits.time_to_kill(held, loss) => self.kill(command).await,
                 }
             }
         }
+        let Some(exit) = self.progress.exit else { return Outcome::Lost };
+        self.note_end(command, exit);
+        if is_lost || self.progress.launcher_died { Outcome::Lost } else { Outcome::Ended(exit) }
     }
 
-    /// Warns if the command has left processes behind. Otherwise the last child has ended by now, and no search
-    /// is needed.
-    async fn report_processes_left(&mut self, command: StartedCommand) {
-        const MOMENT: Duration = Duration::from_millis(10);
-
-        if timeout(MOMENT, self.all_ended(command)).await.is_ok() {
-            return;
+    /// Waits for the end of the command. If a signal has stopped it, the work includes all its processes: a shell ends
+    /// at once, while the program that it has started still cleans up.
+    async fn work_ended(&mut self, command: StartedCommand) {
+        self.until(command, |now| now.has_ended() || now.launcher_died).await;
+        // A late signal matters only for the record of the run, and for processes that are left.
+        let records = self.options.once.records_last();
+        self.progress.note_pending(self.launcher);
+        let is_decided = |now: &Progress| now.stopped_by().is_some() || (now.all_ended && !records);
+        if timeout(LATE_SIGNAL, self.until(command, is_decided)).await.is_err() {
+            self.progress.note_pending(self.launcher);
         }
-        let left = descendants::ids();
+        if let Some(signal) = self.progress.stopped_by() {
+            self.end_requested = Some(signal);
+            return self.stop_the_rest(command, signal).await;
+        }
+        let left = if self.progress.all_ended { Vec::new() } else { descendants::ids() };
         if !left.is_empty() {
             tracing::warn!("the command has ended, but processes that it started run on without the lock: {left:?}");
         }
     }
 
-    /// Explains why the command has to stop. `loss` is `None` if the lock is still held.
-    fn reason(&self, loss: Option<LossReason>, guard: &LockGuard) -> String {
-        let (held, rest) = (Moment::now().saturating_duration_since(guard.grant().sent_at), guard.remaining());
-        let error = guard.watch().renewal_error();
-        match (loss, self.options.acquire.max_hold) {
-            (Some(LossReason::MaxHold), Some(limit)) => format!("--max-hold {} is over", format_duration(limit)),
-            (None, Some(limit)) if error.is_none() && limit <= held + rest + KILL_MARGIN => {
-                format!("--max-hold {} is almost over", format_duration(limit))
+    /// Ends the processes that are left after `signal` has stopped the command.
+    async fn stop_the_rest(&mut self, command: StartedCommand, signal: Signal) {
+        if !self.progress.launcher_died {
+            if self.progress.interruption == Some(signal) {
+                descendants::terminate_unreached(command.group, signal);
+            } else {
+                command.terminate();
             }
-            (None, _) => error.map_or_else(|| "the store does not renew it".to_owned(), |error| error.to_string()),
-            (Some(reason), _) => reason.to_string(),
         }
+        let is_over = |now: &Progress| now.all_ended || now.launcher_died;
+        if timeout(self.options.grace, self.until(command, is_over)).await.is_err() {
+            tracing::warn!("killing the processes that have not ended within --grace: {:?}", descendants::ids());
+        }
+        self.kill(command).await;
+        // A process that cannot be killed keeps the lock.
+        self.until(command, is_over).await;
     }
 
     /// Kills all processes of the command, and waits until they have ended.
@@ -338,7 +345,7 @@ impl Supervisor {
         for _ in 0..GIVE_UP_AFTER {
             // Again and again, because a process may have started another one in the meantime.
             descendants::kill_all();
-            if timeout(INTERVAL, self.all_ended(command)).await.is_ok() {
+            if timeout(INTERVAL, self.until(command, |now| now.all_ended)).await.is_ok() {
                 return;
             }
         }
@@ -349,13 +356,12 @@ impl Supervisor {
         );
     }
 
-    async fn all_ended(&mut self, command: StartedCommand) {
-        loop {
-            match self.events.next().await {
-                Event::AllEnded => return,
-                Event::Ended(pid, exit) if pid == command.group => self.note_end(command, exit),
-                event => self.pass_on(event, command),
-            }
+    /// Handles events until the condition holds. Cancel safe.
+    async fn until(&mut self, command: StartedCommand, condition: impl Fn(&Progress) -> bool) {
+        while !condition(&self.progress) {
+            let event = self.events.next().await;
+            self.progress.note(event, command);
+            self.pass_on(event, command);
         }
     }
 
@@ -373,6 +379,7 @@ impl Supervisor {
                 command.signal(Signal::SIGCONT);
             }
             Event::Signal(signal) => {
+                // A daemon may take SIGHUP as the order to reload.
                 if matches!(signal, Signal::SIGINT | Signal::SIGQUIT | Signal::SIGTERM) {
                     self.end_requested = Some(signal);
                 }
@@ -420,7 +427,7 @@ impl Supervisor {
         let _ = kill(self.launcher, signal);
     }
 
-    /// Releases the locks after the command has ended by itself, or leaves them held for the rest of `--min-hold`.
+    /// Releases the locks after the command has ended, or leaves them held for the rest of `--min-hold`.
     async fn finish(&mut self, locks: &Locks, held: Held, since: Moment, exit: Exit) -> u8 {
         let ran = Moment::now().saturating_duration_since(since);
         let rest = self.options.min_hold.unwrap_or_default().saturating_sub(ran);
@@ -433,5 +440,19 @@ impl Supervisor {
         // After a signal, the shutdown releases the locks.
         let was_held = if rest.is_zero() { released.await } else { self.until_ended(released).await.unwrap_or(true) };
         if was_held { exit.code() } else { failure::LOST }
+    }
+}
+
+/// Explains why the command has to stop. `loss` is `None` if the lock is still held.
+fn reason(loss: Option<LossReason>, guard: &LockGuard, max_hold: Option<Duration>) -> String {
+    let (held, rest) = (Moment::now().saturating_duration_since(guard.grant().sent_at), guard.remaining());
+    let error = guard.watch().renewal_error();
+    match (loss, max_hold) {
+        (Some(LossReason::MaxHold), Some(limit)) => format!("--max-hold {} is over", format_duration(limit)),
+        (None, Some(limit)) if error.is_none() && limit <= held + rest + KILL_MARGIN => {
+            format!("--max-hold {} is almost over", format_duration(limit))
+        }
+        (None, _) => error.map_or_else(|| "the store does not renew it".to_owned(), |error| error.to_string()),
+        (Some(reason), _) => reason.to_string(),
     }
 }

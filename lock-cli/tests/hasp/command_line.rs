@@ -7,7 +7,7 @@ use crate::program::{HASP, hasp, outcome, run};
 use lock_testkit::TempFolder;
 use lock_testkit::fault::WrongAddress;
 
-const COMMANDS: [&str; 7] = ["run", "status", "unlock", "hold", "doctor", "completions", "man"];
+const COMMANDS: [&str; 9] = ["run", "status", "unlock", "hold", "check", "release", "doctor", "completions", "man"];
 
 #[test]
 fn hasp_alone_prints_the_help_which_begins_with_run() {

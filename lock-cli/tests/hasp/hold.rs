@@ -1,14 +1,13 @@
 //! `hasp hold`, with real processes and a real Redis.
 
-use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::program::{HASP, Running, hasp, outcome, program, run, status};
+use crate::program::{HASP, Running, hasp, program, run, status};
 use crate::servers::{ZOOKEEPER, quick_etcd};
+use lock_testkit::RedisServer;
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::block_until;
-use lock_testkit::{RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -207,6 +206,9 @@ fn nothing_is_held_if_the_store_or_the_options_are_wrong() {
         ("--ttl 30", "write 30s for seconds"),
         ("--ttl -1s", "unexpected argument"),
         ("--wait 1s --no-wait", "cannot be used with"),
+        ("--ignore-signals", "nothing would release the lock"),
+        ("--detach 1h --permits 2", "cannot be used with"),
+        ("--detach 2years", "365 days"),
         ("--max-hold 1ms", "leaves no time to work"),
     ] {
         let refused = run(&server.url(), &format!("hold k {options}"));
@@ -214,25 +216,4 @@ fn nothing_is_held_if_the_store_or_the_options_are_wrong() {
         assert!(refused.messages.contains(message), "{options}: {}", refused.messages);
     }
     assert_eq!(server.command::<u64>(&["EXISTS", "hasp:k"]).unwrap(), 0);
-}
-
-#[test]
-fn the_script_in_the_help_works() {
-    let help = run("", "hold --help").output;
-    let script = help.split_once("if it is killed.\n").unwrap().1.split_once("\n\n").unwrap().0;
-    assert!(script.contains("coproc"), "{script}");
-    let folder = TempFolder::new("script").unwrap();
-    folder.write_script("deploy.sh", "#!/bin/sh\necho \"$1 $2\"\nhasp status --json deploy\n").unwrap();
-
-    let server = RedisServer::start().unwrap();
-    let programs = Path::new(HASP).parent().unwrap().display().to_string();
-    let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
-    let mut bash = program("bash");
-    bash.args(["-c", script]).current_dir(folder.path()).env("PATH", path).env("HASP_STORE", server.url());
-    let ended = outcome(&mut bash);
-    assert_eq!(ended.code, 0, "{}", ended.messages);
-    let (option, state) = ended.output.split_once('\n').unwrap();
-    let state: serde_json::Value = serde_json::from_str(state).unwrap();
-    assert_eq!(option, format!("--fencing-token {}", state["fencing_token"]));
-    block_until("the lock is free", || status(&server.url(), "deploy")["held"] == false);
 }

@@ -6,16 +6,11 @@ use lock_testkit::TempFolder;
 use nix::sys::signal::Signal;
 
 use crate::program::{HASP, Running, hasp, outcome, run, status};
-
-fn store() -> (TempFolder, String) {
-    let folder = TempFolder::new("hasp-local-").unwrap();
-    let store = format!("local:{}", folder.path().join("locks").display());
-    (folder, store)
-}
+use crate::servers::local_store;
 
 #[test]
 fn a_stopped_holder_loses_its_lock_to_one_with_a_greater_token() {
-    let (_folder, store) = store();
+    let (_folder, store) = local_store();
     let (holder, _input) = Running::hold(&store, "job --ttl 6s");
     let first = status(&store, "job")["fencing_token"].as_u64().unwrap();
     assert_eq!(run(&store, "run -n job -- true").code, 75);
@@ -28,7 +23,7 @@ fn a_stopped_holder_loses_its_lock_to_one_with_a_greater_token() {
 
 #[test]
 fn a_lock_outlives_its_program_for_min_hold_until_it_is_taken_away() {
-    let (_folder, store) = store();
+    let (_folder, store) = local_store();
     // The variables of a script that also runs with a server do no harm.
     let first = outcome(hasp(&store, "run --min-hold 5m job -- true").env("HASP_PASSWORD_FILE", "/no/such/file"));
     assert_eq!((first.code, &*first.messages), (0, ""));
@@ -52,7 +47,7 @@ fn a_relative_folder_stays_the_same_for_a_command_that_leaves_it() {
 
 #[test]
 fn a_folder_that_cannot_be_used_is_named() {
-    let (folder, store) = store();
+    let (folder, store) = local_store();
     fs::write(folder.path().join("locks"), "").unwrap();
     let refused = run(&store, "run job -- true");
     assert!(refused.code == 69 && refused.messages.contains(&store["local:".len()..]), "{refused:?}");

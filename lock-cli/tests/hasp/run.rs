@@ -238,10 +238,10 @@ fn a_killed_hasp_takes_the_command_with_it() {
     assert_eq!(run(&server.url(), "run k --wait 1m -- true").code, 0);
 
     // The process that holds the lock.
-    let mut running = Running::start(&mut script(&server.url(), "echo $$; exec sleep 1000"));
-    let command = running.line().parse().unwrap();
+    let mut running = Running::start(&mut script(&server.url(), "sleep 1000 & echo $!; wait"));
+    let child = running.line().parse().unwrap();
     signal(supervisor_of(running.pid()), Signal::SIGKILL);
-    block_until("the command has ended", || !exists(command));
+    block_until("the command's child has ended", || !exists(child));
     assert_eq!(running.end().code, 137);
 }
 

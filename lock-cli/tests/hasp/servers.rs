@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use lock_testkit::{EtcdCluster, EtcdClusterBuilder, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, EtcdClusterBuilder, TempFolder, ZooKeeperEnsemble};
 
 /// One ZooKeeper for all tests that do not stop it, because its start is expensive. Each test needs its own keys or
 /// prefix. The server ends with this process.
@@ -16,4 +16,11 @@ pub(crate) fn start_zookeeper() -> ZooKeeperEnsemble {
 
 pub(crate) fn quick_etcd() -> EtcdClusterBuilder {
     EtcdCluster::builder().quick()
+}
+
+/// A folder, and the URL of a store in it.
+pub(crate) fn local_store() -> (TempFolder, String) {
+    let folder = TempFolder::new("hasp-local-").unwrap();
+    let store = format!("local:{}", folder.path().join("locks").display());
+    (folder, store)
 }

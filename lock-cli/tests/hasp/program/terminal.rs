@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -29,6 +30,9 @@ impl Terminal {
         let mut session = program("setsid");
         session.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
         session.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        if let Some(folder) = command.get_current_dir() {
+            session.current_dir(folder);
+        }
         let child = session.stdin(end()).stdout(end()).stderr(end()).spawn().expect("util-linux is installed");
         drop((session, terminal.slave));
 
@@ -48,6 +52,10 @@ impl Terminal {
         Self { child, keyboard, shown, reader }
     }
 
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     pub(crate) fn wait_for(&self, text: &str) {
         block_until(text, || self.shown.lock().expect("no thread panics with it").contains(text));
     }
@@ -60,6 +68,7 @@ impl Terminal {
         let status = self.child.wait().expect("it is our child");
         self.reader.join().expect("the reader does not panic");
         let output = self.shown.lock().expect("no thread panics with it").clone();
-        Outcome { code: status.code().expect("the program ends by itself"), output, messages: String::new() }
+        let code = status.code().unwrap_or_else(|| 128 + status.signal().expect("a signal has ended it"));
+        Outcome { code, output, messages: String::new() }
     }
 }

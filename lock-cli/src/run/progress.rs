@@ -1,0 +1,61 @@
+//! What the supervisor knows of one run of the command: which processes have ended, and what has interrupted them.
+
+use nix::sys::signal::Signal;
+use nix::unistd::{Pid, getpid};
+
+use super::command::StartedCommand;
+use super::events::{Event, Exit};
+use super::observer;
+use crate::signals::{INTERRUPTING, is_pending_in};
+
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// How the command itself has ended.
+    pub(super) exit: Option<Exit>,
+    /// The last signal that has asked the command to end.
+    pub(super) interruption: Option<Signal>,
+    pub(super) launcher_died: bool,
+    pub(super) all_ended: bool,
+    observer_ended: bool,
+}
+
+impl Progress {
+    pub(super) fn note(&mut self, event: Event, command: StartedCommand) {
+        match event {
+            Event::Signal(signal) if INTERRUPTING.contains(&signal) => self.interruption = Some(signal),
+            Event::Ended(pid, exit) if pid == command.group => {
+                self.exit = Some(exit);
+                if !self.observer_ended {
+                    observer::dismiss(command.observer);
+                }
+            }
+            Event::Ended(pid, exit) if pid == command.observer => {
+                self.observer_ended = true;
+                self.interruption = observer::seen(exit).or(self.interruption);
+            }
+            Event::LauncherDied => self.launcher_died = true,
+            Event::AllEnded => self.all_ended = true,
+            Event::Signal(_) | Event::Stopped(..) | Event::Ended(..) => {}
+        }
+    }
+
+    /// Notes a signal that has reached the launcher or this process, but is no event yet.
+    pub(super) fn note_pending(&mut self, launcher: Pid) {
+        let is_pending = |signal: &Signal| is_pending_in(launcher, *signal) || is_pending_in(getpid(), *signal);
+        self.interruption = self.interruption.or_else(|| INTERRUPTING.into_iter().find(is_pending));
+    }
+
+    /// Whether the command has ended, and the signals to its group are known.
+    pub(super) const fn has_ended(&self) -> bool {
+        self.exit.is_some() && self.observer_ended
+    }
+
+    /// The signal that has stopped the command. `None` if it has ended by itself.
+    pub(super) const fn stopped_by(&self) -> Option<Signal> {
+        match self.exit {
+            _ if self.launcher_died => Some(Signal::SIGKILL),
+            Some(Exit::Signal(signal)) => Some(signal),
+            _ => self.interruption,
+        }
+    }
+}
