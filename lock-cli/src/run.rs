@@ -1,8 +1,8 @@
 //! `hasp run`: runs a command under a lock.
 //!
-//! Four processes take part. The *launcher* is the one that the user has started. It starts the *supervisor*, which keeps
-//! the lock and is the parent of the *command*. So the lock is kept while the user has suspended the job, and if the
-//! launcher is killed, the supervisor still stops everything that the command has started.
+//! Four processes take part. The *launcher* is the one that the user has started. It starts the *supervisor*, which
+//! keeps the lock and is the parent of the *command*. So the lock is kept while the user has suspended the job, and if
+//! the launcher is killed, the supervisor still stops everything that the command has started.
 //!
 //! The launcher stays in the process group of the shell's job, because Ctrl-Z must stop the process that the shell has
 //! started. The supervisor and the command each have a group of their own. The *observer* notices the signals to the

@@ -2,13 +2,16 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use lock_testkit::support::block_until;
-use nix::pty::{Winsize, openpty};
+use nix::fcntl::OFlag;
+use nix::pty::{posix_openpt, ptsname_r, unlockpt};
 
 use super::{Outcome, program};
 
@@ -23,9 +26,12 @@ pub(crate) struct Terminal {
 
 impl Terminal {
     pub(crate) fn start(command: &Command) -> Self {
-        let size = Winsize { ws_row: 24, ws_col: 200, ws_xpixel: 0, ws_ypixel: 0 };
-        let terminal = openpty(&size, None).expect("the system has terminals");
-        let end = || Stdio::from(terminal.slave.try_clone().expect("a descriptor can be copied"));
+        // With `openpty`, a server that another test starts could inherit the terminal, and its output would never end.
+        let master = posix_openpt(OFlag::O_RDWR | OFlag::O_NOCTTY | OFlag::O_CLOEXEC).unwrap();
+        let name = unlockpt(&master).and_then(|()| ptsname_r(&master)).unwrap();
+        let slave = File::options().read(true).write(true).custom_flags(OFlag::O_NOCTTY.bits()).open(&name).unwrap();
+        assert!(Command::new("stty").args(["-F", &name, "rows", "24", "cols", "200"]).status().unwrap().success());
+        let end = || Stdio::from(slave.try_clone().expect("a descriptor can be copied"));
         // Without `setsid`, Ctrl-C would not reach the command.
         let mut session = program("setsid");
         session.args(["--ctty", "--wait"]).arg(command.get_program()).args(command.get_args());
@@ -34,9 +40,9 @@ impl Terminal {
             session.current_dir(folder);
         }
         let child = session.stdin(end()).stdout(end()).stderr(end()).spawn().expect("util-linux is installed");
-        drop((session, terminal.slave));
+        drop((session, slave));
 
-        let keyboard = File::from(terminal.master);
+        let keyboard = File::from(OwnedFd::from(master));
         let mut screen = keyboard.try_clone().expect("a descriptor can be copied");
         let shown = Arc::new(Mutex::new(String::new()));
         let reader = thread::spawn({
