@@ -237,8 +237,38 @@ async fn silent_sentinels_and_one_with_a_wrong_answer_do_not_matter() {
     }
     redis.sentinels()[0].stop().unwrap();
     assert_lock_works().await;
+    // The last sentinel still counts the others as reachable.
     redis.sentinels()[1].stop().unwrap();
     assert_lock_works().await;
+}
+
+#[tokio::test]
+async fn a_sentinel_that_is_cut_off_or_contradicted_does_not_choose_the_master() {
+    let redis = start_sentinel();
+    let (sentinels, urls, name) = (redis.sentinels(), redis.urls(), RedisSentinel::NAME);
+    let connect = async |named: &[usize]| {
+        Connection::connect_sentinel(named.iter().map(|&at| &urls[at]), &format!("redis://{name}"), long_limit()).await
+    };
+    let assert_refused = async |named: &[usize], reason| {
+        let error = connect(named).await.unwrap_err();
+        assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
+        assert!(error.to_string().contains(reason), "{error}");
+    };
+    sentinels[2].kill().unwrap();
+    connect(&[0, 2]).await.unwrap();
+
+    let other = RedisServer::start().unwrap();
+    sentinels[1].command::<()>(&["SENTINEL", "REMOVE", name]).unwrap();
+    sentinels[1].command::<()>(&["SENTINEL", "MONITOR", name, "127.0.0.1", &other.port().to_string(), "2"]).unwrap();
+    assert_refused(&[0, 1, 2], "they name both").await;
+
+    sentinels[1].kill().unwrap();
+    sentinels[0].command::<()>(&["SENTINEL", "SET", name, "down-after-milliseconds", "100"]).unwrap();
+    eventually("the sentinel is alone", async || sentinels[0].command::<()>(&["SENTINEL", "CKQUORUM", name]).is_err())
+        .await;
+    assert_refused(&[0, 1, 2], "NOQUORUM").await;
+    assert_refused(&[0, 0, 1], "NOQUORUM").await;
+    connect(&[0]).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,14 +1,16 @@
 //! Asks the sentinels which server is the master (redis.io, "Sentinel client spec").
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::select_ok;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::timeout;
-use redis::{AsyncConnectionConfig, Client, ConnectionInfo};
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisError};
 
 use crate::connection::options::ConnectionOptions;
 use crate::error::{Cause, Failure};
@@ -22,9 +24,18 @@ pub(crate) struct Sentinels {
     name: String,
 }
 
+/// The answer of one sentinel.
+struct Vote {
+    master: Address,
+    sentinel: MultiplexedConnection,
+}
+
 impl Sentinels {
     /// `None` if the address of the master is a Unix socket, because the host is the master's name.
-    pub(crate) fn new(sentinels: Vec<Client>, master: ConnectionInfo) -> Option<Self> {
+    pub(crate) fn new(mut sentinels: Vec<Client>, master: ConnectionInfo) -> Option<Self> {
+        // A sentinel that is named twice has one vote.
+        let mut named = HashSet::new();
+        sentinels.retain(|sentinel| named.insert(name(sentinel)));
         let name = Address::of(master.addr())?.host;
         Some(Self { sentinels, master, name })
     }
@@ -32,40 +43,43 @@ impl Sentinels {
     /// A client for the server that the sentinels name as the master. The caller must check that this server is a
     /// master.
     ///
-    /// All sentinels are asked at once, so a silent one delays nothing. The answer of more than half of them counts. So
-    /// a sentinel that is cut off together with an old master does not decide. Without such a majority, the most
-    /// frequent answer counts.
+    /// All sentinels are asked at once, so a silent one delays nothing. The answer of more than half of them counts.
+    /// Fewer may be cut off together with an old master. So their answer counts only if no sentinel names another
+    /// server, and one of them confirms that it reaches a majority itself.
     ///
-    /// A sentinel has `limit` to log in and to answer. After the first one has named a master, the others are waited
-    /// for until half of the request limit has passed.
+    /// A sentinel has `limit` to log in and to answer. After the first one has named a master, a majority is waited
+    /// for until half of the request limit has passed. Without the confirmation, the wait then goes on.
     pub(crate) async fn master(&self, options: &ConnectionOptions, limit: Duration) -> Result<Client, Failure> {
         let config = AsyncConnectionConfig::new().set_connection_timeout(Some(limit)).set_response_timeout(Some(limit));
         let mut answers: FuturesUnordered<_> =
             self.sentinels.iter().map(|sentinel| ask(sentinel, &self.name, &config)).collect();
-        let mut votes = HashMap::<Address, usize>::new();
+        let mut votes = Vec::<Vote>::new();
         let mut unknown = false;
         let mut failed = Vec::new();
         let (patience, mut decide_at) = (options.request_limit / 2, None::<Moment>);
         let usual_end = Moment::now().saturating_add(patience);
-        while let Ok(Some(answer)) = timeout(decide_at.map_or(Duration::MAX, Moment::remaining), answers.next()).await {
-            match answer {
-                Ok(Some(address)) => {
+        loop {
+            match timeout(decide_at.map_or(Duration::MAX, Moment::remaining), answers.next()).await {
+                Ok(Some(Ok(Some(vote)))) => {
                     // If the first answer is late, logins are slow, and the others get the same time after it.
                     let now = Moment::now();
                     let end = if now < usual_end { usual_end } else { now.saturating_add(patience) };
                     decide_at.get_or_insert(end);
-                    let votes = votes.entry(address.clone()).or_default();
-                    *votes += 1;
-                    if *votes > self.sentinels.len() / 2 {
-                        return self.client(&options.reachable(address));
+                    let agreeing = 1 + votes.iter().filter(|other| other.master == vote.master).count();
+                    if agreeing > self.sentinels.len() / 2 {
+                        return self.client(&options.reachable(vote.master));
                     }
+                    votes.push(vote);
                 }
-                Ok(None) => unknown = true,
-                Err(failure) => failed.push(failure),
+                Ok(Some(Ok(None))) => unknown = true,
+                Ok(Some(Err(failure))) => failed.push(failure),
+                Ok(None) if votes.is_empty() => break,
+                Ok(None) | Err(_) => match self.confirm(&mut votes).await {
+                    Ok(master) => return self.client(&options.reachable(master)),
+                    Err(reason) if answers.is_empty() => return Err(self.no_majority(reason, &failed)),
+                    Err(_) => decide_at = None,
+                },
             }
-        }
-        if let Some((address, _)) = votes.iter().max_by_key(|(_, votes)| **votes) {
-            return self.client(&options.reachable(address.clone()));
         }
         Err(match Failure::combined(failed) {
             Some(failure) if !unknown => failure,
@@ -83,6 +97,25 @@ impl Sentinels {
         format!("the master `{}` of the sentinels {}", self.name, self.names())
     }
 
+    /// The master that a minority of at least one names, or why its answer does not count.
+    async fn confirm(&self, votes: &mut [Vote]) -> Result<Address, String> {
+        let master = votes[0].master.clone();
+        if let Some(other) = votes.iter().find(|vote| vote.master != master) {
+            return Err(format!("they name both {master} and {}", other.master));
+        }
+        let mut command = redis::cmd("SENTINEL");
+        command.arg("CKQUORUM").arg(&self.name);
+        match select_ok(votes.iter_mut().map(|vote| Box::pin(command.exec_async(&mut vote.sentinel)))).await {
+            Ok(_) => Ok(master),
+            Err(error) => Err(Failure::from(error).at(&"a sentinel".into()).problem()),
+        }
+    }
+
+    fn no_majority(&self, reason: String, failed: &[Failure]) -> Failure {
+        let problems = Vec::from_iter(failed.iter().map(Failure::problem).chain([reason])).join(", ");
+        Cause::Master(format!("the sentinels {} have no majority for `{}`: {problems}", self.names(), self.name)).into()
+    }
+
     fn names(&self) -> String {
         let names: Vec<_> = self.sentinels.iter().map(|sentinel| name(sentinel).to_string()).collect();
         names.join(", ")
@@ -93,17 +126,15 @@ impl Sentinels {
     }
 }
 
-async fn ask(sentinel: &Client, master: &str, config: &AsyncConnectionConfig) -> Result<Option<Address>, Failure> {
+async fn ask(sentinel: &Client, master: &str, config: &AsyncConnectionConfig) -> Result<Option<Vote>, Failure> {
     let asking = async {
         let mut connection = sentinel.get_multiplexed_async_connection_with_config(config).await?;
         let mut command = redis::cmd("SENTINEL");
         command.arg("GET-MASTER-ADDR-BY-NAME").arg(master);
-        command.query_async::<Option<(String, u16)>>(&mut connection).await
+        let answer: Option<(String, u16)> = command.query_async(&mut connection).await?;
+        Ok(answer.map(|(host, port)| Vote { master: Address { host, port }, sentinel: connection }))
     };
-    match asking.await {
-        Ok(answer) => Ok(answer.map(|(host, port)| Address { host, port })),
-        Err(error) => Err(Failure::from(error).before_sending().at(&name(sentinel))),
-    }
+    asking.await.map_err(|error: RedisError| Failure::from(error).before_sending().at(&name(sentinel)))
 }
 
 fn name(sentinel: &Client) -> Arc<str> {
