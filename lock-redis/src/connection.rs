@@ -39,6 +39,7 @@ pub use self::options::ConnectionOptions;
 pub(crate) use self::script::Calls;
 pub use self::script::{Call, Script};
 pub use self::set_if_absent::SetIfAbsent;
+use self::sharding::Sharding;
 use self::subscriber::Subscriber;
 use self::subscriptions::Subscriptions;
 use self::transport::cluster::Cluster;
@@ -235,14 +236,14 @@ impl Connection {
     /// of the host: `redis://user:password@mymaster/0`. The URLs of the sentinels contain the sentinels' own
     /// credentials.
     ///
-    /// All sentinels are asked at once, and the majority decides; without one, the most frequent answer does. They are
-    /// asked again whenever the connection is lost, or when the server refuses a request because it is a replica. Such
-    /// a request fails with `Unavailable`, and the driver retries it. A failover may lose locks: see
-    /// [`Token`](crate::Token).
+    /// All sentinels are asked at once, and the majority decides. Fewer decide only if they agree, and confirm that
+    /// they reach a majority themselves (`SENTINEL CKQUORUM`). They are asked again whenever the connection is lost, or
+    /// when the server refuses a request because it is a replica. Such a request fails with `Unavailable`, and the
+    /// driver retries it. A failover may lose locks: see [`Token`](crate::Token).
     ///
     /// # Errors
     ///
-    /// As for [`connect_with`](Connection::connect_with); also `Unavailable` if the sentinels know no such master.
+    /// As for [`connect_with`](Connection::connect_with); also `Unavailable` if no majority names such a master.
     ///
     /// # Cancel safety
     ///
@@ -325,9 +326,6 @@ impl Connection {
 
     /// Uses a connection manager that the program already has, and the receiver of its push messages, which wake
     /// waiters. `ConnectionManagerConfig::set_push_sender` takes the sender of this unbounded channel.
-    ///
-    /// Leave `set_automatic_resubscription` off. With it the manager mixes up replies after a reconnect, and a lock may
-    /// be granted twice.
     ///
     /// The messages are received on the runtime that calls this function. When that runtime ends, waiters fall back to
     /// a check every 0.8 s.
@@ -521,19 +519,16 @@ impl Connection {
     ///
     /// Cancel safe: the scripts stay as they are, and the keys of the test expire.
     pub async fn enable_batches(&self, prefix: &str, scripts: &mut [&mut Script]) -> bool {
-        if !self.options.batches || self.options.quick_start || self.cluster().is_some() {
-            return false;
+        let are_wanted = self.options.batches && !self.options.quick_start;
+        let Some(multiplexed) = self.transport.own().filter(|_| are_wanted) else { return false };
+        let sharding = Arc::new(Sharding::new(Arc::clone(multiplexed), prefix));
+        let link = Box::pin(sharding.link_to_one_server()).await;
+        match &link {
+            Ok(Some(_)) => scripts.iter_mut().for_each(|script| script.batch_on(self, &sharding)),
+            Ok(None) => {}
+            Err(failure) => sharding::log_no_batches(&self.server(), &failure.problem()),
         }
-        let reason = match Box::pin(sharding::is_one_server(self, prefix)).await {
-            Ok(true) => {
-                scripts.iter_mut().for_each(|script| script.batch_on(self));
-                return true;
-            }
-            Ok(false) => "the keys are spread over several servers".to_owned(),
-            Err(failure) => failure.problem(),
-        };
-        tracing::info!(server = &*self.server(), reason, "there are no batches; each lock has its own request");
-        false
+        matches!(link, Ok(Some(_)))
     }
 
     /// Runs a script once for each call, in few round trips. The results are in the order of the calls.
@@ -671,6 +666,15 @@ impl Connection {
     /// need the version, which decides whether channels are sharded.
     pub(crate) fn checks_later(&self) -> bool {
         self.options.quick_start && self.cluster().is_none()
+    }
+
+    /// Like [`enable_batches`](Self::enable_batches) after it has succeeded. The first batch makes the test.
+    pub(crate) fn enable_batches_lazily(&self, prefix: &str, scripts: &mut [&mut Script]) {
+        let Some(multiplexed) = self.transport.own() else { return };
+        let sharding = Arc::new(Sharding::new(Arc::clone(multiplexed), prefix));
+        for script in scripts {
+            script.batch_on(self, &sharding);
+        }
     }
 
     pub(crate) fn options(&self) -> &ConnectionOptions {

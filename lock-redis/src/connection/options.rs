@@ -29,7 +29,7 @@ pub struct ConnectionOptions {
     /// same time; 32 unless set. Each uses a dedicated connection. Renewals may use a quarter as many in addition.
     pub pinned_connections: usize,
     /// Whether the constructors leave out their test lock; no unless set. For a program that takes one lock and ends: it
-    /// has the lock after three round trips instead of twelve or more.
+    /// has the lock after three round trips instead of ten or more.
     ///
     /// A right that the user lacks is then reported by the first request that needs it, which may be a renewal or the
     /// release. The constructor of the strategy checks the server's version, its eviction policy and the rights on the
@@ -38,9 +38,9 @@ pub struct ConnectionOptions {
     pub quick_start: bool,
     /// Whether up to 64 locks that are ready at the same moment may share one call of a script; yes unless set.
     ///
-    /// The constructor of a strategy first tests that one server has all keys. There are no batches if that test fails,
-    /// in a cluster, or after a quick start. Turn them off behind a proxy that routes by the names of the locks, or if
-    /// the address may lead to several shards later. The test misses both, and a lock could have two holders.
+    /// Each connection must first pass a test that one server has all keys. There are no batches over a manager or a
+    /// pool, in a cluster, or after a quick start. Turn them off behind a proxy that answers `HELLO 3` and `CLIENT ID`,
+    /// if it routes by the names of the locks or gains shards without closing its connections.
     pub batches: bool,
     pub(crate) credentials: Option<Arc<Source>>,
     address_map: Option<AddressMap>,

@@ -13,6 +13,8 @@ use redis::{Cmd, FromRedisValue, Pipeline, RedisResult, Value};
 use self::batch::Batches;
 pub(crate) use self::calls::Calls;
 use crate::connection::Connection;
+use crate::connection::sharding::Sharding;
+use crate::connection::transport::link::Link;
 use crate::connection::transport::pinned::Pinned;
 use crate::error::{Failure, is_about_key, is_in_script};
 use crate::wire::request::{Request, typed};
@@ -44,9 +46,10 @@ impl Script {
         Self { digest: redis::Script::new(&source).get_hash().to_owned(), source, batches: None }
     }
 
-    /// Lets its calls over `connection` share requests. One server must have all their keys.
-    pub(crate) fn batch_on(&mut self, connection: &Connection) {
-        self.batches = Some(AssertUnwindSafe(Arc::new(Batches::new(connection.clone(), &self.source))));
+    /// Lets its calls over `connection` share requests, while `sharding` finds that one server has all their keys.
+    pub(super) fn batch_on(&mut self, connection: &Connection, sharding: &Arc<Sharding>) {
+        let batches = Batches::new(connection.clone(), Arc::clone(sharding), &self.source);
+        self.batches = Some(AssertUnwindSafe(Arc::new(batches)));
     }
 
     fn batches(&self, connection: &Connection) -> Option<&Arc<Batches>> {
@@ -129,31 +132,26 @@ impl Script {
         connection: &'a Connection,
         calls: &'a [Call<'a>],
     ) -> BoxFuture<'a, Vec<Result<i64, Failure>>> {
-        Box::pin(async move { self.run_each(connection, &mut Target::Any, calls).await })
+        Box::pin(self.run_each(connection, calls))
     }
 
-    /// Does the same on one dedicated connection.
+    /// Does the same on one dedicated connection, which is not tested for batches.
     pub(crate) async fn run_all_on(
         &self,
         connection: &Connection,
         pinned: &mut Pinned,
         calls: &[Call<'_>],
     ) -> Vec<Result<i64, Failure>> {
-        self.run_each(connection, &mut Target::Pinned(pinned), calls).await
+        self.run_pipelined(connection, &mut Target::Pinned(pinned), calls).await.into_iter().map(typed).collect()
     }
 
-    async fn run_each(
-        &self,
-        connection: &Connection,
-        target: &mut Target<'_>,
-        calls: &[Call<'_>],
-    ) -> Vec<Result<i64, Failure>> {
+    async fn run_each(&self, connection: &Connection, calls: &[Call<'_>]) -> Vec<Result<i64, Failure>> {
         let batched = match self.batches(connection).filter(|_| calls.len() > 1) {
-            Some(batches) => batches.run(target, calls).await,
+            Some(batches) => batches.run(calls).await,
             None => vec![None; calls.len()],
         };
         let left = calls.iter().zip(&batched).filter(|(_, answer)| answer.is_none()).map(|(call, _)| *call);
-        let mut alone = self.run_pipelined(connection, target, &Vec::from_iter(left)).await.into_iter();
+        let mut alone = self.run_pipelined(connection, &mut Target::Any, &Vec::from_iter(left)).await.into_iter();
         let answers = batched.into_iter().map(|answer| answer.or_else(|| alone.next()));
         answers.map(|answer| typed(answer.expect("each call has a result"))).collect()
     }
@@ -175,7 +173,11 @@ impl Script {
                 .filter(|&at| matches!(&chunk[at], Err(failure) if failure.is_server_code("NOSCRIPT")))
                 .collect();
             if !forgotten.is_empty() {
-                let again = target.run(connection, forgotten.iter().map(|&at| self.eval(&calls[at]))).await;
+                let again = match target.may_load().await {
+                    Ok(true) => target.run(connection, forgotten.iter().map(|&at| self.eval(&calls[at]))).await,
+                    Ok(false) => Vec::new(),
+                    Err(failure) => vec![Err(failure); forgotten.len()],
+                };
                 for (at, answer) in forgotten.into_iter().zip(again) {
                     chunk[at] = answer;
                 }
@@ -266,9 +268,16 @@ fn fitting(calls: &[Call<'_>], most: usize) -> usize {
 enum Target<'a> {
     Any,
     Pinned(&'a mut Pinned),
+    /// One that has passed the test for batches.
+    Tested(&'a Sharding, Arc<Link>),
 }
 
 impl Target<'_> {
+    /// Whether to send the text of a script that the server lacks. For a batch, that server may be a new shard.
+    async fn may_load(&self) -> Result<bool, Failure> {
+        if let Self::Tested(sharding, link) = self { sharding.test(link).await } else { Ok(true) }
+    }
+
     /// Sends the commands in one round trip to each server.
     async fn run(
         &mut self,
@@ -287,6 +296,7 @@ impl Target<'_> {
         let answers = match self {
             Self::Any => connection.transport().pipeline::<Vec<RedisResult<Value>>>(pipeline).await,
             Self::Pinned(pinned) => pinned.send(Request::Many(pipeline), connection.options().request_limit).await,
+            Self::Tested(sharding, link) => sharding.send(link, pipeline).await,
         };
         match answers {
             Ok(answers) => {

@@ -3,11 +3,20 @@
 //! Some proxies spread keys over several servers, and send a script to that of its first key without a look at the
 //! others. A batch would then write locks where no other client looks for them, and they would have two holders. So it
 //! is not enough that a batch is accepted.
+//!
+//! An address may lead to such a proxy later, so a test counts only for the connection on which it was made. A manager
+//! and a pool do not show which connection a request uses, and therefore have no batches.
 
-use lock_core::Owner;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
-use crate::connection::Connection;
+use lock_core::{Moment, Owner};
+use redis::{Pipeline, RedisResult, Value};
+
+use crate::connection::transport::link::Link;
+use crate::connection::transport::multiplexed::Multiplexed;
 use crate::error::Failure;
+use crate::wire::request::{Request, typed};
 
 /// With two equal shards, one in 2^31 sets of so many keys lies on one of them.
 const KEYS: usize = 32;
@@ -15,20 +24,82 @@ const KEYS: usize = 32;
 /// The keys expire if the test ends early.
 const WRITE: &str = "for _, key in ipairs(KEYS) do redis.call('SET', key, '', 'PX', 10000) end";
 
-/// Whether a script may use any keys that begin with `prefix`.
-pub(super) async fn is_one_server(connection: &Connection, prefix: &str) -> Result<bool, Failure> {
-    let transport = connection.transport();
-    // A proxy may have one shard today and two tomorrow. It shares its connections among its clients, and therefore
-    // usually lacks this command.
-    match transport.command::<i64>(redis::cmd("CLIENT").arg("ID")).await {
-        Err(failure) if !failure.is_server_code("NOPERM") => return Err(failure),
-        _ => {}
+/// How long the result of a test counts. A proxy may gain a shard and keep its connections.
+const LIFETIME: Duration = Duration::from_secs(60);
+
+/// Tests whether a script may use any keys that begin with a prefix.
+pub(super) struct Sharding {
+    multiplexed: Arc<Multiplexed>,
+    prefix: String,
+    latest: Mutex<Option<Outcome>>,
+}
+
+struct Outcome {
+    link: Weak<Link>,
+    ends_at: Moment,
+    is_one_server: bool,
+}
+
+impl Sharding {
+    pub(super) fn new(multiplexed: Arc<Multiplexed>, prefix: &str) -> Self {
+        Self { multiplexed, prefix: prefix.to_owned(), latest: Mutex::default() }
     }
-    let keys: Vec<_> = (0..KEYS).map(|_| format!("{prefix}hasp-probe-{:032x}", Owner::random().bits())).collect();
-    transport.command::<()>(redis::cmd("EVAL").arg(WRITE).arg(KEYS).arg(&keys)).await?;
-    let mut each_alone = redis::pipe();
-    for key in &keys {
-        each_alone.cmd("DEL").arg(key);
+
+    /// The current connection, if it leads to one server. It is tested unless the latest result still counts.
+    pub(super) async fn link_to_one_server(&self) -> Result<Option<Arc<Link>>, Failure> {
+        let (link, _) = self.multiplexed.current(self.multiplexed.options().request_limit).await?;
+        let counts = |latest: &&Outcome| latest.link.as_ptr() == Arc::as_ptr(&link) && Moment::now() < latest.ends_at;
+        let known = self.latest().as_ref().filter(counts).map(|latest| latest.is_one_server);
+        let is_one_server = match known {
+            Some(known) => known,
+            // Each task sends its own test, because the runtime of another task may have stopped.
+            None => self.test(&link).await?,
+        };
+        Ok(is_one_server.then_some(link))
     }
-    Ok(transport.pipeline::<Vec<i64>>(&each_alone).await? == [1; KEYS])
+
+    /// Tests whether `link` leads to one server. An error is an outage, which has changed no lock.
+    pub(super) async fn test(&self, link: &Arc<Link>) -> Result<bool, Failure> {
+        let ends_at = Moment::now().saturating_add(LIFETIME);
+        let answers = self.send(link, &self.request()).await.map_err(Failure::before_sending)?;
+        let problem = match answers.into_iter().collect::<RedisResult<Vec<_>>>() {
+            Ok(answers) if answers.ends_with(&[const { Value::Int(1) }; KEYS]) => None,
+            Ok(_) => Some("the keys are spread over several servers".to_owned()),
+            Err(refusal) => Some(Failure::from(refusal).problem()),
+        };
+        let is_one_server = problem.is_none();
+        let before = self.latest().replace(Outcome { link: Arc::downgrade(link), ends_at, is_one_server });
+        if let Some(reason) = problem.filter(|_| before.is_none_or(|before| before.is_one_server)) {
+            log_no_batches(&link.server, &reason);
+        }
+        Ok(is_one_server)
+    }
+
+    /// Sends the pipeline on `link`, and never on a connection that has replaced it.
+    pub(super) async fn send(&self, link: &Arc<Link>, pipeline: &Pipeline) -> Result<Vec<RedisResult<Value>>, Failure> {
+        typed(self.multiplexed.send_on(link, Request::Many(pipeline)).await)
+    }
+
+    /// One script writes random keys, and a separate command must find each of them.
+    fn request(&self) -> Pipeline {
+        let key = |_| format!("{}hasp-probe-{:032x}", self.prefix, Owner::random().bits());
+        let keys: Vec<_> = (0..KEYS).map(key).collect();
+        let mut pipeline = redis::pipe();
+        // A proxy may have one shard today and two tomorrow. It shares its connections among its clients, and therefore
+        // usually lacks this command.
+        pipeline.ignore_errors().cmd("CLIENT").arg("ID");
+        pipeline.cmd("EVAL").arg(WRITE).arg(KEYS).arg(&keys);
+        for key in &keys {
+            pipeline.cmd("DEL").arg(key);
+        }
+        pipeline
+    }
+
+    fn latest(&self) -> MutexGuard<'_, Option<Outcome>> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn log_no_batches(server: &str, reason: &str) {
+    tracing::info!(server, reason, "there are no batches; each lock has its own request");
 }

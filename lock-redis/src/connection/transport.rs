@@ -5,8 +5,9 @@ pub(crate) mod cluster;
 pub(crate) mod connector;
 pub(crate) mod dedicated;
 mod greeting;
-mod link;
+pub(crate) mod link;
 pub(crate) mod manager;
+mod marker;
 pub(crate) mod multiplexed;
 pub(crate) mod pinned;
 #[cfg(feature = "deadpool")]
@@ -93,7 +94,7 @@ impl Transport {
                 ConnectionKind::Own(multiplexed) => multiplexed.ensure_open().await,
                 ConnectionKind::Cluster(cluster) => cluster.open().await,
                 ConnectionKind::Pool(pool) => pool.take(limit).await.map(drop),
-                ConnectionKind::Manager(_) => Ok(()),
+                ConnectionKind::Manager(managed) => managed.choose_marker(self.limit).await,
             }
         })
     }
@@ -176,6 +177,11 @@ impl Transport {
             ConnectionKind::Pool(pool) => pool.server(),
             ConnectionKind::Cluster(cluster) => cluster.names().into(),
         }
+    }
+
+    /// The connection for all requests, if this crate opens it and there is only one.
+    pub(crate) fn own(&self) -> Option<&Arc<Multiplexed>> {
+        if let ConnectionKind::Own(multiplexed) = &*self.connection { Some(multiplexed) } else { None }
     }
 
     pub(crate) fn cluster(&self) -> Option<&Cluster> {

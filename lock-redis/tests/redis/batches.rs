@@ -83,6 +83,19 @@ async fn the_keeper_releases_dropped_guards_in_batches() {
 }
 
 #[tokio::test]
+async fn a_new_connection_has_batches_after_one_test() {
+    let fixture = Fixture::new();
+    let (backend, claims) = (warm(&fixture, TEST_LIMIT).await, claims(9));
+    let _cut = fixture.proxy.when(Request::command("EVALSHA")).cut();
+    eventually("the client is back", async || backend.try_acquire(&claims[0]).await.is_ok()).await;
+    let tests = fixture.proxy.count("EVAL");
+    for _ in 0..2 {
+        assert_eq!(counted(&fixture, acquire_all(&*backend, &claims)).await.1, 2);
+    }
+    assert_eq!(fixture.proxy.count("EVAL") - tests, 1);
+}
+
+#[tokio::test]
 async fn batches_can_be_turned_off() {
     let fixture = Fixture::new();
     let options = long_limit().with_batches(false);

@@ -125,7 +125,7 @@ async fn waiters_poll_without_the_right_to_subscribe_or_if_the_servers_differ() 
 async fn a_crowd_of_waiters_leaves_a_connection_of_the_pool_free() {
     let fixture = Fixture::new();
     let pool = pool(&fixture.proxy_url());
-    let connection = Connection::from_pool(pool.clone(), options(LONG).with_batches(false)).await.unwrap();
+    let connection = Connection::from_pool(pool.clone(), options(LONG)).await.unwrap();
     let backend = token(connection.with_pubsub(client(&fixture.server.url(), "resp3"))).await;
     let held = acquire(&*backend, &fixed_claim("a", LONG)).await;
     let waiters = join_all((0..50).map(|_| Waiter::start(Arc::clone(&backend), fixed_claim("a", LONG)))).await;

@@ -1,9 +1,13 @@
-//! Replies that are lost or late, and requests that arrive late.
+//! Replies that are lost, late or mixed up, and requests that arrive late.
 
-use lock_core::{ErrorKind, LossReason, Moment, Release};
+use futures_util::future::join;
+use lock_core::backend::Backend;
+use lock_core::{Effect, ErrorKind, LossReason, Moment, Release};
+use lock_redis::{Connection, Token, TokenOptions};
 use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, SHORT_TTL, key_of, millis, renewed, requests, with_each_strategy};
+use crate::batches::{acquire_all, claims, try_all};
+use crate::fixture::{Fixture, SHORT_TTL, key_of, long_limit, manager, millis, renewed, requests, with_each_strategy};
 
 #[tokio::test]
 async fn an_acquire_whose_reply_was_lost_counts_once() {
@@ -30,7 +34,7 @@ async fn a_failed_acquire_leaves_no_hold() {
         for _ in 0..3 {
             let lost = fixture.proxy.when(requests(&*backend).acquire).lose_reply();
             let error = backend.try_acquire(&claim).await.unwrap_err();
-            assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, lock_core::Effect::Unknown));
+            assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
             assert_eq!(lost.times_seen(), 1);
         }
         eventually("the connection is back", async || fixture.exists(&key_of(&*backend, "a"))).await;
@@ -104,4 +108,30 @@ async fn a_renewal_without_a_reply_does_not_move_the_deadline() {
         assert!(!guard.is_held());
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_manager_that_mixes_up_replies_grants_no_held_lock() {
+    for right in ["+ping", "-ping"] {
+        let fixture = Fixture::new();
+        fixture.server.command::<()>(&["ACL", "SETUSER", "default", right]).unwrap();
+        let mut manager = manager(&format!("{}?protocol=resp3", fixture.server.url())).await;
+        let connection = Connection::from_manager(manager.clone(), long_limit()).await.unwrap();
+        let token = Token::from_connection(connection, TokenOptions::new()).await.unwrap();
+        acquire_all(&*fixture.direct().await, &claims(4)[3..]).await;
+        let claims = claims(4);
+        for channels in 2..6 {
+            // The request of `set_automatic_resubscription`. The manager awaits only one of its confirmations.
+            let mut resubscribe = redis::pipe();
+            resubscribe.cmd("SUBSCRIBE").arg(Vec::from_iter(0..channels));
+            let (subscribed, answers) = join(resubscribe.exec_async(&mut manager), try_all(&token, &claims)).await;
+            subscribed.unwrap();
+            assert!(!matches!(answers[3], Ok(Some(_))), "the lock has two holders");
+            for error in answers.into_iter().map(Result::unwrap_err) {
+                assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error}");
+            }
+            eventually("the replies are in order", async || matches!(token.try_acquire(&claims[3]).await, Ok(None)))
+                .await;
+        }
+    }
 }

@@ -6,41 +6,53 @@ use lock_core::Result;
 use lock_core::backend::Backend;
 use lock_redis::{Connection, Token, TokenOptions};
 use lock_testkit::RedisNodes;
+use lock_testkit::support::{eventually, fixed_claim};
 use redis::Value;
-use redis::aio::ConnectionManagerConfig;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::batches::{acquire_all, claims, renewals};
-use crate::fixture::long_limit;
+use crate::fixture::{LONG, long_limit, manager, pool, token_at};
 
 /// How the proxy behaves. It sends each request to the server of its first key.
 #[derive(Clone, Copy, Default)]
 struct Behaviour {
     has_two_shards: bool,
     lacks_client_id: bool,
+    /// Whether the second shard has the scripts of the first.
+    shares_scripts: bool,
     /// Its error for a script with the keys of several locks.
     refusal: Option<&'static str>,
     refused: usize,
 }
 
-/// A client behind a new proxy.
-async fn behind(behaviour: Behaviour) -> (Token, Arc<Mutex<Behaviour>>) {
-    let (nodes, listener) = (RedisNodes::start(2).unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let client = redis::Client::open(format!("redis://{}", listener.local_addr().unwrap())).unwrap();
+/// The URL of a new proxy.
+async fn start(behaviour: Behaviour) -> (String, Arc<Mutex<Behaviour>>) {
+    let (nodes, listener) = (Arc::new(RedisNodes::start(2).unwrap()), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let url = format!("redis://{}", listener.local_addr().unwrap());
     let behaviour = Arc::new(Mutex::new(behaviour));
     let shared = Arc::clone(&behaviour);
     tokio::spawn(async move {
-        let mut stream = BufReader::new(listener.accept().await.unwrap().0);
-        while let Some(words) = request(&mut stream).await {
-            let reply = answer(&nodes, &mut shared.lock().unwrap(), &Vec::from_iter(words.iter().map(String::as_str)));
-            stream.write_all(reply.as_bytes()).await.unwrap();
+        while let Ok((stream, _)) = listener.accept().await {
+            stream.set_nodelay(true).unwrap();
+            tokio::spawn(serve(BufReader::new(stream), Arc::clone(&nodes), Arc::clone(&shared)));
         }
     });
-    let config = ConnectionManagerConfig::new().set_response_timeout(None).set_connection_timeout(None);
-    let manager = client.get_connection_manager_with_config(config).await.unwrap();
-    let connection = Connection::from_manager(manager, long_limit());
-    (Token::from_connection(connection.await.unwrap(), TokenOptions::new()).await.unwrap(), behaviour)
+    (url, behaviour)
+}
+
+/// A client behind a new proxy.
+async fn behind(behaviour: Behaviour) -> (Token, Arc<Mutex<Behaviour>>) {
+    let (url, behaviour) = start(behaviour).await;
+    (token_at(&url).await.unwrap(), behaviour)
+}
+
+/// Closes the connection at a request for the lock `close`.
+async fn serve(mut stream: BufReader<TcpStream>, nodes: Arc<RedisNodes>, behaviour: Arc<Mutex<Behaviour>>) {
+    while let Some(words) = request(&mut stream).await.filter(|words| words.iter().all(|word| word != "hasp:close")) {
+        let reply = answer(&nodes, &mut behaviour.lock().unwrap(), &Vec::from_iter(words.iter().map(String::as_str)));
+        stream.write_all(reply.as_bytes()).await.unwrap();
+    }
 }
 
 async fn request(stream: &mut BufReader<TcpStream>) -> Option<Vec<String>> {
@@ -58,7 +70,14 @@ async fn length(stream: &mut BufReader<TcpStream>) -> Option<usize> {
 }
 
 fn answer(nodes: &RedisNodes, behaviour: &mut Behaviour, words: &[&str]) -> String {
+    if let ["EVAL", script, ..] = words
+        && behaviour.shares_scripts
+    {
+        nodes[1].command::<()>(&["SCRIPT", "LOAD", script]).unwrap();
+    }
     let key = match (words, behaviour.refusal) {
+        (["HELLO", ..], _) => return "%0\r\n".to_owned(),
+        (["SUBSCRIBE" | "UNSUBSCRIBE", ..], _) => return "-NOPERM no channels\r\n".to_owned(),
         (["CLIENT", ..], _) if behaviour.lacks_client_id => return "-unsupported command 'CLIENT'\r\n".to_owned(),
         (["EVAL" | "EVALSHA", _, keys, ..], Some(refusal)) if !["1", "2"].contains(keys) => {
             behaviour.refused += 1;
@@ -83,6 +102,12 @@ fn encoded(reply: &Value) -> String {
     }
 }
 
+/// Adds the second shard when the first one has the script for a batch.
+async fn add_shard(token: &Token, behaviour: &Mutex<Behaviour>) {
+    acquire_all(token, &["x", "y", "z"].map(|name| fixed_claim(name, LONG))).await;
+    behaviour.lock().unwrap().has_two_shards = true;
+}
+
 async fn assert_exclusion(token: &Token) {
     let grants = acquire_all(token, &claims(8)).await;
     for claim in claims(8) {
@@ -100,8 +125,44 @@ async fn a_proxy_that_looks_only_at_the_first_key_makes_no_second_holder() {
 
 #[tokio::test]
 async fn a_proxy_without_client_ids_may_get_its_second_shard_later() {
-    let (token, behaviour) = behind(Behaviour { lacks_client_id: true, ..Behaviour::default() }).await;
-    behaviour.lock().unwrap().has_two_shards = true;
+    let (token, behaviour) =
+        behind(Behaviour { lacks_client_id: true, shares_scripts: true, ..Behaviour::default() }).await;
+    add_shard(&token, &behaviour).await;
+    assert_exclusion(&token).await;
+}
+
+#[tokio::test]
+async fn a_new_connection_may_lead_to_several_shards() {
+    for kind in ["own", "manager", "pool"] {
+        let (url, behaviour) = start(Behaviour { shares_scripts: true, ..Behaviour::default() }).await;
+        let connection = match kind {
+            "own" => Connection::connect_with(&url, long_limit()).await,
+            "manager" => Connection::from_manager(manager(&url).await, long_limit()).await,
+            _ => Connection::from_pool(pool(&url), long_limit()).await,
+        };
+        let token = Token::from_connection(connection.unwrap(), TokenOptions::new()).await.unwrap();
+        add_shard(&token, &behaviour).await;
+        token.try_acquire(&fixed_claim("close", LONG)).await.unwrap_err();
+        eventually("the client is back", async || token.try_acquire(&fixed_claim("a", LONG)).await.is_ok()).await;
+        assert_exclusion(&token).await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_shard_behind_an_open_connection_runs_no_batch() {
+    let (token, behaviour) = behind(Behaviour::default()).await;
+    add_shard(&token, &behaviour).await;
+    // The batch begins with `n1`, which is on the new shard.
+    assert_exclusion(&token).await;
+}
+
+#[tokio::test]
+async fn an_open_connection_is_tested_again_after_some_time() {
+    let (token, behaviour) = behind(Behaviour { shares_scripts: true, ..Behaviour::default() }).await;
+    add_shard(&token, &behaviour).await;
+    tokio::time::pause();
+    tokio::time::advance(LONG).await;
+    tokio::time::resume();
     assert_exclusion(&token).await;
 }
 

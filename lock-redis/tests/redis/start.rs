@@ -33,7 +33,7 @@ async fn a_quick_start_has_its_lock_after_three_round_trips() {
     let trips = round_trips(&proxy);
     let url = server.url_at(proxy.addr());
     // The first complete start sends the script of the renewal twice, because the server does not have it.
-    for (start, expected) in [("token", 3), ("reentrant", 3), ("complete", 13), ("complete", 12)] {
+    for (start, expected) in [("token", 3), ("reentrant", 3), ("complete", 11), ("complete", 10)] {
         let backend = match start {
             "reentrant" => reentrant(&url).await,
             start => token(&url, start == "token").await,

@@ -2,7 +2,8 @@
 //!
 //! 1. **Collect.** Renewals come as a list. Other calls meet in a [`Batch`]: if another call of the script is running,
 //!    a call joins the open batch and yields once. The first member that runs again sends it.
-//! 2. **Run.** `batch.lua` is a loop around the script for one lock. It catches the error of each lock.
+//! 2. **Run.** `batch.lua` is a loop around the script for one lock. It catches the error of each lock. It is
+//!    sent only on a connection that has passed the test of [`Sharding`].
 //! 3. **Repeat alone** each call that has failed in the loop, and all if the server refuses one of the keys. So an
 //!    error has the same words as without a batch. An outage fails all calls, and repeats none.
 //!
@@ -23,6 +24,7 @@ use tokio::runtime::{self, Handle};
 
 use super::{Call, Calls, PIPELINE_BYTES, Script, Target, fitting};
 use crate::connection::Connection;
+use crate::connection::sharding::Sharding;
 use crate::error::Failure;
 
 /// The most locks in a batch. The server does nothing else while it runs one.
@@ -37,6 +39,7 @@ pub(super) type Answer = Option<Result<Value, Failure>>;
 /// The batches of one script on one connection.
 pub(super) struct Batches {
     connection: Connection,
+    sharding: Arc<Sharding>,
     /// The script inside `batch.lua`.
     looped: Script,
     /// Set when the server, or a proxy, has shown that it takes no batches.
@@ -48,11 +51,11 @@ pub(super) struct Batches {
 }
 
 impl Batches {
-    pub(super) fn new(connection: Connection, source: &str) -> Self {
+    pub(super) fn new(connection: Connection, sharding: Arc<Sharding>, source: &str) -> Self {
         let (once, each) = source.split_once(FOR_EACH_LOCK).unwrap_or(("", source));
         let looped = include_str!("batch.lua").replacen("--[[each]]", each, 1).replacen("--[[once]]", once, 1);
         let (are_refused, running, open) = Default::default();
-        Self { connection, looped: Script::of_text(looped.into()), are_refused, running, open }
+        Self { connection, sharding, looped: Script::of_text(looped.into()), are_refused, running, open }
     }
 
     pub(super) fn work_on(&self, connection: &Connection) -> bool {
@@ -65,7 +68,12 @@ impl Batches {
     }
 
     /// Step 2: sends the calls in as few batches as possible. The answers are in their order.
-    pub(super) async fn run(&self, target: &mut Target<'_>, calls: &[Call<'_>]) -> Vec<Answer> {
+    pub(super) async fn run(&self, calls: &[Call<'_>]) -> Vec<Answer> {
+        let mut target = match self.sharding.link_to_one_server().await {
+            Ok(Some(link)) => Target::Tested(&self.sharding, link),
+            Ok(None) => return vec![None; calls.len()],
+            Err(failure) => return vec![Some(Err(failure)); calls.len()],
+        };
         let mut batches = Vec::new();
         for mut rest in calls.chunk_by(|one, next| one.shape() == next.shape()) {
             while !rest.is_empty() {
@@ -76,7 +84,7 @@ impl Batches {
         }
         let words: Vec<_> = batches.iter().map(|batch| (batch.keys(), batch.args())).collect();
         let merged: Vec<_> = words.iter().map(|(keys, args)| Call { keys, args }).collect();
-        let replies = self.looped.run_pipelined(&self.connection, target, &merged).await;
+        let replies = self.looped.run_pipelined(&self.connection, &mut target, &merged).await;
         batches.iter().zip(replies).flat_map(|(batch, reply)| self.answers(reply, batch.calls.len())).collect()
     }
 
@@ -87,6 +95,8 @@ impl Batches {
                 return answers.into_iter().map(|answer| (answer != Value::Nil).then_some(Ok(answer))).collect();
             }
             Ok(_) => RedisError::from((redis::ErrorKind::UnexpectedReturnType, "not an answer for each lock")).into(),
+            // The connection has just failed its test.
+            Err(failure) if failure.is_server_code("NOSCRIPT") => return vec![None; count],
             Err(failure) => failure,
         };
         let kind = failure.kind();
@@ -119,7 +129,7 @@ impl Batches {
 
     /// The request for the calls of a [`Batch`].
     fn request(self: Arc<Self>, calls: Calls) -> SharedRequest {
-        let request = async move { self.run(&mut Target::Any, &calls.list(&mut Vec::new())).await.into() };
+        let request = async move { self.run(&calls.list(&mut Vec::new())).await.into() };
         request.boxed().shared()
     }
 }

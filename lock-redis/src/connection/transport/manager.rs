@@ -1,16 +1,18 @@
 //! The program's connection manager, and the pushes that it forwards.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use redis::aio::ConnectionManager;
+use redis::aio::{ConnectionLike, ConnectionManager};
 use redis::{PushInfo, PushKind, RedisResult, Value};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::AbortHandle;
 
 use crate::connection::liveness::Liveness;
 use crate::connection::subscriptions::{PubSubReply, Subscriptions};
+use crate::connection::transport::marker::Marked;
 use crate::error::Failure;
 use crate::wire::address;
 use crate::wire::pubsub_command::PubSubCommand;
@@ -19,6 +21,8 @@ use crate::wire::request::{Request, bounded};
 /// A multiplexed connection that belongs to the program.
 pub(crate) struct Managed {
     manager: ConnectionManager,
+    /// The state of [`Marked`]; `None` with RESP2, where a manager cannot subscribe and needs no marker.
+    marker_uses_script: Option<AtomicBool>,
     /// The name of the server in errors.
     pub(crate) server: Arc<str>,
     /// The liveness of the current connection, as far as the pushes show it.
@@ -32,7 +36,9 @@ type CurrentLiveness = Arc<Mutex<Arc<Liveness>>>;
 impl Managed {
     pub(crate) fn new(manager: ConnectionManager) -> Self {
         let server = address::name_shown_by(&manager, "the server of the connection manager");
-        Self { manager, server, liveness: CurrentLiveness::default(), _push_task: None }
+        // Only `Debug` shows the protocol. If its text changes, every manager gets markers.
+        let marker_uses_script = (!format!("{manager:?}").contains("protocol: RESP2")).then(AtomicBool::default);
+        Self { manager, marker_uses_script, server, liveness: CurrentLiveness::default(), _push_task: None }
     }
 
     pub(crate) fn with_pushes(self, pushes: UnboundedReceiver<PushInfo>, subscriptions: Arc<Subscriptions>) -> Self {
@@ -40,10 +46,26 @@ impl Managed {
         Self { _push_task: Some(AbortOnDrop(task.abort_handle())), ..self }
     }
 
+    /// Finds out whether `PING` can be the marker. The user may have no right to it, or a proxy may drop its argument.
+    pub(crate) async fn choose_marker(&self, limit: Duration) -> Result<(), Failure> {
+        let Some(uses_script) = &self.marker_uses_script else { return Ok(()) };
+        let (mut manager, mut ping) = (self.manager.clone(), redis::pipe());
+        ping.ignore_errors().cmd("PING").arg("hasp");
+        let answer = bounded(limit, retry_if_refused(&mut manager, Request::Many(&ping))).await;
+        let answer = answer.map_err(|failure| failure.at(&self.server))?;
+        uses_script.store(answer != Value::Array(vec![Value::BulkString("hasp".into())]), Ordering::Relaxed);
+        Ok(())
+    }
+
     pub(crate) async fn send(&self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
         let mut manager = self.manager.clone();
         // Pinned, so that passing it on does not copy it.
-        let request = pin!(retry_if_refused(&mut manager, request));
+        let request = pin!(async move {
+            match &self.marker_uses_script {
+                Some(uses_script) => retry_if_refused(&mut Marked { manager, uses_script }, request).await,
+                None => retry_if_refused(&mut manager, request).await,
+            }
+        });
         bounded(limit, request).await.map_err(|failure| failure.at(&self.server))
     }
 
@@ -62,7 +84,7 @@ impl Managed {
 /// Sends a request, and once more if the connection was refused. The manager returns the error of its last attempt to
 /// connect, even an old one, and only then starts a new attempt. The first request was not sent, so it can be repeated,
 /// and it waits for the new attempt.
-async fn retry_if_refused(manager: &mut ConnectionManager, request: Request<'_>) -> RedisResult<Value> {
+async fn retry_if_refused(manager: &mut (impl ConnectionLike + Send), request: Request<'_>) -> RedisResult<Value> {
     match request.on(manager).await {
         Err(error) if error.is_connection_refusal() => request.on(manager).await,
         answer => answer,

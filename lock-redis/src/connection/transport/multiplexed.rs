@@ -1,6 +1,7 @@
 //! A multiplexed connection that this crate opens. It reconnects when it is lost, silent, keeps refusing requests, or
 //! leads to a replica.
 
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
 use lock_core::backend::timeout;
-use redis::Value;
+use redis::{RedisError, Value};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
 
@@ -74,6 +75,16 @@ impl Multiplexed {
         let request = pin!(request.on(&mut connection));
         let answer = pin!(bounded_by(left, limit, request));
         self.observe(&link, answer).await
+    }
+
+    /// Sends a request on `link`, and fails if that is no longer the current connection.
+    pub(crate) async fn send_on(&self, link: &Arc<Link>, request: Request<'_>) -> Result<Value, Failure> {
+        if link.liveness.has_ended() || !link.is_trusted() {
+            let error = RedisError::from(io::Error::from(io::ErrorKind::NotConnected));
+            return Err(Failure::from(error).before_sending().at(&link.server));
+        }
+        let (mut connection, _in_flight) = link.session.for_request();
+        self.observe(link, bounded(self.options().request_limit, request.on(&mut connection))).await
     }
 
     /// Sends a pub/sub command. Connects only to subscribe: a lost connection has no subscriptions to end or to check.

@@ -19,10 +19,10 @@ pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: 
     Lazy::new(move || {
         let (connection, options) = (connection.clone(), of_fair.clone());
         async move {
-            let mut fair = Fair::untested(connection.clone(), options, name).await?;
+            let mut fair = Fair::untested(connection.clone(), options.clone(), name).await?;
             fair.queue.hears_token = pushes;
             if has_batches {
-                fair.queue.batched_scripts().into_iter().for_each(|script| script.batch_on(&connection));
+                connection.enable_batches_lazily(&options.prefix, &mut fair.queue.batched_scripts());
             }
             Ok(fair)
         }
