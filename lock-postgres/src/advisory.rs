@@ -1,21 +1,23 @@
 //! [`Advisory`]: how it connects and inspects. Read [`algorithm`] first.
 
 mod algorithm;
-mod sessions;
+mod holders;
+mod session;
 
 use std::fmt;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
 use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
-use sqlx::{PgPool, Row as _};
+use sqlx::PgPool;
 
 use self::algorithm::SessionLocks;
-use self::sessions::Sessions;
-use crate::error;
+use self::session::Session;
+use crate::error::{self, explain};
 use crate::wire::login::Server;
 
 const NAME: &str = "postgres-advisory";
@@ -27,8 +29,8 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(1);
 ///
 /// | step | statement |
 /// | --- | --- |
-/// | acquire | `SELECT pg_try_advisory_lock(hashtextextended(name, 0))`, on a connection that holds no other lock |
-/// | renew | nothing: the lock lasts as long as its connection |
+/// | acquire | `SELECT pg_try_advisory_lock(hashtextextended(name, 0))`, on a new connection |
+/// | renew | asks whether the session still holds the lock |
 /// | release | `SELECT pg_advisory_unlock(...)` |
 /// | wait | try again every 100 ms |
 ///
@@ -36,20 +38,18 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(1);
 ///
 /// # What breaks it
 ///
-/// - **A connection that ends.** The server frees the lock at once, and nothing tells the holder: it continues until it
-///   next uses this connection. A firewall, a restart of the server or `idle_session_timeout` is enough.
+/// - **A connection that ends.** The server frees the lock at once, and the holder continues until its next
+///   renewal. A firewall, a restart of the server or `idle_session_timeout` is enough.
 /// - **A pooler in transaction mode**, such as PgBouncer. The lock belongs to the server's session, which the pooler
-///   gives to another client after the statement. That client can acquire the same lock once more, and the holder's
-///   release may reach a session that does not have it. So the lock excludes nobody, or stays held for ever.
-/// - **A failover.** Session locks are not replicated. If the former server keeps running, idle connections still take
-///   locks there for up to ten seconds.
-/// - **A forced release** ends the holder's connection. If the holder releases at that very moment, the connection may
-///   already hold its next lock, which then ends too.
+///   gives to another client after the statement. The holder may lose the lock then, and its release may reach
+///   another session. So the lock stays held, or that of another holder ends.
+/// - **A failover.** Session locks are not replicated. If the former server keeps running, its holders and waiters
+///   stay there.
 /// - **Two names with the same hash**, or another program that uses the same number. They exclude each other.
 /// - **A holder that is stopped** for a while, and then writes. There is no fencing token, and no transaction can check
 ///   the lock.
 ///
-/// Each held lock needs a connection. Afterwards the connection serves other locks, until it is ten seconds old.
+/// Each acquisition logs in, and keeps its connection until the release.
 ///
 /// # Examples
 ///
@@ -82,7 +82,7 @@ impl Advisory {
         reentrant: false,
         idempotent_acquire: false,
         release_check: OwnerCheck::Atomic,
-        renew_check: OwnerCheck::None,
+        renew_check: OwnerCheck::Atomic,
         frees_after_crash: true,
         trusts_client_clock: false,
         wake_up: WakeUp::Poll,
@@ -122,15 +122,10 @@ impl Advisory {
     }
 
     async fn new(server: Server) -> Result<Self> {
-        Ok(Self { locks: SessionLocks { sessions: Sessions::connect(server).await? } })
+        Session::open(&server).await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
+        Ok(Self { locks: SessionLocks { server } })
     }
 }
-
-/// The entry of the lock in `pg_locks`, which shows the number in two halves.
-const HOLDER: &str = "FROM pg_locks l, hashtextextended($1, 0) AS h (number)
-    WHERE l.locktype = 'advisory' AND l.granted AND l.objsubid = 1
-        AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
-        AND l.classid::bigint = (h.number >> 32) & 4294967295 AND l.objid::bigint = h.number & 4294967295";
 
 #[async_trait]
 impl Backend for Advisory {
@@ -143,7 +138,7 @@ impl Backend for Advisory {
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        self.locks.try_acquire(claim).await
+        self.locks.attempt(claim, &mut None).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
@@ -151,11 +146,11 @@ impl Backend for Advisory {
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        SessionLocks::renew(batch)
+        join_all(batch.iter().map(|renew| self.locks.renew(renew))).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.locks.release(grant).await
+        SessionLocks::release(grant).await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
@@ -163,15 +158,11 @@ impl Backend for Advisory {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        // Our sessions have the name of their claim. Another program's may have none.
-        let name = "SELECT application_name FROM pg_stat_activity a WHERE a.pid = l.pid";
-        let holder = format!("SELECT coalesce(nullif(({name}), ''), 'server process ' || l.pid) {HOLDER}");
-        let rows = self.locks.sessions.read(&holder, key.as_str(), "inspect").await?;
+        let find = async { holders::find(&mut Session::open(&self.locks.server).await?, key, "inspect").await };
+        let found = find.await.map_err(|failure| explain(failure, NAME, "inspect").with_key(key))?;
         let mut inspection = Inspection::default();
-        if let Some(row) = rows.first() {
-            inspection.held = true;
-            inspection.holder = row.try_get(0).ok();
-        }
+        inspection.holder = found.into_iter().next();
+        inspection.held = inspection.holder.is_some();
         Ok(inspection)
     }
 
@@ -182,14 +173,21 @@ impl Backend for Advisory {
 
     /// Ends the connection of the holder, as there is no other way.
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        // The second argument, how long to wait for the end in milliseconds, exists since PostgreSQL 14.
-        let end = format!("SELECT pg_terminate_backend(l.pid, 500) {HOLDER}");
-        let rows = self.locks.sessions.read(&end, key.as_str(), "force_release").await?;
-        Ok(if rows.is_empty() { Release::NotHeld } else { Release::Released })
+        let end = async {
+            let mut session = Session::open(&self.locks.server).await?;
+            let seen = holders::find(&mut session, key, "inspect").await?;
+            holders::end(&mut session, key, &seen).await
+        };
+        end.await.map_err(|failure| explain(failure, NAME, "force_release").with_key(key))
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        let seen = seen.holder.as_slice();
+        let end = async { holders::end(&mut Session::open(&self.locks.server).await?, key, seen).await };
+        end.await.map_err(|failure| explain(failure, NAME, "force_release").with_key(key))
     }
 
     async fn close(&self) -> Result<()> {
-        self.locks.sessions.clear();
         Ok(())
     }
 }
@@ -197,8 +195,6 @@ impl Backend for Advisory {
 impl fmt::Debug for Advisory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The options contain a password.
-        f.debug_struct("Advisory")
-            .field("host", &self.locks.sessions.server.options().get_host())
-            .finish_non_exhaustive()
+        f.debug_struct("Advisory").field("host", &self.locks.server.options().get_host()).finish_non_exhaustive()
     }
 }

@@ -96,7 +96,7 @@ pub fn all() -> Vec<Strategy> {
         Strategy::new(
             "postgres-advisory",
             "hasp-Advisory",
-            "PostgreSQL's session lock: pg_try_advisory_lock, on a connection for each held lock",
+            "PostgreSQL's session lock: pg_try_advisory_lock, with a new login for each lock",
             Kind::PostgresAdvisory,
             |at| of(Kind::PostgresAdvisory, at),
         ),

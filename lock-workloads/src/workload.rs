@@ -155,8 +155,7 @@ impl Workload {
     /// The strategies to which the workload applies with this parameter, the peers that take part, and their floors.
     fn subjects(self, at: Option<u32>, strategies: &[Strategy], peers: &[Peer]) -> Vec<Subject> {
         let applies = |strategy: &&Strategy| match self {
-            // A session lock sends no renewals, so its holder never learns of a loss. And it needs a connection for each
-            // lock.
+            // A session lock has no ttl in the store, and needs a connection for each lock.
             Self::Loss | Self::Renewal if matches!(strategy.kind(), Kind::PostgresAdvisory) => false,
             // With thousands of tasks, the other stores do not answer within the request limit.
             Self::Throughput if at > Some(256) => matches!(strategy.kind().store(), Store::Process | Store::Redis),

@@ -68,7 +68,7 @@ pub(super) fn expectation(strategy: &Strategy) -> Expectation {
         ),
         Kind::PostgresAdvisory => Expectation::BreaksBy(
             &[Stolen, InLeaseOverlap, DishonestOutcome],
-            "the server frees the lock when its connection ends, and nothing tells the holder",
+            "the server frees the lock when its connection ends, and only the next renewal tells the holder",
         ),
         kind if kind.store() == Store::Process => {
             Expectation::NotSoakable("its holders and its store are one process: no network, server or clock can fail")
@@ -181,7 +181,7 @@ pub(super) const fn commands(kind: Kind) -> &'static [(&'static str, Step)] {
             ("LeaseRevoke", Releases),
             ("Txn", Releases),
         ],
-        (Kind::PostgresAdvisory, _) => &[("hasp acquire", Acquires), ("hasp release", Releases)],
+        (Kind::PostgresAdvisory, _) => &[("hasp acquire", Acquires), ("hasp renew", Holds), ("hasp release", Releases)],
         (_, Store::Postgres) => {
             &[("hasp acquire", Acquires), ("hasp acquire", Acquires), ("hasp renew", Holds), ("hasp release", Releases)]
         }

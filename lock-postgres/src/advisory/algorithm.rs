@@ -1,9 +1,11 @@
 //! The algorithm of [`Advisory`]: a lock is a number, which the server grants to one session until that one ends.
 //!
-//! 1. **Acquire.** Call `pg_try_advisory_lock` with a hash of the name. The session must hold no other lock, because
-//!    the server grants a lock again to the session that has it. A waiter repeats this step.
-//! 2. **Renew.** Send nothing: the lock has no ttl. So the holder does not learn that its session has ended.
-//! 3. **Release.** Call `pg_advisory_unlock` in the same session.
+//! 1. **Acquire.** Open a session, and call `pg_try_advisory_lock` with a hash of the name. A waiter repeats the call.
+//! 2. **Renew.** Ask the server whether the claim still holds the lock. The lock has no ttl, so nothing changes.
+//! 3. **Release.** Call `pg_advisory_unlock` in the same session, and close it.
+//!
+//! No session serves a second claim. Its address may lead to another server by then, and a forced release of the first
+//! lock may still end it.
 //!
 //! Source: "Advisory Locks", in the chapter "Explicit Locking" of PostgreSQL's documentation.
 
@@ -12,12 +14,13 @@ use std::time::Duration;
 
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, Undone};
-use lock_core::{Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, Moment, Release, Result};
 use tokio::sync::Mutex;
 
-use super::sessions::{Session, Sessions};
-use super::{Advisory, NAME};
+use super::session::Session;
+use super::{Advisory, NAME, holders};
 use crate::error::{Failure, explain};
+use crate::wire::login::Server;
 use crate::wire::row::id;
 
 /// How often a waiter tries again.
@@ -25,87 +28,97 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The session locks of one server.
 pub(super) struct SessionLocks {
-    pub(super) sessions: Sessions,
+    pub(super) server: Server,
 }
 
 /// The session that holds a lock, until its release. The server frees the lock when the session ends.
 struct Holder(Mutex<Option<Session>>);
 
+impl Holder {
+    fn of(grant: &Grant) -> Option<&Self> {
+        grant.state.as_ref()?.downcast_ref()
+    }
+}
+
 impl SessionLocks {
     pub(super) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        const BUSY: Attempt = Attempt::Busy { remaining: None };
-
-        wait::poll(stop, POLL_INTERVAL, || async { Ok(self.try_acquire(claim).await?.map_or(BUSY, Attempt::Granted)) })
-            .await
+        let session = Mutex::new(None);
+        let attempt = || async {
+            let granted = self.attempt(claim, &mut *session.lock().await).await?;
+            Ok(granted.map_or(Attempt::Busy { remaining: None }, Attempt::Granted))
+        };
+        wait::poll(stop, POLL_INTERVAL, attempt).await
     }
 
-    pub(super) async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+    /// Keeps the session in `kept` if the lock is busy. After a failure it may hold the lock, so it is closed.
+    pub(super) async fn attempt(&self, claim: &Claim, kept: &mut Option<Session>) -> Result<Option<Grant>> {
         let checked = Advisory::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
         checked.map_err(|error| error.with_key(&claim.key))?;
-        let granted = self.attempt_in_any_session(claim).await;
-        granted.map_err(|failure| explain(failure, NAME, "acquire").with_key(&claim.key))
-    }
-
-    /// Tries in an idle session, and in a new one if there is none, or if the server has closed it.
-    async fn attempt_in_any_session(&self, claim: &Claim) -> Result<Option<Grant>, Failure> {
-        let on_a_new_one = async || self.attempt_in(self.sessions.open().await?, claim).await;
-        let Some(session) = self.sessions.take() else { return on_a_new_one().await };
-        let failure = match self.attempt_in(session, claim).await {
-            Err(failure) => failure,
-            answered => return answered,
+        let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
+        let mut session = match kept.take() {
+            Some(session) => session,
+            None => Session::open(&self.server).await.map_err(explain)?,
         };
-        // The others may be as dead as this one.
-        self.sessions.clear();
-        if !failure.is_closed() {
-            return Err(failure);
-        }
-        // Without a last message from the server, the first session may still exist, and may be the holder.
-        let has_ended = failure.sqlstate().is_some();
-        match on_a_new_one().await {
-            Ok(None) | Err(_) if !has_ended => Err(failure),
-            answer => answer,
-        }
-    }
-
-    /// After a failure the session may hold the lock, so it is closed.
-    async fn attempt_in(&self, mut session: Session, claim: &Claim) -> Result<Option<Grant>, Failure> {
-        // The session has the name of the claim exactly while it holds its lock. `abandon` ends the sessions with that
-        // name, and must not hit a later claim.
+        // The server grants a lock again to the session that has it, and a pooler may give us that session. So undo the
+        // first call, and look whether a hold is left. Only a grant then costs a reading of all locks.
+        // The session has the name of the claim exactly while it holds its lock.
         let acquire = format!(
-            "/* hasp acquire */ SELECT CASE WHEN pg_try_advisory_lock(hashtextextended($1, 0)) \
-             THEN set_config('application_name', '{}', false) IS NOT NULL ELSE false END",
-            id(claim)
+            "/* hasp acquire */ SELECT CASE WHEN NOT pg_try_advisory_lock({number}) THEN false \
+             WHEN NOT pg_advisory_unlock({number}) THEN false \
+             WHEN EXISTS (SELECT FROM {entries} AND pid = pg_backend_pid()) THEN false \
+             WHEN pg_try_advisory_lock({number}) THEN set_config('application_name', '{id}', false) IS NOT NULL \
+             ELSE false END",
+            number = holders::number(&claim.key),
+            entries = holders::entries(&claim.key),
+            id = id(claim),
         );
         let sent_at = Moment::now();
-        if !session.ask(&acquire, &claim.key).await? {
-            self.sessions.put(session);
+        if !session.ask(&acquire).await.map_err(explain)? {
+            *kept = Some(session);
             return Ok(None);
         }
         let holder = Arc::new(Holder(Mutex::new(Some(session))));
         Ok(Some(Grant::new(claim.clone(), sent_at, claim.lease.ttl()).with_state(holder)))
     }
 
-    pub(super) fn renew(batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let renewal = |renew: &Renew<'_>| {
-            let checked = Advisory::GUARANTEES.round_ttl(renew.ttl, NAME, "renew");
-            checked.map_err(|error| error.with_key(&renew.grant.claim.key))?;
-            Ok(Renewal::new(Moment::now(), renew.ttl))
+    pub(super) async fn renew(&self, renew: &Renew<'_>) -> Result<Renewal> {
+        let (key, sent_at) = (&renew.grant.claim.key, Moment::now());
+        Advisory::GUARANTEES.round_ttl(renew.ttl, NAME, "renew").map_err(|error| error.with_key(key))?;
+        let error = match self.is_held(renew.grant).await {
+            Ok(true) => return Ok(Renewal::new(sent_at, renew.ttl)),
+            Ok(false) => Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock has lost its session"),
+            Err(failure) => explain(failure, NAME, "renew"),
         };
-        batch.iter().map(renewal).collect()
+        Err(error.with_key(key))
     }
 
-    pub(super) async fn release(&self, grant: &Grant) -> Result<Release> {
+    /// A session that does not answer stays open, because its holder relies on the lock until the deadline.
+    async fn is_held(&self, grant: &Grant) -> Result<bool, Failure> {
+        let Some(holder) = Holder::of(grant) else { return Ok(false) };
+        let (key, mut kept) = (&grant.claim.key, holder.0.lock().await);
+        let Some(session) = kept.as_mut() else { return Ok(false) };
+        let found = if session.is_driven() {
+            holders::find(session, key, "renew").await
+        } else {
+            Ok(holders::find(&mut Session::open(&self.server).await?, key, "renew").await?)
+        };
+        if found.as_ref().is_err_and(Failure::is_closed) {
+            *kept = None;
+            return Ok(false);
+        }
+        Ok(found?.contains(&id(&grant.claim)))
+    }
+
+    pub(super) async fn release(grant: &Grant) -> Result<Release> {
         let key = &grant.claim.key;
-        let holder = grant.state.as_ref().and_then(|state| state.downcast_ref::<Holder>());
-        let Some(holder) = holder else { return Ok(Release::NotHeld) };
+        let Some(holder) = Holder::of(grant) else { return Ok(Release::NotHeld) };
         let Some(mut session) = holder.0.lock().await.take() else { return Ok(Release::NotHeld) };
-        let release = "/* hasp release */ SELECT pg_advisory_unlock(hashtextextended($1, 0)), \
-                       set_config('application_name', 'hasp', false)";
-        match session.ask(release, key).await {
-            Ok(true) => {
-                self.sessions.put(session);
-                Ok(Release::Released)
-            }
+        let release = format!(
+            "/* hasp release */ SELECT pg_advisory_unlock({}), set_config('application_name', 'hasp', false)",
+            holders::number(key)
+        );
+        match session.ask(&release).await {
+            Ok(true) => Ok(Release::Released),
             Ok(false) => Ok(Release::NotHeld),
             // The server has ended the session, and the lock with it. Without a message from the server, the release
             // may have been applied before the connection was lost.
@@ -116,8 +129,8 @@ impl SessionLocks {
 
     /// Ends the session of the claim, over another connection.
     pub(super) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        let end = "SELECT pg_terminate_backend(pid, 500) FROM pg_stat_activity WHERE application_name = $1";
-        self.sessions.read(end, &id(claim), "abandon").await.map_err(|error| error.with_key(&claim.key))?;
+        let end = async { holders::end(&mut Session::open(&self.server).await?, &claim.key, &[id(claim)]).await };
+        end.await.map_err(|failure| explain(failure, NAME, "abandon").with_key(&claim.key))?;
         Ok(Undone::MayStillLand)
     }
 }

@@ -1,25 +1,19 @@
-//! `Advisory` uses a session for one lock after another.
+//! The sessions of `Advisory`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::Backend as _;
-use lock_core::{Effect, Release};
+use lock_core::backend::{Backend as _, Grant, Renew};
+use lock_core::{Effect, ErrorKind, Release};
 use lock_postgres::Advisory;
 use lock_testkit::PostgresServer;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
+use sqlx::Executor as _;
 
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, connect};
 
 const LONG: Duration = Duration::from_secs(300);
-
-const OURS: &str = "FROM pg_stat_activity WHERE query LIKE '/* hasp%'";
-
-/// The server processes that have run a statement of a lock.
-fn sessions(server: &PostgresServer) -> Vec<Vec<Option<String>>> {
-    server.query(&format!("SELECT pid {OURS} ORDER BY pid")).unwrap()
-}
 
 async fn start() -> (Arc<PostgresServer>, Advisory) {
     let server = Fixture::empty().server;
@@ -27,86 +21,98 @@ async fn start() -> (Arc<PostgresServer>, Advisory) {
     (server, advisory)
 }
 
-async fn use_lock(advisory: &Advisory, name: &str) {
-    let held = acquire(advisory, &claim(name, LONG)).await;
-    assert_eq!(advisory.release(&held).await.unwrap(), Release::Released);
+async fn behind_proxy(server: &PostgresServer) -> (Proxy, Advisory) {
+    let proxy = Proxy::start_postgres(server.addr()).unwrap();
+    let advisory = Advisory::connect(&server.url_at(proxy.addr())).await.unwrap();
+    (proxy, advisory)
+}
+
+async fn renew(advisory: &Advisory, grant: &Grant) -> Result<(), ErrorKind> {
+    advisory.renew(&[Renew::new(grant, LONG)]).await.remove(0).map(drop).map_err(|error| error.kind())
 }
 
 #[tokio::test]
-async fn one_session_serves_one_lock_after_another_but_never_two_at_once() {
+async fn the_next_lock_follows_an_address_that_has_moved() {
+    let (former, (new, rival)) = (Fixture::empty().server, start().await);
+    let (address, advisory) = behind_proxy(&former).await;
+    advisory.release(&acquire(&advisory, &claim("a", LONG)).await).await.unwrap();
+    address.set_server(new.addr());
+    let _held = acquire(&rival, &claim("a", LONG)).await;
+    assert!(advisory.try_acquire(&claim("a", LONG)).await.unwrap().is_none());
+}
+
+/// A forced release reads the process of the holder, and ends it a moment later.
+#[tokio::test]
+async fn the_end_of_a_former_session_costs_no_later_lock() {
     let (server, advisory) = start().await;
     let first = acquire(&advisory, &claim("a", LONG)).await;
-    let session = sessions(&server);
+    server.query("CREATE TABLE seen AS SELECT pid FROM pg_locks WHERE locktype = 'advisory'").unwrap();
     advisory.release(&first).await.unwrap();
-    let _second = acquire(&advisory, &claim("b", LONG)).await;
-    assert_eq!(sessions(&server), session);
-    assert_eq!(advisory.release(&first).await.unwrap(), Release::NotHeld);
-    for _ in 0..3 {
-        assert!(advisory.try_acquire(&claim("b", LONG)).await.unwrap().is_none());
-    }
-    assert_eq!(sessions(&server).len(), 2);
+    let second = acquire(&advisory, &claim("b", LONG)).await;
+    server.query("SELECT pg_terminate_backend(pid, 9000) FROM seen").unwrap();
+    assert_eq!(advisory.release(&second).await.unwrap(), Release::Released);
 }
 
 #[tokio::test]
-async fn the_undo_of_an_earlier_claim_does_not_end_its_session() {
+async fn a_late_forced_release_does_not_end_the_next_holder() {
     let (server, advisory) = start().await;
-    let _held = acquire(&advisory, &claim("held", LONG)).await;
-    let (released, refused) = (claim("a", LONG), claim("held", LONG));
-    advisory.release(&acquire(&advisory, &released).await).await.unwrap();
-    assert!(advisory.try_acquire(&refused).await.unwrap().is_none());
-    let before = sessions(&server);
-    for earlier in [&released, &refused] {
-        advisory.abandon(earlier).await.unwrap();
-    }
-    assert_eq!((before.len(), sessions(&server)), (2, before));
+    let (proxy, operator) = behind_proxy(&server).await;
+    let first = acquire(&advisory, &claim("a", LONG)).await;
+    let late = proxy.when(Request::any().with_part("pg_terminate_backend")).hold_request();
+    let (_forced, next) = tokio::join!(operator.force_release(&first.claim.key), async {
+        soon(late.seen()).await;
+        advisory.release(&first).await.unwrap();
+        let next = acquire(&advisory, &claim("a", LONG)).await;
+        late.release();
+        next
+    });
+    assert_eq!(advisory.release(&next).await.unwrap(), Release::Released);
 }
 
 #[tokio::test]
-async fn an_idle_session_that_has_ended_costs_no_error() {
-    let server = PostgresServer::start().unwrap();
-    let advisory = Advisory::connect(&server.url()).await.unwrap();
-    use_lock(&advisory, "a").await;
-    server.query(&format!("SELECT pg_terminate_backend(pid, 5000) {OURS}")).unwrap();
-    use_lock(&advisory, "a").await;
-    server.kill().unwrap();
-    server.restart().unwrap();
-    use_lock(&advisory, "a").await;
+async fn two_sessions_of_another_program_are_different_holders() {
+    let ((server, advisory), key) = (start().await, claim("a", LONG).key);
+    let lock = "SET application_name = psql; SELECT pg_advisory_lock(hashtextextended('a', 0))";
+    let (mut first, mut second) = (connect(&server.url()).await, connect(&server.url()).await);
+    first.execute(lock).await.unwrap();
+    let seen = advisory.inspect(&key).await.unwrap();
+    assert_eq!(advisory.force_release_seen(&key, &seen).await.unwrap(), Release::Released);
+    soon(second.execute(lock)).await.unwrap();
+    assert_eq!(advisory.force_release_seen(&key, &seen).await.unwrap(), Release::NotHeld);
+}
+
+#[tokio::test]
+async fn a_renewal_keeps_a_silent_session_and_reports_one_that_has_ended() {
+    let server = Fixture::empty().server;
+    let (proxy, advisory) = behind_proxy(&server).await;
+    let held = acquire(&advisory, &claim("a", LONG)).await;
+    let late = proxy.when(Request::command("hasp renew")).hold_request();
+    assert_eq!(renew(&advisory, &held).await, Err(ErrorKind::Unavailable));
+    late.release();
+    eventually("it is renewed", async || renew(&advisory, &held).await.is_ok()).await;
+    server.query("SELECT pg_terminate_backend(pid, 9000) FROM pg_locks WHERE locktype = 'advisory'").unwrap();
+    assert_eq!(renew(&advisory, &held).await, Err(ErrorKind::Lost));
+    assert_eq!(advisory.release(&held).await.unwrap(), Release::NotHeld);
 }
 
 /// The session that has lost its connection could be the holder, so the driver must undo the claim.
 #[tokio::test]
 async fn a_lock_is_not_called_busy_after_a_lost_reply() {
     let (server, other) = start().await;
-    let proxy = Proxy::start_postgres(server.addr()).unwrap();
-    let advisory = Advisory::connect(&server.url_at(proxy.addr())).await.unwrap();
+    let (proxy, advisory) = behind_proxy(&server).await;
     let _held = acquire(&other, &claim("a", LONG)).await;
     let _lost = proxy.when(Request::command("hasp acquire")).lose_reply();
     assert_eq!(advisory.try_acquire(&claim("a", LONG)).await.unwrap_err().effect(), Effect::Unknown);
 }
 
-#[tokio::test]
-async fn idle_sessions_end_with_a_shutdown_and_with_age() {
-    let (server, advisory) = start().await;
-    use_lock(&advisory, "a").await;
-    let closed = sessions(&server);
-    advisory.close().await.unwrap();
-    let held = acquire(&advisory, &claim("held", LONG)).await;
-    let of_the_holder = server.query("SELECT pid FROM pg_locks WHERE locktype = 'advisory'").unwrap();
-    assert_ne!(of_the_holder, closed);
-    use_lock(&advisory, "a").await;
-    tokio::time::pause();
-    tokio::time::advance(Duration::from_secs(10)).await;
-    tokio::time::resume();
-    eventually("only the holder has a session", async || sessions(&server) == of_the_holder).await;
-    assert_eq!(advisory.release(&held).await.unwrap(), Release::Released);
-}
-
 #[test]
-fn a_runtime_does_not_use_the_idle_session_of_another() {
+fn a_renewal_does_not_need_the_runtime_that_has_acquired_the_lock() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (first, second) = (runtime(), runtime());
-    let (_server, advisory) = first.block_on(start());
-    first.block_on(use_lock(&advisory, "a"));
+    let (server, advisory) = first.block_on(start());
+    let held = first.block_on(acquire(&advisory, &claim("a", LONG)));
     // The first runtime is alive, but nothing drives it.
-    second.block_on(async { soon(use_lock(&advisory, "a")).await });
+    assert_eq!(second.block_on(renew(&advisory, &held)), Ok(()));
+    server.query("SELECT pg_terminate_backend(pid, 9000) FROM pg_locks WHERE locktype = 'advisory'").unwrap();
+    assert_eq!(second.block_on(renew(&advisory, &held)), Err(ErrorKind::Lost));
 }

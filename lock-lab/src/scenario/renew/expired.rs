@@ -30,7 +30,7 @@ pub(super) const ANOTHERS: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (|kind| kind == Kind::GetSet, Breaks("the renewal replaces B's expiry time with A's")),
-        (Kind::ADVISORY, Breaks("a renewal sends no request, so A does not learn that its session has ended")),
+        (Kind::ADVISORY, Holds("the renewal finds that A's session has ended, and changes nothing")),
         (
             |kind| kind.guarantees().renew_check == OwnerCheck::None,
             Breaks("the renewal does not check the owner: it extends B's lock, and reports success to A"),
@@ -70,7 +70,7 @@ pub(super) const EXPIRED: Scenario = Scenario {
             |kind| kind == Kind::GetSet,
             Breaks("an expired entry stays in Redis, and a renewal revives it; only the driver knows the deadline"),
         ),
-        (Kind::ADVISORY, Breaks("a renewal sends no request, so it always reports success")),
+        (Kind::ADVISORY, Holds("the renewal finds that its session has ended: `Lost`")),
         (Kind::NAIVE, Holds("EXPIRE and PEXPIRE return 0 for a missing key: `Lost`")),
         (Kind::ETCD, Holds("after the keep-alive, the renewal reads the key itself, which is gone: `Lost`")),
         (Kind::ZOOKEEPER, Holds("the renewal looks for its own node by the czxid, and does not find it: `Lost`")),

@@ -34,7 +34,7 @@ pub(super) const LATE_REPLY: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
         (Kind::NO_SERVER, CannotApply("a function call has no reply that could be late or lost")),
-        (Kind::ADVISORY, CannotApply("a renewal sends no request: the lock lasts as long as its connection")),
+        (Kind::ADVISORY, CannotApply("the lock ends with the connection that loses the renewal; see S56")),
         (
             Kind::ANY,
             Holds("the deadline moves only when the reply arrives, and counts from before the request was sent"),

@@ -7,7 +7,7 @@ use lock_testkit::history::Anomaly;
 use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
+use crate::scenario::Expected::{CannotApply, Holds};
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;
@@ -27,7 +27,7 @@ pub(super) const POOLER: Scenario = Scenario {
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
     expected: &[
-        (Kind::ADVISORY, Breaks("the lock belongs to the session, which already has it, so B gets it too")),
+        (Kind::ADVISORY, Holds("B finds that its session has the lock already; with more sessions, releases fail")),
         (Kind::POSTGRES, Holds("the lock is a row, and each request is a transaction of its own")),
         (Kind::ANY, CannotApply("this pooler is for PostgreSQL only")),
     ],

@@ -30,7 +30,7 @@ pub(super) const SILENT: Scenario = Scenario {
             Kind::CONSENSUS,
             Holds("A's deadline is measured by A's own clock, and comes before the store's, so A needs no message"),
         ),
-        (Kind::ADVISORY, Breaks("the server ends an idle session, and A's renewals send no request that could fail")),
+        (Kind::ADVISORY, Holds("A's renewals get no answer, so its deadline passes before the idle session ends")),
         (
             Kind::ANY,
             CannotApply(

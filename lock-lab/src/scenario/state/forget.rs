@@ -118,7 +118,7 @@ pub(super) const FLUSH: Scenario = Scenario {
         (Kind::ONE_REDIS, Breaks("the server no longer knows A's lock, and A would learn this only from a renewal")),
         (Kind::REDLOCKS, Breaks("a majority does not help if every server has lost the lock")),
         (Kind::CONSENSUS, Breaks("the members agree on a deletion as on every other write")),
-        (Kind::ADVISORY, Breaks("the administrator ends the session of A, which does not notice")),
+        (Kind::ADVISORY, Breaks("the administrator ends the session of A, which would learn this only from a renewal")),
         (Kind::POSTGRES, Breaks("the server no longer knows A's lock, and A would learn this only from a renewal")),
     ],
     play: |case| flush(case).boxed(),

@@ -71,7 +71,7 @@ pub(super) const SILENT: Scenario = Scenario {
         (Kind::NO_SERVER, CannotApply("there is no server that could be silent")),
         (Kind::ONE_REDIS, Holds("A's deadline needs no answer, every call has a limit, and the ttl runs on in Redis")),
         (Kind::REDLOCKS, Holds("as with one Redis, A's deadline needs no answer, and every call has a limit")),
-        (Kind::ADVISORY, Breaks("a renewal sends no request, so A does not notice that the server is silent")),
+        (Kind::ADVISORY, Holds("A's renewals get no answer, and its deadline needs none")),
         (Kind::POSTGRES, Holds("as with Redis, A's deadline needs no answer, and the lease runs on in the table")),
         (
             Kind::CONSENSUS,

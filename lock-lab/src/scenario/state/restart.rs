@@ -36,7 +36,7 @@ pub(super) const RESTART: Scenario = Scenario {
             Breaks("the one server that both majorities share has lost A's lock, and grants the lock to B"),
         ),
         (Kind::ETCD, Holds("the key and its lease were on the disk before A got its answer")),
-        (Kind::ADVISORY, Breaks("the lock ended with its connection, and A does not notice")),
+        (Kind::ADVISORY, Breaks("the lock ended with its connection, and A would learn this only from a renewal")),
         (Kind::POSTGRES, Holds("the row was on the disk before A got its answer")),
         (Kind::ZOOKEEPER, Holds("the log restores the node and the session, and the session's timeout starts again")),
     ],
