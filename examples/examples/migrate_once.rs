@@ -27,9 +27,9 @@ async fn start(url: String) -> Result<usize, Failure> {
     db.execute("CREATE TABLE IF NOT EXISTS migrations (step bigint PRIMARY KEY)").await?;
     let (done,): (i64,) = sqlx::query_as("SELECT count(*) FROM migrations").fetch_one(&db).await?;
     let left = &STEPS[usize::try_from(done)?..];
+    let mut connection = db.acquire().await?;
     for (step, number) in left.iter().zip(done + 1..) {
-        let mut transaction = db.begin().await?;
-        guard.fenced(&mut transaction).await?;
+        let mut transaction = guard.begin_fenced(&mut connection).await?;
         transaction.execute(*step).await?;
         sqlx::query("INSERT INTO migrations VALUES ($1)").bind(number).execute(&mut *transaction).await?;
         transaction.commit().await?;

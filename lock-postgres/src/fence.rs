@@ -67,6 +67,7 @@ const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction 
 /// ```
 pub trait FenceTransaction {
     /// Fences `transaction`: it can be committed only if this guard still holds the lock now. This costs one request.
+    /// Prefer [`begin_fenced`](FenceTransaction::begin_fenced), unless other code begins the transaction.
     ///
     /// # Errors
     ///
@@ -148,7 +149,7 @@ impl FenceTransaction for LockGuard {
 /// The SQL of the fence. It is sent as text, which also works through a pooler.
 fn fence(guard: &LockGuard) -> Result<String> {
     guard.check()?;
-    Ok(FenceStatement::new(guard)?.sql_with_values())
+    Ok(FenceStatement::new(guard)?.call_with_values())
 }
 
 fn depth(connection: &PgConnection) -> usize {

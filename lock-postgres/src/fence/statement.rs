@@ -23,9 +23,10 @@ const NO_TOKEN: i64 = -1;
 /// not, no other client gets the lock before the transaction ends. The rights and the time limits are those of
 /// [`FenceTransaction`](crate::FenceTransaction).
 ///
-/// The statement cannot see where it runs, so your program must keep two rules:
+/// Your program must keep two rules:
 ///
-/// - **Run it in the transaction that writes.** On a pool, or before BEGIN, it succeeds and protects nothing.
+/// - **Run it in the transaction that writes.** On a pool, or before BEGIN, it fails. The server cannot tell this if
+///   the client adds to its text, or prepares and runs it in one round trip, as `query_typed` does.
 /// - **Run it outside every savepoint and nested transaction.** A rollback to the savepoint would remove the fence.
 ///
 /// | client | how to run `fence` in the transaction `tx` |
@@ -100,7 +101,7 @@ impl FenceStatement {
     /// [`Lease`](crate::Lease), so a client can prepare it once. Its result has no meaning.
     #[must_use]
     pub fn sql(&self) -> String {
-        self.function.call("$1::text, $2::text, $3::text::bigint, $4::text::bigint, $5::text::bigint")
+        in_transaction(&self.function.call("$1::text, $2::text, $3::text::bigint, $4::text::bigint, $5::text::bigint"))
     }
 
     /// The values of the placeholders in [`sql`](Self::sql), in their order. All have the type `text`. Their number may
@@ -113,6 +114,11 @@ impl FenceStatement {
     /// The same statement with its values quoted in the text, for a pooler that does not keep prepared statements.
     #[must_use]
     pub fn sql_with_values(&self) -> String {
+        in_transaction(&self.call_with_values())
+    }
+
+    /// For a caller that is certain to be in a transaction.
+    pub(super) fn call_with_values(&self) -> String {
         let [key, claim, token, idle, whole] = &self.parameters;
         self.function.call(&format!("{}, {}, {token}, {idle}, {whole}", literal(key), literal(claim)))
     }
@@ -128,6 +134,24 @@ impl FenceStatement {
         let message = format!("the lock \"{key}\" is lost");
         iter::successors(Some(error), |&error| error.source()).any(|error| error.to_string().contains(&message))
     }
+}
+
+/// Makes `fence` fail if it is a transaction of its own, which would end before any write.
+///
+/// SQL cannot ask whether BEGIN has run. But then the transaction is older than the message that sends the text, or
+/// that binds its values and so creates a cursor. A longer text may contain BEGIN or the writes, and passes. Outside a
+/// function, only a cast can raise an error with our own words.
+fn in_transaction(fence: &str) -> String {
+    let with_length = |length: usize| {
+        format!(
+            "SELECT CASE WHEN length(btrim(current_query(), concat(chr(9), chr(10), chr(32), chr(59)))) = {length:06} \
+             AND now() IN (SELECT statement_timestamp() \
+             UNION ALL SELECT creation_time FROM pg_cursors WHERE statement = current_query()) \
+             THEN 'the fence is outside a transaction, so run BEGIN on its connection first' ELSE 'true' END::boolean \
+             FROM ({fence}) AS fence (is_held) WHERE is_held"
+        )
+    };
+    with_length(with_length(0).chars().count())
 }
 
 /// What the grant of a hold carries. A reader fences the row of its group, which is the row that a writer needs.

@@ -64,6 +64,32 @@ async fn the_statement_of_a_lost_guard_is_refused_although_the_row_still_names_i
 }
 
 #[tokio::test]
+async fn a_statement_fails_only_if_it_is_a_transaction_of_its_own() {
+    let fixture = Fixture::start().await;
+    let (client, mut other) = (connect(&fixture.server.url()).await, fixture.connection().await);
+    for options in [patient(), patient().with_schema("public")] {
+        let guard = Locks::new(fixture.lease_with(options).await).lock(KEY).unwrap().acquire().await.unwrap();
+        let fence = FenceStatement::new(&guard).unwrap();
+        let (sql, text) = (fence.sql(), fence.sql_with_values());
+        let query = fence.parameters().iter().fold(sqlx::query(&sql), sqlx::query::Query::bind);
+        let errors: [Box<dyn std::error::Error>; 4] = [
+            client.execute_raw(&sql, fence.parameters()).await.unwrap_err().into(),
+            client.batch_execute(&text).await.unwrap_err().into(),
+            client.batch_execute(&format!("{text};\n")).await.unwrap_err().into(),
+            query.execute(&mut other).await.unwrap_err().into(),
+        ];
+        for error in errors {
+            assert!(format!("{error:?}").contains("run BEGIN") && !fence.is_refusal(&*error), "{error:?}");
+        }
+        for valid in [format!("BEGIN; {text}"), format!("{text}; BEGIN"), format!("{text}; {WRITE}")] {
+            client.batch_execute(&valid).await.unwrap();
+            client.batch_execute("COMMIT").await.unwrap();
+        }
+        guard.release().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_conflict_is_no_refusal_but_its_repetition_is() {
     let fixture = Fixture::start().await;
     let mut client = connect(&fixture.server.url()).await;

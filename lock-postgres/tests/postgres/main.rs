@@ -17,6 +17,7 @@ mod late;
 mod logins;
 mod names;
 mod pooler;
+mod readme;
 mod release;
 mod rows;
 mod schemas;
