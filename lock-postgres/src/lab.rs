@@ -24,6 +24,7 @@ pub async fn sweep(lease: &Lease) -> lock_core::Result<()> {
 pub fn with_statements(mut lease: Lease, change: impl FnMut(&str) -> String) -> Lease {
     let (changed, table) = (Statements::new(&lease.names, change), &mut lease.table);
     changed.acquire.set_callable(table.statements.acquire.is_callable());
+    changed.release.set_callable(table.statements.release.is_callable());
     table.statements = Arc::new(changed);
     table.upkeep = Upkeep::new(Arc::clone(&table.connections), Arc::clone(&table.statements), table.upkeep.retention);
     lease

@@ -172,17 +172,19 @@ impl Lease {
         connections.check().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
         let upkeep = Upkeep::new(Arc::clone(&connections), Arc::clone(&statements), retention);
         let lease = Self { names, table: Table { statements, connections, wake_ups, poll_interval, fence, upkeep } };
-        lease.find_function().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
+        lease.find_functions().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
         lease.table.upkeep.run_at_start().await;
         Ok(lease)
     }
 
-    /// Finds out whether acquisitions through a pooler can call their function, which version 0.1.0 does not create.
-    async fn find_function(&self) -> Result<(), Failure> {
+    /// Finds out which requests through a pooler can call their function. An older migration lacks them.
+    async fn find_functions(&self) -> Result<(), Failure> {
         if self.table.connections.has_pooler() {
             let schema = [Value::Optional(self.names.schema())];
             let Answer { rows, .. } = self.table.connections.run(&self.table.statements.callable, &schema).await?;
-            self.table.statements.acquire.set_callable(!rows.is_empty());
+            let acquires = rows.iter().map(|row| row.try_get("acquires")).collect::<Result<Vec<bool>, _>>()?;
+            self.table.statements.acquire.set_callable(acquires.contains(&true));
+            self.table.statements.release.set_callable(acquires.contains(&false));
         }
         Ok(())
     }
@@ -206,13 +208,27 @@ impl Lease {
     pub async fn migrate(&self) -> Result<()> {
         let explain = |failure| explain(failure, NAME, "migrate");
         self.table.connections.execute(&self.migration()).await.map_err(explain)?;
-        self.find_function().await.map_err(explain)
+        self.find_functions().await.map_err(explain)
     }
 
     /// Returns the SQL that [`migrate`](Lease::migrate) runs.
     #[must_use]
     pub fn migration(&self) -> String {
         migration::sql(&self.table.statements, &self.names, self.table.connections.has_pooler())
+    }
+
+    /// Each request names the grant, because it may arrive after the next one, which may even be of the same claim.
+    async fn end_grant(&self, key: &LockKey, found: &Inspection) -> Result<Release> {
+        let explain = |failure| explain(failure, NAME, "force_release").with_key(key);
+        let Some(token) = found.fencing_token else { return Ok(Release::NotHeld) };
+        match found.holder.as_deref().filter(|_| found.blocked_by.is_none()) {
+            Some(holder) if is_group(holder) => self.table.release_group(key, token).await.map_err(explain),
+            Some(holder) => self.table.free(key, holder, Some(token), "force_release").await,
+            None => {
+                let was_blocked = self.table.blockers().end_all(key, token).await.map_err(explain)?;
+                Ok(if was_blocked { Release::Released } else { Release::NotHeld })
+            }
+        }
     }
 }
 
@@ -305,19 +321,13 @@ impl Backend for Lease {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        let explain = |failure| explain(failure, NAME, "force_release").with_key(key);
-        let Inspection { holder, fencing_token, blocked_by, .. } = self.inspect(key).await?;
-        if blocked_by.is_some() {
-            let was_blocked = self.table.blockers().end_all(key).await.map_err(explain)?;
-            return Ok(if was_blocked { Release::Released } else { Release::NotHeld });
-        }
-        // The request names the grant, because it may arrive after the next one, which may even be of the same claim.
-        let Some((holder, token)) = holder.zip(fencing_token) else { return Ok(Release::NotHeld) };
-        if is_group(&holder) {
-            return self.table.release_group(key, token).await.map_err(explain);
-        }
-        let values = [Value::Text(key.as_str()), Value::Text(&holder), Value::Integer(token.value().cast_signed())];
-        self.table.run_release(&self.table.statements.force_release, &values).await.map_err(explain)
+        self.end_grant(key, &self.inspect(key).await?).await
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        // The lease may have ended since, and left only its transactions.
+        let found = self.inspect(key).await?;
+        if found.has_grant_of(seen) { self.end_grant(key, &found).await } else { Ok(Release::NotHeld) }
     }
 
     async fn close(&self) -> Result<()> {

@@ -5,9 +5,11 @@
 //! 1. **Acquire** (`acquire.sql`). If the lock is released, has ended or is ours already, lock its row FOR UPDATE.
 //!    Write the claim and the end of the lease, and for a new grant a greater token. If there is no row, insert it.
 //! 2. **Wait.** Otherwise enter the queue, and try again after a message or at the end of the holder's lease.
-//! 3. **Renew** (`renew.sql`). If the claim is still in the row and its lease has not ended, write a later end.
-//! 4. **Release** (`release.sql`). If the claim is still in the row, clear it, and send the first waiter a message.
+//! 3. **Renew** (`renew.sql`). If the row still has the claim and token, and the lease runs, write a later end.
+//! 4. **Release** (`release.sql`). If the row still has both, clear the claim, and send the first waiter a message.
 //!    The row stays, with its token.
+//!
+//! Steps 3 and 4 compare the token, because a late copy of step 1 can bring a claim back after another holder.
 //!
 //! The holder's transactions lock the row FOR KEY SHARE (`fence.sql`). That excludes step 1, but not steps 3 and 4.
 //!
@@ -27,7 +29,7 @@ use std::time::Duration;
 
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, Undone};
-use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Release, Result};
 use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use tokio::time::sleep;
@@ -41,7 +43,7 @@ use super::{Lease, NAME};
 use crate::error::{Failure, explain};
 use crate::fence::{FenceFunction, GroupFence};
 use crate::wire::connections::{Answer, Connections};
-use crate::wire::row::{Reply, id, micros};
+use crate::wire::row::{Reply, id, micros, stored};
 use crate::wire::statement::Statement;
 use crate::wire::value::Value;
 
@@ -148,7 +150,7 @@ impl Table {
                 Err(failure @ Failure::Request(_))
                     if size.is_none() && failure.sqlstate().as_deref() == Some("55P03") =>
                 {
-                    self.free(&claim.key, &format!("not {id}"), "acquire").await?;
+                    self.free(&claim.key, &format!("not {id}"), None, "acquire").await?;
                     return Ok(None);
                 }
                 answer => answer.map_err(explain)?,
@@ -218,8 +220,14 @@ impl Table {
         let are_last: Vec<_> = batch.iter().zip(&ttls).map(|(renew, ttl)| renew.last && ttl.is_ok()).collect();
         let names: Vec<_> = batch.iter().map(|renew| renew.grant.claim.key.as_str()).collect();
         let claims: Vec<_> = ids.iter().map(String::as_str).collect();
-        let values =
-            [Value::Texts(&names), Value::Texts(&claims), Value::Integers(&wanted), Value::Booleans(&are_last)];
+        let tokens: Vec<_> = batch.iter().map(|renew| stored(renew.grant.fencing_token)).collect();
+        let values = [
+            Value::Texts(&names),
+            Value::Texts(&claims),
+            Value::Integers(&wanted),
+            Value::Booleans(&are_last),
+            Value::Integers(&tokens),
+        ];
         let answer = self.connections.renew(statement, &[&values, further].concat()).await;
         let answer = answer.and_then(|Answer { sent_at, rows, .. }| {
             let read = |row: &PgRow| Ok((row.try_get("claim")?, row.try_get("answer")?));
@@ -244,16 +252,17 @@ impl Table {
     pub(super) async fn release(&self, grant: &Grant) -> Result<Release> {
         let claim = &grant.claim;
         if claim.mode.is_exclusive() {
-            return self.free(&claim.key, &id(claim), "release").await;
+            return self.free(&claim.key, &id(claim), grant.fencing_token, "release").await;
         }
-        self.release_hold(claim).await.map_err(|failure| explain(failure, NAME, "release").with_key(&claim.key))
+        let released = self.release_hold(claim, grant.fencing_token).await;
+        released.map_err(|failure| explain(failure, NAME, "release").with_key(&claim.key))
     }
 
     pub(super) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         if claim.mode.is_exclusive() {
-            self.free(&claim.key, &id(claim), "abandon").await?;
+            self.free(&claim.key, &id(claim), None, "abandon").await?;
         } else {
-            let released = undone(self.release_hold(claim).await);
+            let released = undone(self.release_hold(claim, None).await);
             released.map_err(|failure| explain(failure, NAME, "abandon").with_key(&claim.key))?;
         }
         self.leave(claim, "abandon").await?;
@@ -261,9 +270,15 @@ impl Table {
         Ok(Undone::MayStillLand)
     }
 
-    /// Releases the lock if `id` holds it.
-    async fn free(&self, key: &LockKey, id: &str, operation: &'static str) -> Result<Release> {
-        let values = [Value::Text(key.as_str()), Value::Text(id)];
+    /// Releases the lock if `id` holds it: with this token, or with any if there is none.
+    pub(super) async fn free(
+        &self,
+        key: &LockKey,
+        id: &str,
+        token: Option<FencingToken>,
+        operation: &'static str,
+    ) -> Result<Release> {
+        let values = [Value::Text(key.as_str()), Value::Text(id), Value::Integer(stored(token))];
         let released = self.run_release(&self.statements.release, &values).await;
         released.map_err(|failure| explain(failure, NAME, operation).with_key(key))
     }

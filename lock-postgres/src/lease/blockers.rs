@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use lock_core::backend::{Inspection, Stop};
-use lock_core::{LockKey, Moment};
+use lock_core::{FencingToken, LockKey, Moment};
 use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use tokio::time::sleep;
@@ -74,9 +74,10 @@ impl Blockers<'_> {
         Ok((!ended.is_empty(), blockers.into_iter().find(|blocker| !ended.contains(&blocker.xid))))
     }
 
-    /// Ends all of them. Returns whether there was one.
-    pub(crate) async fn end_all(&self, key: &LockKey) -> Result<bool, Failure> {
-        let blockers = self.of(key).await?;
+    /// Ends all those of the grant with the token `seen`. Returns whether there was one.
+    pub(crate) async fn end_all(&self, key: &LockKey, seen: FencingToken) -> Result<bool, Failure> {
+        let mut blockers = self.of(key).await?;
+        blockers.retain(|blocker| token(blocker.token) == seen);
         let ended = self.end(key, blockers.iter()).await?;
         match blockers.iter().find(|blocker| !ended.contains(&blocker.xid)) {
             Some(left) => Err(Failure::Blocked { by: left.to_string(), remedy: left.remedy() }),

@@ -1,6 +1,6 @@
 //! The SQL that creates the tables and functions.
 
-use super::statements::{ACQUIRE_FUNCTION, Statements};
+use super::statements::{ACQUIRE_FUNCTION, RELEASE_FUNCTION, Statements};
 use crate::wire::names::Names;
 use crate::wire::statement::LOCK_LIMIT;
 use crate::wire::value::Value;
@@ -58,6 +58,8 @@ fn functions(statements: &Statements) -> String {
     let reply = "answer text, token bigint, remaining bigint, ticket bigint, is_first boolean";
     let inspection = "claim text, label text, token bigint, remaining bigint, waiters bigint";
     let inspect = format!("SELECT claim, label, token, remaining, waiters FROM ({}) AS found", inspect.template);
+    let renew_claims = without(&renew.template, &[", $5 tokens", ", $5", ", token", " AND l.token = wanted.token"]);
+    let release_claim = without(&release.template, &[", $3 its token, or 0 for any", " AND $3 IN (0, token)"]);
     let functions = [
         function(
             "hasp_fence",
@@ -65,8 +67,10 @@ fn functions(statements: &Statements) -> String {
             include_str!("../sql/fence.sql"),
         ),
         query(ACQUIRE_FUNCTION, parameters, reply, &acquire.template),
-        query("hasp_renew", "text[], text[], bigint[], boolean[]", "claim text, answer text", &renew.template),
-        query("hasp_release", "text, text", "was_held boolean, woken bigint", &release.template),
+        query(RELEASE_FUNCTION, "text, text, bigint", "was_held boolean, woken bigint", &release.template),
+        // For clients up to version 0.1.1.
+        query("hasp_renew", "text[], text[], bigint[], boolean[]", "claim text, answer text", &renew_claims),
+        query("hasp_release", "text, text", "was_held boolean, woken bigint", &release_claim),
         query("hasp_leave", "text, text", "woken bigint", &leave.template),
         query("hasp_list", "text", "name text", &list.template),
         query("hasp_oldest", "", "pid int, client text, age text, megabytes bigint", &oldest.template),
@@ -77,6 +81,10 @@ fn functions(statements: &Statements) -> String {
     ];
     let functions: Vec<_> = functions.into_iter().chain(share_functions(reply)).collect();
     include_str!("../sql/functions.sql").replace("{functions}", &functions.join(",\n"))
+}
+
+fn without(sql: &str, parts: &[&str]) -> String {
+    parts.iter().fold(sql.to_owned(), |sql, part| sql.replace(part, ""))
 }
 
 /// The functions for shared locks and permits. The client sets `synchronous_commit` and the limits for them.
@@ -130,9 +138,9 @@ END
 }
 
 fn function(name: &str, signature: &str, body: &str) -> String {
-    // A function uses the tables of its own schema. But tables of version 0.1.0 have no `ACQUIRE_FUNCTION` beside them,
-    // and their client may find that of a later schema in its `search_path`. So this one uses the caller's tables.
-    row(name, signature, name != ACQUIRE_FUNCTION, body)
+    // A function uses the tables of its own schema. But older tables lack these two, and their client may find those of
+    // a later schema in its `search_path`. So these two use the caller's tables.
+    row(name, signature, ![ACQUIRE_FUNCTION, RELEASE_FUNCTION].contains(&name), body)
 }
 
 /// A row of the list in `functions.sql`.

@@ -4,9 +4,10 @@
 //! | --- | --- |
 //! | a group | that of the lock, with the claim `~<first claim>`, one token, and the latest end of its holds |
 //! | a hold | one in the same table, named `<key>`, the byte 1, `<claim>`, with its own end |
+//! | the mark of a forced hold | a released one, named `<key>`, the byte 2, `<claim>.<token>` |
 //! | a waiter | one in the queue, with the claim `~<size>.<claim>` |
 //!
-//! So to a writer's statements a group is one holder. No key contains the byte 1.
+//! So to a writer's statements a group is one holder. No key contains these bytes.
 //!
 //! Each step calls one function in `src/sql/share`. It locks the group's row FOR NO KEY UPDATE, which does not conflict
 //! with fences, and reads the holds in a later statement. One statement would count those from before its wait.
@@ -16,6 +17,9 @@
 //! 2. **Wait** as a writer does. Whoever makes room wakes all waiters that fit (`wake.sql`).
 //! 3. **Renew** (`renew.sql`). If the group has the token and the hold has not ended, write a later end into both.
 //! 4. **Release** (`release.sql`). Delete the hold. The last one releases the group's row.
+//!
+//! A group outlives a forced release if a claim joins meanwhile. A late copy of step 1 could then bring a forced hold
+//! back with the same token. So the calls in `src/sql/hold` mark such a hold, and report it as lost in steps 3 and 4.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -27,7 +31,7 @@ use sqlx::Row as _;
 use super::algorithm::{BATCH, Table};
 use crate::error::Failure;
 use crate::wire::connections::Answer;
-use crate::wire::row::id;
+use crate::wire::row::{id, stored};
 use crate::wire::statement::LOCK_LIMIT;
 use crate::wire::value::Value;
 
@@ -89,15 +93,12 @@ impl Table {
     }
 
     async fn renew_some_holds(&self, batch: &[Renew<'_>], patience_ms: i64) -> Vec<Result<Option<Renewal>>> {
-        let token = |renew: &Renew<'_>| renew.grant.fencing_token.map_or(0, |token| token.value().cast_signed());
-        let tokens: Vec<_> = batch.iter().map(token).collect();
-        let further = [Value::Integers(&tokens), Value::Integer(patience_ms)];
-        self.renew_some(batch, &self.statements.share.renew, &further).await
+        self.renew_some(batch, &self.statements.share.renew, &[Value::Integer(patience_ms)]).await
     }
 
-    pub(super) async fn release_hold(&self, claim: &Claim) -> Result<Release, Failure> {
+    pub(super) async fn release_hold(&self, claim: &Claim, token: Option<FencingToken>) -> Result<Release, Failure> {
         let id = id(claim);
-        let values = [Value::Text(claim.key.as_str()), Value::Texts(&[&id]), Value::Integer(0)];
+        let values = [Value::Text(claim.key.as_str()), Value::Text(&id), Value::Integer(stored(token))];
         self.run_release(&self.statements.share.release, &values).await
     }
 
@@ -113,6 +114,6 @@ impl Table {
         let holds = self.holds(key, token).await?;
         let holds: Vec<_> = holds.iter().map(String::as_str).collect();
         let values = [Value::Text(key.as_str()), Value::Texts(&holds), Value::Integer(token.value().cast_signed())];
-        self.run_release(&self.statements.share.release, &values).await
+        self.run_release(&self.statements.share.force, &values).await
     }
 }

@@ -5,14 +5,15 @@ use crate::wire::statement::Statement;
 /// request shortens a lease, and may do so at any time. It does not know this name.
 pub(crate) const ACQUIRE_FUNCTION: &str = "hasp_acquire_v2";
 
+/// The function that releases a grant. `hasp_release` takes no token.
+pub(crate) const RELEASE_FUNCTION: &str = "hasp_release_v2";
+
 /// The statements, with the names of one installation.
 #[derive(Debug)]
 pub(crate) struct Statements {
     pub(crate) acquire: Statement,
     pub(crate) renew: Statement,
     pub(crate) release: Statement,
-    /// As `release`, but only for the grant with the token `$3`.
-    pub(crate) force_release: Statement,
     pub(crate) leave: Statement,
     pub(crate) inspect: Statement,
     pub(crate) list: Statement,
@@ -26,12 +27,14 @@ pub(crate) struct Statements {
     pub(crate) share: ShareStatements,
 }
 
-/// The statements for shared locks and permits. All but `holds` only call a function.
+/// The statements for shared locks and permits. All but `holds` call a function. They pass it the table that this
+/// client's writers use, and it refuses to work on another one, as it would after its schema was renamed.
 #[derive(Debug)]
 pub(crate) struct ShareStatements {
     pub(crate) acquire: Statement,
     pub(crate) renew: Statement,
     pub(crate) release: Statement,
+    pub(crate) force: Statement,
     pub(crate) leave: Statement,
     pub(crate) holds: Statement,
 }
@@ -45,30 +48,27 @@ impl Statements {
             let function = function.filter(|_| template == original);
             Statement::new(names, template, function)
         };
-        let release = include_str!("../sql/release.sql");
         let blockers = include_str!("../sql/blockers.sql");
         let with_prefix = blockers.replace("l.name = $1", "l.name >= $1 AND starts_with(l.name, $1)");
-        // For `share/begin.sql`. A function in a named schema is certain to use its tables.
-        let table = if names.schema().is_some() { "NULL" } else { "'hasp_lease'::regclass" };
-        let call = |function: &str, values: &str| format!("SELECT * FROM {function}({table}, {values})");
+        let call = |function: &str, values: &str| format!("SELECT * FROM {function}('hasp_lease'::regclass, {values})");
         Self {
             acquire: statement("acquire", Some(ACQUIRE_FUNCTION), include_str!("../sql/acquire.sql")),
-            renew: statement("renew", Some("hasp_renew"), include_str!("../sql/renew.sql")),
-            release: statement("release", Some("hasp_release"), release),
-            force_release: statement("release", None, &release.replace("claim = $2", "claim = $2 AND token = $3")),
-            leave: statement("leave", Some("hasp_leave"), include_str!("../sql/leave.sql")),
+            renew: statement("renew", None, include_str!("../sql/renew.sql")),
+            release: statement("release", Some(RELEASE_FUNCTION), include_str!("../sql/release.sql")),
+            leave: statement("leave", None, include_str!("../sql/leave.sql")),
             inspect: statement("inspect", None, include_str!("../sql/inspect.sql")),
-            list: statement("list", Some("hasp_list"), include_str!("../sql/list.sql")),
+            list: statement("list", None, include_str!("../sql/list.sql")),
             blockers: statement("blockers", None, blockers),
             blockers_with_prefix: statement("blockers", None, &with_prefix),
             end: statement("end", None, include_str!("../sql/end.sql")),
             sweep: statement("sweep", None, include_str!("../sql/sweep.sql")),
-            oldest: statement("oldest", Some("hasp_oldest"), include_str!("../sql/oldest.sql")),
+            oldest: statement("oldest", None, include_str!("../sql/oldest.sql")),
             callable: statement("callable", None, include_str!("../sql/callable.sql")),
             share: ShareStatements {
                 acquire: statement("acquire", None, &call("hasp_share_acquire", "$1, $2, $3, $4, $5, $6, $7")),
-                renew: statement("renew", None, &call("hasp_share_renew", "$1, $2, $3, $4, $5, $6")),
-                release: statement("release", None, &call("hasp_share_release", "$1, $2, $3")),
+                renew: statement("renew", None, include_str!("../sql/hold/renew.sql")),
+                release: statement("release", None, include_str!("../sql/hold/release.sql")),
+                force: statement("release", None, include_str!("../sql/hold/force.sql")),
                 leave: statement("leave", None, &call("hasp_share_leave", "$1, $2")),
                 holds: statement("holds", None, include_str!("../sql/share/holds.sql")),
             },

@@ -1,4 +1,4 @@
--- $1 name, $2 claim
+-- $1 name, $2 claim, $3 its token, or 0 for any
 --
 -- Answers whether the lease had not ended yet, or no row if the claim holds nothing. The row stays, so that the next
 -- token is greater. The first waiter leaves the queue and gets a message. The message also names the second waiter, which
@@ -6,7 +6,7 @@
 WITH released AS (
     UPDATE hasp_lease
     SET claim = NULL, released_at = clock_timestamp()
-    WHERE name = $1 AND claim = $2
+    WHERE name = $1 AND $3 IN (0, token) AND claim = $2
     RETURNING expires_at > clock_timestamp() AS was_held
 ), next AS MATERIALIZED (
     SELECT name, claim FROM hasp_waiter

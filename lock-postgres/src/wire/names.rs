@@ -1,5 +1,6 @@
 use lock_core::Result;
 
+use super::value::literal;
 use crate::error::invalid;
 
 /// The longest prefix. With it, the names of all tables, indexes and functions fit into the 63 bytes that the server
@@ -51,8 +52,12 @@ impl Names {
     }
 
     /// Returns `sql` with these names instead of `hasp_...`. A name in quotes gets no schema: an index and a channel have
-    /// none.
+    /// none. The exception is `'hasp_lease'::regclass`.
     pub(crate) fn apply(&self, sql: &str) -> String {
+        if let Some((before, after)) = sql.split_once("'hasp_lease'::regclass") {
+            let table = literal(&self.apply("hasp_lease"));
+            return format!("{}{table}::regclass{}", self.apply(before), self.apply(after));
+        }
         let schema = self.schema().map(|schema| quoted(schema) + ".").unwrap_or_default();
         let mut applied = String::with_capacity(sql.len() + 64);
         let mut parts = sql.split("hasp_");

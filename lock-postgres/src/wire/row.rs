@@ -51,6 +51,11 @@ pub(crate) fn token(value: i64) -> FencingToken {
     FencingToken::new(value.unsigned_abs())
 }
 
+/// The token as a value of a statement. No row has 0.
+pub(crate) fn stored(token: Option<FencingToken>) -> i64 {
+    token.map_or(0, |token| token.value().cast_signed())
+}
+
 /// A ttl that has been checked and rounded.
 pub(crate) fn micros(ttl: Duration) -> i64 {
     i64::try_from(ttl.as_micros()).expect("365 days are fewer than 2^63 microseconds")

@@ -7,6 +7,7 @@ use lock_core::backend::{Backend as _, Renew};
 use lock_core::{ErrorKind, Lease as Term, LockGuard, Locks, Release};
 use lock_postgres::{FenceTransaction, Lease};
 use lock_testkit::PostgresServer;
+use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{eventually, soon};
 use sqlx::{Executor as _, PgConnection, Row as _};
 
@@ -105,6 +106,33 @@ async fn all_fences_of_the_lock_are_ended_and_no_other() {
     for (transaction, commits) in transactions.into_iter().zip([false, false, true]) {
         assert_eq!(transaction.commit().await.is_ok(), commits);
     }
+}
+
+#[tokio::test]
+async fn a_slow_forced_release_ends_no_transaction_of_the_next_grant() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    // With this option, each statement is one request.
+    let options = patient().with_request_limit(LONG).with_pooler(true);
+    let operator = Lease::connect_with(&fixture.server.url_at(proxy.addr()), options).await.unwrap();
+    let (mut first, mut second) = (fixture.connection().await, fixture.connection().await);
+    let guard = hold(&fixture, "a").await;
+    let transaction = guard.begin_fenced(&mut first).await.unwrap();
+    end_lease(&fixture, "a");
+    let inspection = proxy.when(Request::command("hasp blockers")).hold_request();
+    let search = proxy.when(Request::command("hasp blockers")).hold_request();
+    let (forced, next) = tokio::join!(operator.force_release(guard.key()), async {
+        soon(inspection.seen()).await;
+        inspection.release();
+        soon(search.seen()).await;
+        transaction.commit().await.unwrap();
+        let next = hold(&fixture, "a").await.begin_fenced(&mut second).await.unwrap();
+        end_lease(&fixture, "a");
+        search.release();
+        next
+    });
+    assert_eq!(forced.unwrap(), Release::NotHeld);
+    next.commit().await.unwrap();
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Renew};
+use lock_core::{ErrorKind, Mode, Release};
 use lock_postgres::{Lease, lab};
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, renewed_claim as claim, soon};
@@ -77,4 +78,23 @@ async fn no_request_of_a_former_claim_changes_the_next_grant() {
     lease.abandon(&former.claim).await.unwrap();
     lab::sweep(&lease).await.unwrap();
     assert_eq!(row(), granted);
+}
+
+#[tokio::test]
+async fn a_forced_grant_stays_lost_when_a_late_copy_brings_its_claim_back() {
+    let (old, new) = (Fixture::of_0_1_0(), Fixture::start().await);
+    for (fixture, mode) in [(&old, Mode::Exclusive), (&new, Mode::Exclusive), (&new, Mode::permit(1).unwrap())] {
+        for pooler in [false, true] {
+            let lease = fixture.lease_with(patient().with_pooler(pooler)).await;
+            let forced = acquire(&lease, &claim("a", LONG).with_mode(mode)).await;
+            let (key, seen) = (&forced.claim.key, lease.inspect(&forced.claim.key).await.unwrap());
+            assert_eq!(lease.force_release_seen(key, &seen).await.unwrap(), Release::Released);
+            acquire(&lease, &forced.claim).await;
+            assert_eq!(lease.renew(&[Renew::new(&forced, LONG)]).await.remove(0).unwrap_err().kind(), ErrorKind::Lost);
+            assert_eq!(lease.release(&forced).await.unwrap(), Release::NotHeld);
+            assert_eq!(lease.force_release_seen(key, &seen).await.unwrap(), Release::NotHeld);
+            lease.abandon(&forced.claim).await.unwrap();
+            assert!(!lease.inspect(key).await.unwrap().held);
+        }
+    }
 }

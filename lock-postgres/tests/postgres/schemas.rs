@@ -1,7 +1,9 @@
 //! In which schema a migration creates the tables.
 
-use lock_core::ErrorKind;
+use lock_core::backend::{Backend as _, Renew};
+use lock_core::{ErrorKind, Mode, Release};
 use lock_postgres::Lease;
+use lock_testkit::support::{TEST_LIMIT, acquire, renewed_claim};
 use sqlx::Executor as _;
 
 use crate::fixture::{Fixture, connect, lease_at, patient};
@@ -63,4 +65,28 @@ async fn the_functions_are_the_same_whether_or_not_the_migration_names_the_schem
     let unnamed = fixture.value(functions).unwrap();
     fixture.lease_with(patient().with_schema("public")).await.migrate().await.unwrap();
     assert_eq!(fixture.value(functions), Some(unnamed));
+}
+
+/// The functions of the renamed schema still name the former one.
+#[tokio::test]
+async fn after_a_schema_is_renamed_no_request_uses_the_tables_under_its_former_name() {
+    let fixture = Fixture::start().await;
+    fixture.server.query("ALTER SCHEMA public RENAME TO tenant; CREATE SCHEMA public").unwrap();
+    fixture.lease_with(patient().with_schema("public")).await.migrate().await.unwrap();
+    let tenant = async |pooler| fixture.lease_with(patient().with_schema("tenant").with_pooler(pooler)).await;
+    let clients = [tenant(false).await, tenant(true).await];
+    let permit = || renewed_claim("a", TEST_LIMIT).with_mode(Mode::permit(2).unwrap());
+    for lease in &clients {
+        let writer = acquire(lease, &renewed_claim("a", TEST_LIMIT)).await;
+        let error = lease.try_acquire(&permit()).await.unwrap_err();
+        assert!(error.kind() == ErrorKind::Rejected && error.to_string().contains("`Lease::migrate`"), "{error}");
+        assert_eq!(lease.list("").await.unwrap().len(), 1);
+        lease.renew(&[Renew::new(&writer, TEST_LIMIT)]).await.remove(0).unwrap();
+        assert_eq!(lease.release(&writer).await.unwrap(), Release::Released);
+    }
+    clients[0].migrate().await.unwrap();
+    for lease in &clients {
+        acquire(lease, &permit()).await;
+    }
+    assert_eq!(fixture.value("SELECT count(*) FROM public.hasp_lease").unwrap(), "0");
 }

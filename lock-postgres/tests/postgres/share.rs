@@ -7,7 +7,7 @@ mod queue;
 use std::time::Duration;
 
 use lock_core::backend::{Backend, Claim, Grant, Renew};
-use lock_core::{Effect, ErrorKind, Locks, Mode, Release, Result};
+use lock_core::{Effect, ErrorKind, FencingToken, Locks, Mode, Release, Result};
 use lock_postgres::{FenceStatement, FenceTransaction, Lease, lab};
 use lock_testkit::support::{acquire, renewed_claim};
 use sqlx::{Connection as _, Executor as _};
@@ -83,7 +83,7 @@ async fn the_sweep_deletes_abandoned_holds_and_no_others() {
     fixture.server.query("UPDATE hasp_lease SET token = 1").unwrap();
     lab::sweep(&lease).await.unwrap();
     assert_eq!(fixture.value("SELECT count(*) FROM hasp_lease").unwrap(), "2");
-    assert_eq!(lease.release(&staying).await.unwrap(), Release::Released);
+    assert_eq!(lease.release(&staying.with_fencing_token(FencingToken::new(1))).await.unwrap(), Release::Released);
 }
 
 /// The functions of version 0.1.0 have the statements of its clients.

@@ -113,3 +113,11 @@ async fn the_new_function_is_called_only_by_users_with_the_right() {
     let app = Lease::connect_with(&fixture.server.url_as("app"), pooled()).await.unwrap();
     assert!(survives_a_late_acquire(&app).await);
 }
+
+/// Otherwise `migrate` would need the owner of the tables, for our clients and then for those of that version.
+#[tokio::test]
+async fn the_functions_of_0_1_1_keep_their_text() {
+    let texts = "SELECT md5(string_agg(prosrc, '' ORDER BY proname)) FROM pg_proc
+        WHERE starts_with(proname, 'hasp_') AND proname <> 'hasp_release_v2'";
+    assert_eq!(Fixture::start().await.value(texts).unwrap(), "54a76a9dc2e3732a3bfb8401e8c3ae89");
+}

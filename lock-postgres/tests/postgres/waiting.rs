@@ -158,7 +158,7 @@ async fn a_release_wakes_a_waiter_that_tries_at_the_same_moment() {
     let mut trying = waiter.begin().await.unwrap();
     let answer = attempt("waiter", true).fetch_one(&mut *trying).await.unwrap();
     assert_eq!((answer.get("answer"), answer.get("is_first")), ("held", false));
-    let released = sqlx::query(lab::RELEASE).bind("a").bind("holder").fetch_one(holder).await.unwrap();
+    let released = sqlx::query(lab::RELEASE).bind("a").bind("holder").bind(0_i64).fetch_one(holder).await.unwrap();
     trying.commit().await.unwrap();
     assert_eq!(released.get::<i64, _>("woken"), 1);
 }

@@ -43,6 +43,7 @@ async fn a_migration_writes_only_what_is_missing_or_differs() {
         UNION SELECT relname, oid::text FROM pg_class WHERE relname IN ('fix_waiter', 'fix_lease_released')";
     for (damage, expected) in [
         ("", ""),
+        ("DROP FUNCTION fix_release_v2", "fix_release_v2"),
         ("DROP TABLE fix_waiter", "fix_waiter"),
         ("DROP INDEX fix_lease_released", "fix_lease_released"),
         ("ALTER TABLE fix_lease SET SCHEMA public", "fix_lease_released"),
@@ -55,6 +56,10 @@ async fn a_migration_writes_only_what_is_missing_or_differs() {
         let written = format!("SELECT name FROM ({versions} EXCEPT TABLE former) AS written");
         assert_eq!(session.answer_after(&setup, &written).await, expected, "{damage}");
     }
+    for (function, expected) in [("fix_release_v2", "0 0"), ("fix_renew", "42501")] {
+        let setup = format!("DROP FUNCTION {function}; CREATE ROLE plain; GRANT USAGE ON SCHEMA repair TO plain");
+        assert_eq!(session.answer_after(&format!("{setup}; SET ROLE plain"), &sql).await, expected, "{function}");
+    }
 }
 
 #[tokio::test]
@@ -64,6 +69,7 @@ async fn a_function_is_callable_only_in_its_schema_and_with_the_right() {
     for (change, schema, expected) in [
         ("", "NULL", "t"),
         ("", "'public'", ""),
+        ("ALTER FUNCTION hasp_acquire_v2 RENAME TO hasp_release_v2", "NULL", "f"),
         ("SET search_path = public", "NULL", ""),
         ("SET search_path = public", "'callable'", "t"),
         ("REVOKE ALL ON FUNCTION hasp_acquire_v2 FROM PUBLIC; CREATE ROLE app; SET ROLE app", "'callable'", ""),

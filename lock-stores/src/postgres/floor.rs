@@ -17,6 +17,9 @@ const HELD_TTL: i64 = 20 * TTL;
 /// The owner of the rows that are renewed.
 const OWNER: &str = "raw";
 
+/// Their token.
+const TOKEN: i64 = 1;
+
 const CHANNEL: &str = "raw";
 
 /// The statements of `lock_postgres::Lease`, prepared on one connection. Tasks take turns.
@@ -50,7 +53,7 @@ impl Floor for PostgresRows {
     async fn pair(&self, name: &str, claim: &str) -> Result<(), Failure> {
         let mut connection = self.connection.lock().await;
         acquire(&mut connection, name, claim, TTL).await?;
-        let released = connection.fetch_all(sqlx::query(lab::RELEASE).bind(name).bind(claim)).await?;
+        let released = connection.fetch_all(sqlx::query(lab::RELEASE).bind(name).bind(claim).bind(0_i64)).await?;
         if released.len() == 1 { Ok(()) } else { Err("a raw lock was lost".into()) }
     }
 
@@ -61,6 +64,8 @@ impl Floor for PostgresRows {
         for name in names {
             acquire(&mut transaction, name, OWNER, HELD_TTL).await?;
         }
+        let same_token = sqlx::query("UPDATE hasp_lease SET token = $1 WHERE name = ANY ($2)");
+        transaction.execute(same_token.bind(TOKEN).bind(names)).await?;
         Ok(transaction.commit().await?)
     }
 
@@ -68,7 +73,7 @@ impl Floor for PostgresRows {
         let (owners, ttls, are_last) =
             (vec![OWNER; names.len()], vec![HELD_TTL; names.len()], vec![false; names.len()]);
         let renew = sqlx::query(lab::RENEW).bind(names).bind(owners).bind(ttls).bind(are_last);
-        let renewed = self.connection.lock().await.fetch_all(renew).await?;
+        let renewed = self.connection.lock().await.fetch_all(renew.bind(vec![TOKEN; names.len()])).await?;
         if renewed.len() == names.len() { Ok(()) } else { Err("a raw row ended before its renewal".into()) }
     }
 }

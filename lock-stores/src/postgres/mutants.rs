@@ -45,12 +45,9 @@ const NO_LOCK: Mutant = Mutant {
 
 const ANY_CLAIM: Mutant = Mutant {
     name: "mutant-lease-any-claim",
-    summary: "like postgres-lease, but a release does not compare the claim",
+    summary: "like postgres-lease, but a release compares neither claim nor token",
     kind: Kind::PostgresLease,
-    connect: |endpoint| {
-        let (compares, ignores) = ("claim = $2\n    RETURNING expires_at", "$2 IS NOT NULL\n    RETURNING expires_at");
-        changed(endpoint, &[(compares, ignores)])
-    },
+    connect: |endpoint| changed(endpoint, &[("$3 IN (0, token) AND claim = $2", "$3 >= 0 AND $2 IS NOT NULL")]),
     flaw: "a late release frees the lock of another client",
     detected_by: &["S18", "S19", "S23"],
 };

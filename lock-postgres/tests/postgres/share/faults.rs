@@ -61,6 +61,10 @@ async fn a_late_forced_release_ends_only_the_holds_that_it_has_seen() {
         forced.unwrap();
         renew(&lease, &later, LONG).await.unwrap();
         assert_eq!(renew(&lease, &seen, LONG).await.unwrap_err().kind(), ErrorKind::Lost);
+        // A late copy of its first request does not undo the loss.
+        acquire(&lease, &seen.claim).await;
+        assert_eq!(renew(&lease, &seen, LONG).await.unwrap_err().kind(), ErrorKind::Lost);
+        assert_eq!(lease.release(&seen).await.unwrap(), Release::NotHeld);
     }
 }
 

@@ -64,15 +64,15 @@ impl Lock {
         format!("granted {} - - f", self.token)
     }
 
-    pub(super) fn renew(&mut self, claim: Claim, ttl: i64, is_last: bool) -> Option<String> {
-        (self.is_held() && self.claim.as_deref() == Some(claim.0)).then(|| {
+    pub(super) fn renew(&mut self, claim: Claim, token: i64, ttl: i64, is_last: bool) -> Option<String> {
+        (self.is_held() && self.claim.as_deref() == Some(claim.0) && self.token == token).then(|| {
             self.ends = (self.now + ttl).max(if is_last { 0 } else { self.ends });
             format!("{} renewed", claim.0)
         })
     }
 
-    pub(super) fn release(&mut self, claim: &str) -> Option<String> {
-        self.claim.take_if(|holder| holder == claim)?;
+    pub(super) fn release(&mut self, claim: &str, token: i64) -> Option<String> {
+        self.claim.take_if(|holder| holder == claim && [0, self.token].contains(&token))?;
         Some(format!("{} {}", letter(self.ends > self.now), self.wake_first(2)))
     }
 

@@ -22,7 +22,7 @@ pub(super) enum Step {
     Renew(Claim, i64),
     RenewLast(Claim, i64),
     Release(Claim),
-    /// For a hold, the forced release of an operator that has seen only this one.
+    /// A release that names the token, as that of an operator who has seen only this holder.
     Force(Claim),
     /// The forced release of version 0.1.0, which leaves the holds behind.
     ForceRow,
@@ -36,6 +36,8 @@ pub(super) enum Step {
 pub(super) async fn session(schema: &str) -> Session {
     let session = Session::migrated(schema).await;
     session.run(&format!("SET plan_cache_mode = force_generic_plan; {STATE}")).await;
+    let renew = statement(include_str!("../../../src/sql/renew.sql"), &[]);
+    session.run(&format!("PREPARE renew (text[], text[], bigint[], boolean[], bigint[]) AS {renew}")).await;
     session
 }
 
@@ -83,7 +85,10 @@ fn request(lock: &mut Lock, key: &str, step: Step) -> (String, Vec<String>) {
             let (ttl, is_last, token) = (seconds * SECOND, matches!(step, Step::RenewLast(..)), token_of(claim));
             let values = format!("ARRAY['{key}'], ARRAY['{}'], ARRAY[{ttl}], ARRAY[{is_last}]", claim.id());
             match claim.size() {
-                None => (format!("renew({values})"), lock.renew(claim, ttl, is_last)),
+                None => {
+                    let answer = lock.renew(claim, token, ttl, is_last);
+                    return (format!("EXECUTE renew({values}, ARRAY[{token}])"), Vec::from_iter(answer));
+                }
                 Some(_) => (
                     format!("share_renew(NULL, {values}, ARRAY[{token}], 0)"),
                     lock.renew_hold(claim, token, ttl, is_last),
@@ -94,10 +99,13 @@ fn request(lock: &mut Lock, key: &str, step: Step) -> (String, Vec<String>) {
             let token = if matches!(step, Step::Force(_)) { token_of(claim) } else { 0 };
             (format!("share_release(NULL, '{key}', ARRAY['{}'], {token})", claim.id()), lock.release_hold(claim, token))
         }
-        Step::Release(Claim(id)) | Step::Force(Claim(id)) => (format!("release('{key}', '{id}')"), lock.release(id)),
+        Step::Release(claim) | Step::Force(claim) => {
+            let token = if matches!(step, Step::Force(_)) { token_of(claim) } else { 0 };
+            (format!("release_v2('{key}', '{}', {token})", claim.0), lock.release(claim.0, token))
+        }
         Step::ForceRow => {
             let holder = lock.claim.clone().unwrap_or_default();
-            (format!("release('{key}', '{holder}')"), lock.release(&holder))
+            (format!("release('{key}', '{holder}')"), lock.release(&holder, 0))
         }
         Step::Leave(claim) => match claim.size() {
             None => (format!("leave('{key}', '{}')", claim.0), Some(lock.leave(claim))),

@@ -19,7 +19,12 @@ const UPDATE: &str = "UPDATE hasp_lease SET label = 'new' WHERE name = 'a';";
 
 const WRITE: &str = "SELECT answer, is_first FROM hasp_acquire_v2('a', 'x', 1000000, NULL, true, 0)";
 const READ: &str = "SELECT answer, is_first FROM hasp_share_acquire(NULL, 'a', 'n', 1000000, NULL, true, 0, 0)";
-const RENEW: &str = "SELECT * FROM hasp_renew('{a,b}', '{w,~s}', '{1,1}', '{f,f}')";
+
+fn renew(keys: &str, token: u8) -> String {
+    let (keys, tokens) = (format!("'{{{keys}}}'::text[]"), format!("ARRAY[{token}, 7]"));
+    let values = [&keys, "ARRAY['w', '~s']", "ARRAY[1, 1]", "ARRAY[false, false]", &tokens];
+    statement(include_str!("../../../src/sql/renew.sql"), &values)
+}
 
 fn try_hold(size: u8) -> String {
     format!("SELECT answer FROM hasp_share_acquire(NULL, 'a', 'n', 1000000, NULL, false, 0, {size})")
@@ -43,9 +48,12 @@ async fn these_requests_do_not_wait_for_an_open_transaction() {
         (&[WRITER], UPDATE, WRITE, "held t"),
         (&[WRITER, END], FENCE, WRITE, "locked t"),
         (&[WRITER, RELEASE], FENCE, WRITE, "locked t"),
-        (&[WRITER, OTHER_GROUP], UPDATE, RENEW, "~s renewed, w locked"),
-        (&[WRITER, END], UPDATE, RENEW, ""),
-        (&[WRITER], "", &RENEW.replace("a,b", "b,a"), ""),
+        (&[WRITER, OTHER_GROUP], UPDATE, &renew("a,b", 7), "~s renewed, w locked"),
+        (&[WRITER, END], UPDATE, &renew("a,b", 7), ""),
+        (&[WRITER], "", &renew("b,a", 7), ""),
+        // The claim has the lock again, and these requests name its earlier grant.
+        (&[WRITER], "", &renew("a,b", 6), ""),
+        (&[WRITER], "", "SELECT * FROM hasp_release_v2('a', 'w', 6)", ""),
         (&[WRITER], FENCE, &may_be_blocked, "f"),
         (&[WRITER, END], FENCE, &may_be_blocked, "t"),
         (&[WRITER, END, OTHER_GROUP], lock_b, &may_be_blocked, "f"),
@@ -102,6 +110,19 @@ async fn these_requests_wait_for_an_open_transaction_and_see_its_result() {
         }
         other.run("COMMIT").await;
         assert_eq!(answer.await, *expected, "{request} with {rows:?} after {open}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_forced_hold_stays_lost_when_its_claim_is_back_in_the_group() {
+    let (session, joins) = (Session::migrated("marks").await, try_hold(0));
+    let force = statement(include_str!("../../../src/sql/hold/force.sql"), &["'a'", "ARRAY['n']", "7"]);
+    session.run(&format!("{GROUP} {joins}; {force}; {joins}; {force}; {joins}")).await;
+    let values = ["ARRAY['a', 'a']", "ARRAY['n', 'r']", "'{1,1}'", "'{f,f}'", "ARRAY[7, 7]::bigint[]", "0"];
+    assert_eq!(session.answer(&statement(include_str!("../../../src/sql/hold/renew.sql"), &values)).await, "r renewed");
+    for (change, claim, expected) in [("", "'n'", "f"), ("", "'r'", "t"), ("SET test.now = '300 s'", "'r'", "f")] {
+        let release = statement(include_str!("../../../src/sql/hold/release.sql"), &["'a'", claim, "7"]);
+        assert_eq!(session.answer_after(change, &release).await, expected, "{claim} after {change}");
     }
 }
 
