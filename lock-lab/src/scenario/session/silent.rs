@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use lock_testkit::history::Anomaly;
 
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
+use crate::scenario::Expected::{CannotApply, Holds};
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;

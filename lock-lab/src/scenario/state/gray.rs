@@ -13,7 +13,7 @@ use crate::contender::protocol::Answer;
 use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
+use crate::scenario::Expected::{CannotApply, Holds};
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::strategy::kind::{Kind, Store};
