@@ -7,7 +7,6 @@ mod session;
 use std::fmt;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
@@ -30,7 +29,7 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(1);
 /// | step | statement |
 /// | --- | --- |
 /// | acquire | `SELECT pg_try_advisory_lock(hashtextextended(name, 0))`, on a new connection |
-/// | renew | asks whether the session still holds the lock |
+/// | renew | asks whether the session still exists |
 /// | release | `SELECT pg_advisory_unlock(...)` |
 /// | wait | try again every 100 ms |
 ///
@@ -146,7 +145,7 @@ impl Backend for Advisory {
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        join_all(batch.iter().map(|renew| self.locks.renew(renew))).await
+        self.locks.renew(batch).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
@@ -158,7 +157,7 @@ impl Backend for Advisory {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        let find = async { holders::find(&mut Session::open(&self.locks.server).await?, key, "inspect").await };
+        let find = async { holders::find(&mut Session::open(&self.locks.server).await?, key).await };
         let found = find.await.map_err(|failure| explain(failure, NAME, "inspect").with_key(key))?;
         let mut inspection = Inspection::default();
         inspection.holder = found.into_iter().next();
@@ -175,7 +174,7 @@ impl Backend for Advisory {
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
         let end = async {
             let mut session = Session::open(&self.locks.server).await?;
-            let seen = holders::find(&mut session, key, "inspect").await?;
+            let seen = holders::find(&mut session, key).await?;
             holders::end(&mut session, key, &seen).await
         };
         end.await.map_err(|failure| explain(failure, NAME, "force_release").with_key(key))

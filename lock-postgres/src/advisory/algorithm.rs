@@ -1,7 +1,7 @@
 //! The algorithm of [`Advisory`]: a lock is a number, which the server grants to one session until that one ends.
 //!
 //! 1. **Acquire.** Open a session, and call `pg_try_advisory_lock` with a hash of the name. A waiter repeats the call.
-//! 2. **Renew.** Ask the server whether the claim still holds the lock. The lock has no ttl, so nothing changes.
+//! 2. **Renew.** Ask the server whether that session still exists. The lock has no ttl, so nothing changes.
 //! 3. **Release.** Call `pg_advisory_unlock` in the same session, and close it.
 //!
 //! No session serves a second claim. Its address may lead to another server by then, and a forced release of the first
@@ -12,10 +12,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt as _;
+use futures_util::future::join_all;
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, Undone};
 use lock_core::{Effect, Error, ErrorKind, Moment, Release, Result};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OnceCell};
 
 use super::session::Session;
 use super::{Advisory, NAME, holders};
@@ -66,7 +68,8 @@ impl SessionLocks {
             "/* hasp acquire */ SELECT CASE WHEN NOT pg_try_advisory_lock({number}) THEN false \
              WHEN NOT pg_advisory_unlock({number}) THEN false \
              WHEN EXISTS (SELECT FROM {entries} AND pid = pg_backend_pid()) THEN false \
-             WHEN pg_try_advisory_lock({number}) THEN set_config('application_name', '{id}', false) IS NOT NULL \
+             WHEN pg_try_advisory_lock({number}) \
+             THEN set_config('application_name', set_config('hasp.claim', '{id}', false), false) IS NOT NULL \
              ELSE false END",
             number = holders::number(&claim.key),
             entries = holders::entries(&claim.key),
@@ -81,32 +84,39 @@ impl SessionLocks {
         Ok(Some(Grant::new(claim.clone(), sent_at, claim.lease.ttl()).with_state(holder)))
     }
 
-    pub(super) async fn renew(&self, renew: &Renew<'_>) -> Result<Renewal> {
-        let (key, sent_at) = (&renew.grant.claim.key, Moment::now());
-        Advisory::GUARANTEES.round_ttl(renew.ttl, NAME, "renew").map_err(|error| error.with_key(key))?;
-        let error = match self.is_held(renew.grant).await {
-            Ok(true) => return Ok(Renewal::new(sent_at, renew.ttl)),
-            Ok(false) => Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock has lost its session"),
-            Err(failure) => explain(failure, NAME, "renew"),
-        };
-        Err(error.with_key(key))
+    pub(super) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let (sent_at, claims) = (Moment::now(), &OnceCell::new());
+        let renewals = batch.iter().map(|renew| async move {
+            let with_key = |error: Error| error.with_key(&renew.grant.claim.key);
+            Advisory::GUARANTEES.round_ttl(renew.ttl, NAME, "renew").map_err(with_key)?;
+            if self.is_held(renew.grant, claims).await.map_err(with_key)? {
+                return Ok(Renewal::new(sent_at, renew.ttl));
+            }
+            Err(with_key(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock has lost its session")))
+        });
+        join_all(renewals).await
     }
 
-    /// A session that does not answer stays open, because its holder relies on the lock until the deadline.
-    async fn is_held(&self, grant: &Grant) -> Result<bool, Failure> {
+    /// Asks the session of the grant. For all sessions of other runtimes, one new session reads `claims` instead.
+    async fn is_held(&self, grant: &Grant, claims: &OnceCell<Result<Vec<String>>>) -> Result<bool> {
+        let explain = |failure| explain(failure, NAME, "renew");
         let Some(holder) = Holder::of(grant) else { return Ok(false) };
-        let (key, mut kept) = (&grant.claim.key, holder.0.lock().await);
+        let (id, mut kept) = (id(&grant.claim), holder.0.lock().await);
         let Some(session) = kept.as_mut() else { return Ok(false) };
-        let found = if session.is_driven() {
-            holders::find(session, key, "renew").await
-        } else {
-            Ok(holders::find(&mut Session::open(&self.server).await?, key, "renew").await?)
-        };
-        if found.as_ref().is_err_and(Failure::is_closed) {
+        if !session.is_driven() {
+            let read = async { holders::of_all_locks(&mut Session::open(&self.server).await?).await };
+            let claims = claims.get_or_init(|| read.map_err(explain)).await;
+            return Ok(claims.as_ref().map_err(Clone::clone)?.contains(&id));
+        }
+        // Unlike the name of the session, this setting does not follow the client of a pooler into another session.
+        let ask = format!("/* hasp renew */ SELECT current_setting('hasp.claim', true) IS NOT DISTINCT FROM '{id}'");
+        let answer = session.ask(&ask).await;
+        // A session that is only silent stays open, because its holder relies on the lock until the deadline.
+        if answer.as_ref().is_err_and(Failure::is_closed) {
             *kept = None;
             return Ok(false);
         }
-        Ok(found?.contains(&id(&grant.claim)))
+        answer.map_err(explain)
     }
 
     pub(super) async fn release(grant: &Grant) -> Result<Release> {

@@ -8,9 +8,16 @@ use crate::error::Failure;
 use crate::wire::value::{Value, literal};
 
 /// Names each holder. There are several only if another program takes shared locks.
-pub(super) async fn find(session: &mut Session, key: &LockKey, operation: &str) -> Result<Vec<String>, Failure> {
-    let rows = session.run(&format!("/* hasp {operation} */ SELECT holder FROM {} ORDER BY pid", of(key))).await?;
+pub(super) async fn find(session: &mut Session, key: &LockKey) -> Result<Vec<String>, Failure> {
+    let rows = session.run(&format!("/* hasp inspect */ SELECT holder FROM {} ORDER BY pid", of(key))).await?;
     rows.iter().map(|row| Ok(row.try_get(0)?)).collect()
+}
+
+/// The names of the sessions that hold any advisory lock.
+pub(super) async fn of_all_locks(session: &mut Session) -> Result<Vec<String>, Failure> {
+    let names = "/* hasp renew */ SELECT application_name FROM pg_stat_activity
+        WHERE application_name <> '' AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND granted)";
+    session.run(names).await?.iter().map(|row| Ok(row.try_get(0)?)).collect()
 }
 
 /// Ends the sessions of those of `seen` that still hold the lock. The server has no other way to free it.
