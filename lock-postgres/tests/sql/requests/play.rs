@@ -105,7 +105,7 @@ fn request(lock: &mut Lock, key: &str, step: Step) -> (String, Vec<String>) {
         }
         Step::ForceRow => {
             let holder = lock.claim.clone().unwrap_or_default();
-            (format!("release('{key}', '{holder}')"), lock.release(&holder, 0))
+            (format!("release_v2('{key}', '{holder}', 0)"), lock.release(&holder, 0))
         }
         Step::Leave(claim) => match claim.size() {
             None => (format!("leave('{key}', '{}')", claim.0), Some(lock.leave(claim))),
