@@ -15,7 +15,6 @@ use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
 use sqlx::PgPool;
 
 use self::algorithm::SessionLocks;
-use self::session::Session;
 use crate::error::{self, explain};
 use crate::wire::login::Server;
 
@@ -121,8 +120,15 @@ impl Advisory {
     }
 
     async fn new(server: Server) -> Result<Self> {
-        Session::open(&server).await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
-        Ok(Self { locks: SessionLocks { server } })
+        let locks = SessionLocks { server, request_limit: REQUEST_LIMIT };
+        locks.open().await.map_err(|failure| error::explain_connect(failure, NAME, &locks.server.options()))?;
+        Ok(Self { locks })
+    }
+
+    #[cfg(feature = "lab")]
+    pub(crate) fn with_request_limit(mut self, limit: Duration) -> Self {
+        self.locks.request_limit = limit;
+        self
     }
 }
 
@@ -133,7 +139,7 @@ impl Backend for Advisory {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Self::GUARANTEES
+        Guarantees { request_limit: self.locks.request_limit, ..Self::GUARANTEES }
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -157,7 +163,7 @@ impl Backend for Advisory {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        let find = async { holders::find(&mut Session::open(&self.locks.server).await?, key).await };
+        let find = async { holders::find(&mut self.locks.open().await?, key).await };
         let found = find.await.map_err(|failure| explain(failure, NAME, "inspect").with_key(key))?;
         let mut inspection = Inspection::default();
         inspection.holder = found.into_iter().next();
@@ -173,7 +179,7 @@ impl Backend for Advisory {
     /// Ends the connection of the holder, as there is no other way.
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
         let end = async {
-            let mut session = Session::open(&self.locks.server).await?;
+            let mut session = self.locks.open().await?;
             let seen = holders::find(&mut session, key).await?;
             holders::end(&mut session, key, &seen).await
         };
@@ -182,7 +188,7 @@ impl Backend for Advisory {
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
         let seen = seen.holder.as_slice();
-        let end = async { holders::end(&mut Session::open(&self.locks.server).await?, key, seen).await };
+        let end = async { holders::end(&mut self.locks.open().await?, key, seen).await };
         end.await.map_err(|failure| explain(failure, NAME, "force_release").with_key(key))
     }
 

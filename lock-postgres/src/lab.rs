@@ -1,7 +1,9 @@
 //! Hooks for the fault lab and the tests. They may change in any release.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use crate::Advisory;
 use crate::error::explain;
 use crate::lease::statements::Statements;
 use crate::lease::upkeep::Upkeep;
@@ -28,4 +30,10 @@ pub fn with_statements(mut lease: Lease, change: impl FnMut(&str) -> String) -> 
     table.statements = Arc::new(changed);
     table.upkeep = Upkeep::new(Arc::clone(&table.connections), Arc::clone(&table.statements), table.upkeep.retention);
     lease
+}
+
+/// Replaces the fixed request limit of `Advisory`, which a test on a busy machine could reach.
+#[must_use]
+pub fn with_request_limit(advisory: Advisory, limit: Duration) -> Advisory {
+    advisory.with_request_limit(limit)
 }

@@ -1,7 +1,7 @@
 //! Runs the conformance suite on a real server, directly and through PgBouncer.
 
 use lock_core::Result;
-use lock_postgres::{Advisory, Lease, LeaseOptions};
+use lock_postgres::{Advisory, Lease, LeaseOptions, lab};
 use lock_testkit::suite::{self, REQUEST_LIMIT, on_servers};
 use lock_testkit::{PgBouncer, PostgresServer};
 
@@ -13,7 +13,9 @@ fn main() {
     let fixtures = [
         on_servers("postgres-lease", server.url(), |url| migrated(url, LeaseOptions::new())),
         on_servers("postgres-lease, by functions", pooler.url(), move |url| migrated(url, functions.clone())),
-        on_servers("postgres-advisory", server.url(), |url| async move { Advisory::connect(&url).await }),
+        on_servers("postgres-advisory", server.url(), |url| async move {
+            Ok(lab::with_request_limit(Advisory::connect(&url).await?, REQUEST_LIMIT))
+        }),
     ];
     let conclusion = suite::run_with_variants(fixtures, []);
     drop((pooler, server)); // `exit` runs no destructors

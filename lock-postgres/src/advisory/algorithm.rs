@@ -31,6 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The session locks of one server.
 pub(super) struct SessionLocks {
     pub(super) server: Server,
+    pub(super) request_limit: Duration,
 }
 
 /// The session that holds a lock, until its release. The server frees the lock when the session ends.
@@ -59,13 +60,15 @@ impl SessionLocks {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let mut session = match kept.take() {
             Some(session) => session,
-            None => Session::open(&self.server).await.map_err(explain)?,
+            None => self.open().await.map_err(explain)?,
         };
+        // A replica would grant a lock that the primary has granted too. So ask it for an id, which it refuses.
         // The server grants a lock again to the session that has it, and a pooler may give us that session. So undo the
         // first call, and look whether a hold is left. Only a grant then costs a reading of all locks.
         // The session has the name of the claim exactly while it holds its lock.
         let acquire = format!(
-            "/* hasp acquire */ SELECT CASE WHEN NOT pg_try_advisory_lock({number}) THEN false \
+            "/* hasp acquire */ SELECT CASE WHEN pg_is_in_recovery() THEN pg_current_xact_id() IS NULL \
+             WHEN NOT pg_try_advisory_lock({number}) THEN false \
              WHEN NOT pg_advisory_unlock({number}) THEN false \
              WHEN EXISTS (SELECT FROM {entries} AND pid = pg_backend_pid()) THEN false \
              WHEN pg_try_advisory_lock({number}) \
@@ -104,7 +107,7 @@ impl SessionLocks {
         let (id, mut kept) = (id(&grant.claim), holder.0.lock().await);
         let Some(session) = kept.as_mut() else { return Ok(false) };
         if !session.is_driven() {
-            let read = async { holders::of_all_locks(&mut Session::open(&self.server).await?).await };
+            let read = async { holders::of_all_locks(&mut self.open().await?).await };
             let claims = claims.get_or_init(|| read.map_err(explain)).await;
             return Ok(claims.as_ref().map_err(Clone::clone)?.contains(&id));
         }
@@ -139,8 +142,12 @@ impl SessionLocks {
 
     /// Ends the session of the claim, over another connection.
     pub(super) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        let end = async { holders::end(&mut Session::open(&self.server).await?, &claim.key, &[id(claim)]).await };
+        let end = async { holders::end(&mut self.open().await?, &claim.key, &[id(claim)]).await };
         end.await.map_err(|failure| explain(failure, NAME, "abandon").with_key(&claim.key))?;
         Ok(Undone::MayStillLand)
+    }
+
+    pub(super) async fn open(&self) -> Result<Session, Failure> {
+        Session::open(&self.server, self.request_limit).await
     }
 }

@@ -5,26 +5,26 @@ use std::time::Duration;
 
 use lock_core::backend::{Backend as _, Grant, Renew};
 use lock_core::{Effect, ErrorKind, Release};
-use lock_postgres::Advisory;
+use lock_postgres::{Advisory, lab};
 use lock_testkit::PostgresServer;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, eventually, renewed_claim as claim, soon};
 use sqlx::Executor as _;
 
-use crate::fixture::{Fixture, connect};
+use crate::fixture::{BRIEF, Fixture, connect};
 
 const LONG: Duration = Duration::from_secs(300);
 
 async fn start() -> (Arc<PostgresServer>, Advisory) {
     let server = Fixture::empty().server;
     let advisory = Advisory::connect(&server.url()).await.unwrap();
-    (server, advisory)
+    (server, lab::with_request_limit(advisory, LONG))
 }
 
 async fn behind_proxy(server: &PostgresServer) -> (Proxy, Advisory) {
     let proxy = Proxy::start_postgres(server.addr()).unwrap();
     let advisory = Advisory::connect(&server.url_at(proxy.addr())).await.unwrap();
-    (proxy, advisory)
+    (proxy, lab::with_request_limit(advisory, BRIEF))
 }
 
 async fn renew(advisory: &Advisory, grant: &Grant) -> Result<(), ErrorKind> {
@@ -39,6 +39,15 @@ async fn the_next_lock_follows_an_address_that_has_moved() {
     address.set_server(new.addr());
     let _held = acquire(&rival, &claim("a", LONG)).await;
     assert!(advisory.try_acquire(&claim("a", LONG)).await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_replica_grants_no_lock() {
+    let primary = PostgresServer::start().unwrap();
+    let replica = PostgresServer::builder().replica_of(&primary).start().unwrap();
+    let advisory = lab::with_request_limit(Advisory::connect(&replica.url()).await.unwrap(), LONG);
+    let error = advisory.try_acquire(&claim("a", LONG)).await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("it is a replica"), "{error}");
 }
 
 /// A forced release reads the process of the holder, and ends it a moment later.
