@@ -32,6 +32,8 @@ pub(crate) enum Failure {
     NodeGone,
     /// The server does not return the czxid of a node.
     NoZxid,
+    /// The server has no further number for a node of this lock.
+    Overflow,
     /// A fixed lease that is longer than the session can guarantee.
     FixedTooLong { asked: Duration, most: Duration },
     /// A grant that another backend made.
@@ -65,7 +67,7 @@ impl Failure {
     pub(crate) fn is_answer(&self) -> bool {
         match self {
             Self::Client(error) => is_answer(error),
-            Self::OtherNaming { .. } | Self::NoZxid => true,
+            Self::OtherNaming { .. } | Self::NoZxid | Self::Overflow => true,
             _ => false,
         }
     }
@@ -199,6 +201,14 @@ pub(crate) fn explain(failure: &Failure, servers: &Servers, backend: &str, opera
             K::Unsupported,
             E::None,
             "the server does not return the czxid of a node, which is the fencing token; use ZooKeeper 3.5 or newer"
+                .to_owned(),
+            None,
+        ),
+        Failure::Overflow => (
+            K::Rejected,
+            E::None,
+            "the counter of the lock's path has overflowed, so its queue has no order; delete the path when it is \
+             empty, which restarts the counter"
                 .to_owned(),
             None,
         ),

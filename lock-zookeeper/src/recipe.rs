@@ -8,8 +8,8 @@
 //!
 //! To release the lock, delete the node. The server does so itself when the session ends.
 //!
-//! We add two things. The holder [renews](renew), because a deadline needs a proof that the session lives. And on a
-//! path without contention, a cheaper [`Proof`] replaces the first list.
+//! We add two things. The holder [renews](renew), because a deadline needs a proof that the session lives. And a claim
+//! is refused if the numbers of its path have [run out](has_overflowed).
 //!
 //! Readers and permits differ in steps 3 and 4, which [`group`] describes.
 
@@ -37,7 +37,7 @@ pub(crate) use self::queue::{Obstacle, Queue};
 pub(crate) use self::recently_held::RecentlyHeld;
 pub(crate) use self::uncertain::UncertainClaims;
 use crate::error::Failure;
-use crate::sessions::{Call, LastNode, Proof, Seen, Session, SessionUse};
+use crate::sessions::{Call, Session, SessionUse};
 use crate::{ZooKeeperOptions, path};
 
 /// How often one attempt creates the paths above a lock. A new path lives for at least a second, so once should be
@@ -76,18 +76,13 @@ impl QueueEntry {
         let node = format!("{parent}/{stem}");
         let label = claim.label.as_deref().unwrap_or_default().as_bytes();
         let mode = CreateMode::EphemeralSequential.with_acls(Acls::new(&options.acls));
-        let (mut before, mut proof) = session.known_paths().choose_proof(&parent);
         for _ in 0..PARENTS_TRIES {
             let call = session.call().await?;
             used.note_node(true);
             let created = call.client().create(&node, label, &mode);
-            let (created, seen) = if proof == Proof::Number {
-                (call.replies(created).await?, Seen::Nothing)
-            } else {
-                // The server handles the create first, so it answers with the new node and every node before it.
-                let seen = Seen::request(&call, &parent, proof);
-                call.replies(async { tokio::join!(created, seen) }).await?
-            };
+            // The server handles the create first, so it answers with the new node and every node before it.
+            let children = call.client().list_children(&parent);
+            let (created, children) = call.replies(async { tokio::join!(created, children) }).await?;
             let created = call.check(created);
             if created.as_ref().is_err_and(Failure::is_answer) {
                 used.note_node(false);
@@ -95,8 +90,6 @@ impl QueueEntry {
             let (stat, sequence) = match created {
                 Err(Failure::Client(ClientError::NoNode)) => {
                     created_paths.create(options, &session, &parent).boxed().await?;
-                    // The first node on a new path has the number 0.
-                    (before, proof) = (None, Proof::Number);
                     continue;
                 }
                 created => created?,
@@ -107,49 +100,28 @@ impl QueueEntry {
             if stat.czxid < 0 {
                 return Err(entry.leave_after(Failure::NoZxid).await);
             }
-            return entry.find_position(options, &call, &stem, sequence.into_i64(), before, seen).await;
+            if has_overflowed(sequence.into_i64()) {
+                return Err(entry.leave_after(Failure::Overflow).await);
+            }
+            return entry.find_position(options, &call, &stem, children).await;
         }
         Err(Failure::NoParents)
     }
 
-    /// Steps 2 and 3 for a new node with this sequence number. `before` is our last node on this path.
+    /// Step 3 for a new node.
     async fn find_position(
         mut self,
         options: &ZooKeeperOptions,
         call: &Call<'_>,
         stem: &str,
-        sequence: i64,
-        before: Option<LastNode>,
-        seen: Seen,
+        children: Result<Vec<String>, ClientError>,
     ) -> Result<(Self, PositionCheck), Failure> {
-        let last = before.as_ref().map(LastNode::sequence);
-        let (first, children) = match seen {
-            Seen::Nothing => (LastNode::by_number(sequence, before), None),
-            Seen::OnlyChild(watch, czxid) if czxid == self.czxid => {
-                (Some(LastNode::only_child(sequence, last, watch)), None)
-            }
-            Seen::OnlyChild(..) | Seen::Several => (None, None),
-            Seen::Children(children) => (None, Some(children)),
-        };
-        if let Some(first) = first {
-            self.used.note_found(first);
-            return Ok((self, PositionCheck { sent_at: call.sent_at, obstacle: None }));
-        }
-        let children = match children {
-            Some(children) => children,
-            None => call.replies(call.client().list_children(self.parent())).await.map_err(Failure::uncertain)?,
-        };
         let mut queue = match call.check(children).and_then(|children| Queue::new(children, options.naming)) {
             Ok(queue) => queue,
             Err(failure) => return Err(self.leave_after(failure).await),
         };
         uncertain::keep_first(&mut self, &mut queue, stem).await.map_err(Failure::uncertain)?;
         let obstacle = queue.obstacle(&self.path).map_err(Failure::uncertain)?;
-        self.used.note_found(LastNode::listed(sequence, last, queue.len() == 1));
-        if queue.len() > 1 && queue.has_group() {
-            // Our next node may join the group before this one is gone, and then needs the list as well.
-            self.session.known_paths().put(self.parent(), LastNode::listed(sequence, last, false));
-        }
         Ok((self, PositionCheck { sent_at: call.sent_at, obstacle }))
     }
 
@@ -251,13 +223,19 @@ impl QueueEntry {
 
     /// Notes that the server has confirmed that the node is gone.
     pub(crate) fn note_deleted(&self) {
-        self.used.note_deleted(&self.session, self.parent());
+        self.used.note_deleted();
     }
 
     /// The path of the lock.
     fn parent(&self) -> &str {
         path::split(&self.path).0
     }
+}
+
+/// Whether this number says nothing about the order. The server's counter has 32 bits and stops at its greatest value
+/// (`DataTree.createNode`). From then on a node gets that number, or a negative one if another create is in progress.
+fn has_overflowed(sequence: i64) -> bool {
+    sequence < 0 || sequence == i64::from(i32::MAX)
 }
 
 /// Waits for any event of a watch, or for the end of its session.

@@ -4,7 +4,6 @@ mod load;
 mod probe;
 mod proof;
 mod session;
-mod uncontended;
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -22,7 +21,6 @@ use tokio::sync::watch;
 use zookeeper_client::{Client, Connector, Error as ClientError};
 
 pub(crate) use self::session::{Call, Purpose, Session, SessionUse};
-pub(crate) use self::uncontended::{LastNode, Proof, Seen};
 use crate::ZooKeeperOptions;
 use crate::error::Failure;
 use crate::servers::Servers;

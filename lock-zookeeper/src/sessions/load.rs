@@ -15,12 +15,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// The limit for the nodes of one session: a quarter of what a server reads.
 pub(crate) const NODE_BYTES: u32 = 512 * 1024;
 
-/// The limit for the nodes that the waiters of one session watch.
+/// The limit for the nodes that the waiters of one session watch. The rest of the 128 KiB is a reserve for foreign
+/// nodes with longer names than ours.
 pub(crate) const WAIT_BYTES: u32 = 80 * 1024;
-
-/// The limit for the paths of locks that one session watches (see `uncontended.rs`). The rest of the 128 KiB is a
-/// reserve for foreign nodes with longer names than ours.
-pub(crate) const UNCONTENDED_BYTES: u32 = 32 * 1024;
 
 /// A limited number of bytes for paths.
 #[derive(Debug)]
@@ -39,9 +36,5 @@ impl PathBudget {
     pub(crate) fn reserve(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let bytes = u32::try_from(bytes).map_or(self.size, |bytes| bytes.min(self.size));
         Arc::clone(&self.available).try_acquire_many_owned(bytes).ok()
-    }
-
-    pub(crate) fn is_half_free(&self) -> bool {
-        self.available.available_permits() >= self.size as usize / 2
     }
 }

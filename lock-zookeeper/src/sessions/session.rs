@@ -14,7 +14,6 @@ use zookeeper_client::{CheckWriteError, Client, Error as ClientError, SessionSta
 
 use super::load::{NODE_BYTES, PathBudget, WAIT_BYTES};
 use super::proof::Proofs;
-use super::uncontended::KnownPaths;
 use crate::error::{Failure, ends_session, is_answer, is_server_fault};
 
 /// One session. The server decides when it ends, and an ended session is never used again.
@@ -28,7 +27,6 @@ pub(crate) struct Session {
     nodes: PathBudget,
     waits: PathBudget,
     proofs: Mutex<Proofs>,
-    known_paths: KnownPaths,
     /// Proven by each answer, because the server sends the events of the session's watches on the same connection.
     signal: Signal,
     lists_nodes: AtomicBool,
@@ -135,7 +133,6 @@ impl Session {
             timeout,
             request_limit,
             proofs: Mutex::new(Proofs::new(timeout, made)),
-            known_paths: KnownPaths::new(),
             signal: Signal::new(),
             lists_nodes: AtomicBool::new(true),
             states: states.clone(),
@@ -199,16 +196,6 @@ impl Session {
     /// When the last answered write was sent, unless that is long ago.
     pub(crate) fn recent_write(&self) -> Option<Moment> {
         self.proofs().recent_write()
-    }
-
-    /// The paths on which this session had nodes.
-    pub(crate) const fn known_paths(&self) -> &KnownPaths {
-        &self.known_paths
-    }
-
-    /// The length of a path on the server.
-    pub(crate) const fn size_of(&self, path: &str) -> usize {
-        self.chroot + path.len()
     }
 
     /// Whether the server can list the nodes of a session. Before `ZooKeeper` 3.6 it cannot and closes the connection

@@ -149,14 +149,6 @@ pub(crate) async fn make_path(backend: &Arc<dyn Backend>, name: &str) {
     assert_eq!(backend.release(&grant).await.expect("the servers run"), Release::Released);
 }
 
-/// Takes and releases the lock until the session knows its path as uncontended. Then the next acquisition sends only a
-/// create.
-pub(crate) async fn make_uncontended(backend: &Arc<dyn Backend>, name: &str) {
-    for _ in 0..4 {
-        make_path(backend, name).await;
-    }
-}
-
 /// The children of a lock's path; empty if the path does not exist.
 pub(crate) async fn nodes(client: &Client, path: &str) -> Vec<String> {
     match client.list_children(path).await {

@@ -9,7 +9,7 @@ use lock_testkit::support::{Waiter, acquire, eventually, soon};
 use lock_zookeeper::Naming;
 use zookeeper_client::{Acl, Acls, AuthId, CreateMode, Permission};
 
-use crate::fixture::{Fixture, claim, claim_in, make_uncontended, nodes, open, patient, permit, queue};
+use crate::fixture::{Fixture, claim, claim_in, make_path, nodes, open, patient, permit, queue};
 
 async fn release(backend: &dyn Backend, grant: &Grant) {
     assert_eq!(backend.release(grant).await.expect("the server runs"), Release::Released);
@@ -160,11 +160,11 @@ async fn holds_send_no_needless_request() {
     assert_eq!(ours.try_acquire(&oversized).await.unwrap_err().kind(), ErrorKind::InvalidInput);
     assert_eq!(sent(), before);
 
-    make_uncontended(&ours, "free").await;
+    make_path(&ours, "free").await;
     for mode in [Mode::Exclusive, Mode::Shared, permit(8), Mode::Exclusive] {
         let before = sent();
         release(&ours, &acquire(&ours, &claim_in("free", mode)).await).await;
-        assert_eq!(sent_since(before), [1, 1, 0, 0, 0, 0], "{mode}");
+        assert_eq!(sent_since(before), [1, 1, 1, 0, 0, 0], "{mode}");
     }
 
     // The first hold was alone, but its end does not make the next node the first.

@@ -11,7 +11,7 @@ use lock_testkit::support::{TEST_LIMIT, acquire, eventually};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::fixture::{Fixture, builder, claim, locks, make_uncontended, metric, nodes, open, patient};
+use crate::fixture::{Fixture, builder, claim, locks, metric, nodes, open, patient};
 
 /// A key with the longest possible path: 1,536 bytes, the prefix and the node's name.
 fn long(at: usize) -> String {
@@ -43,7 +43,6 @@ async fn a_cut_connection_loses_no_lock_and_no_waiter_with_many_watched_paths() 
     let (ours, theirs) = (fixture.proxied().await, fixture.direct().await);
     let locks = locks(&ours);
     let mine = acquire(&ours, &claim("mine")).await;
-    join_all((WAITERS..2 * WAITERS).map(async |at| make_uncontended(&ours, &long(at)).await)).await;
     let held = join_all((0..WAITERS).map(async |at| acquire(&theirs, &claim(&long(at))).await)).await;
     let mut waiters = JoinSet::new();
     for at in 0..WAITERS {

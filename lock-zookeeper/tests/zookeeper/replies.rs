@@ -7,7 +7,7 @@ use lock_core::{Effect, ErrorKind, Release};
 use lock_testkit::fault::Direction;
 use lock_testkit::support::{TEST_LIMIT, eventually};
 
-use crate::fixture::{Fixture, claim, locks, make_path, make_uncontended, nodes};
+use crate::fixture::{Fixture, claim, locks, make_path, nodes};
 
 /// Runs an acquisition and cuts the connection once the node exists, so that the reply is lost.
 async fn lose_the_reply(fixture: &Fixture, name: &str, acquiring: impl Future) {
@@ -25,25 +25,22 @@ async fn a_node_is_found_again_after_a_lost_reply() {
     let fixture = Fixture::new().await;
     let (ours, admin) = (fixture.proxied().await, fixture.admin().await);
     make_path(&ours, "lost").await;
-    make_uncontended(&ours, "lost-uncontended").await;
 
-    for name in ["lost", "lost-uncontended"] {
-        let (claim, path) = (claim(name), format!("/hasp/{name}"));
-        lose_the_reply(&fixture, name, async {
-            let error = ours.try_acquire(&claim).await.unwrap_err();
-            assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error}");
-        })
-        .await;
-        let first = nodes(&admin, &path).await;
-        assert_eq!(first.len(), 1);
-        let (_, stat) = admin.get_data(&format!("{path}/{}", first[0])).await.unwrap();
+    let (claim, path) = (claim("lost"), "/hasp/lost");
+    lose_the_reply(&fixture, "lost", async {
+        let error = ours.try_acquire(&claim).await.unwrap_err();
+        assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error}");
+    })
+    .await;
+    let first = nodes(&admin, path).await;
+    assert_eq!(first.len(), 1);
+    let (_, stat) = admin.get_data(&format!("{path}/{}", first[0])).await.unwrap();
 
-        let grant = ours.try_acquire(&claim).await.unwrap().expect("the claim finds its own node");
-        assert_eq!(nodes(&admin, &path).await, first, "one node, and still the first");
-        assert_eq!(grant.fencing_token.unwrap().value(), u64::try_from(stat.czxid).unwrap());
-        assert_eq!(ours.release(&grant).await.unwrap(), Release::Released);
-        assert!(nodes(&admin, &path).await.is_empty());
-    }
+    let grant = ours.try_acquire(&claim).await.unwrap().expect("the claim finds its own node");
+    assert_eq!(nodes(&admin, path).await, first, "one node, and still the first");
+    assert_eq!(grant.fencing_token.unwrap().value(), u64::try_from(stat.czxid).unwrap());
+    assert_eq!(ours.release(&grant).await.unwrap(), Release::Released);
+    assert!(nodes(&admin, path).await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
