@@ -401,7 +401,11 @@ impl Backend for Etcd {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        listing::force_release(&self.endpoints, &self.layout, key).await
+        listing::force_release(&self.endpoints, &self.layout, key, None).await
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        listing::force_release(&self.endpoints, &self.layout, key, Some(seen)).await
     }
 
     async fn close(&self) -> Result<()> {

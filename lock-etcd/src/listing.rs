@@ -23,19 +23,25 @@ pub(crate) async fn inspect(endpoints: &Endpoints, layout: &Layout, key: &LockKe
     let queue = layout.queue(key, "inspect")?;
     let explained = |failure| explain(failure, "inspect").with_key(key);
     let (holders, waiters) = holders(endpoints, &queue).await.map_err(explained)?;
-    let mut inspection = Inspection::default();
+    let mut inspection = describe(&queue, &holders);
     inspection.waiters = Some(waiters);
-    let Some(first) = holders.first() else { return Ok(inspection) };
-    inspection.held = true;
-    inspection.holder = Some(String::from_utf8_lossy(&first.key()[queue.len()..]).into_owned());
-    inspection.holders = (!mode(&queue, first).is_exclusive()).then_some(holders.len() as u64);
-    inspection.label = keys::label(first.value());
-    inspection.fencing_token = u64::try_from(first.create_revision()).ok().map(FencingToken::new);
     inspection.remaining = remaining(endpoints, &holders).await.map_err(explained)?;
     Ok(inspection)
 }
 
-/// The time until the last lease of the holders ends. None if a holder has no lease.
+/// What the keys of the holders show.
+fn describe(queue: &str, holders: &[KeyValue]) -> Inspection {
+    let mut inspection = Inspection::default();
+    let Some(first) = holders.first() else { return inspection };
+    inspection.held = true;
+    inspection.holder = Some(String::from_utf8_lossy(&first.key()[queue.len()..]).into_owned());
+    inspection.holders = (!mode(queue, first).is_exclusive()).then_some(holders.len() as u64);
+    inspection.label = keys::label(first.value());
+    inspection.fencing_token = u64::try_from(first.create_revision()).ok().map(FencingToken::new);
+    inspection
+}
+
+/// The time until the last lease of the holders ends. None if there is no holder, or one has no lease.
 async fn remaining(endpoints: &Endpoints, holders: &[KeyValue]) -> Result<Option<Duration>, Failure> {
     let leases = Vec::from_iter(holders.iter().map(KeyValue::lease).collect::<BTreeSet<_>>());
     if leases.contains(&0) {
@@ -72,26 +78,32 @@ pub(crate) async fn list(endpoints: &Endpoints, layout: &Layout, prefix: &str) -
     Ok(found.into_iter().filter(|key| key.as_str().starts_with(prefix)).collect())
 }
 
-pub(crate) async fn force_release(endpoints: &Endpoints, layout: &Layout, key: &LockKey) -> Result<Release> {
+/// Deletes the holders of one read, unless they are not the grant that was `seen`. Each request names a create
+/// revision, so a late one deletes no other key.
+pub(crate) async fn force_release(
+    endpoints: &Endpoints,
+    layout: &Layout,
+    key: &LockKey,
+    seen: Option<&Inspection>,
+) -> Result<Release> {
     let queue = layout.queue(key, "force_release")?;
     let explained = |failure| explain(failure, "force_release").with_key(key);
+    let (holders, _) = holders(endpoints, &queue).await.map_err(explained)?;
+    if holders.is_empty() || seen.is_some_and(|seen| !describe(&queue, &holders).has_grant_of(seen)) {
+        return Ok(Release::NotHeld);
+    }
+    let (oldest, others) = holders.split_at(1);
     let mut has_deleted = false;
-    // If the holders have changed in the meantime, this continues with the new ones.
-    while !has_deleted {
-        let (holders, _) = holders(endpoints, &queue).await.map_err(explained)?;
-        if holders.is_empty() {
-            return Ok(Release::NotHeld);
-        }
-        for holders in holders.chunks(IN_FLIGHT) {
-            let answers = join_all(holders.iter().map(|kv| delete(endpoints, kv.key(), kv.create_revision()))).await;
-            has_deleted |= answers.iter().any(|answer| matches!(answer, Ok(true)));
-            let failures = answers.into_iter().filter_map(Result::err);
-            if let Some(error) = failures.min_by_key(Failure::had_no_effect).map(explained) {
-                return Err(if has_deleted { error.with_effect(Effect::Unknown) } else { error });
-            }
+    // The oldest hold goes last, because a repetition after a failure knows the group by it.
+    for holders in others.chunks(IN_FLIGHT).chain([oldest]) {
+        let answers = join_all(holders.iter().map(|kv| delete(endpoints, kv.key(), kv.create_revision()))).await;
+        has_deleted |= answers.iter().any(|answer| matches!(answer, Ok(true)));
+        let failures = answers.into_iter().filter_map(Result::err);
+        if let Some(error) = failures.min_by_key(Failure::had_no_effect).map(explained) {
+            return Err(if has_deleted { error.with_effect(Effect::Unknown) } else { error });
         }
     }
-    Ok(Release::Released)
+    Ok(if has_deleted { Release::Released } else { Release::NotHeld })
 }
 
 /// Reads the keys that hold the lock, oldest first, and the number of the other keys in the queue.

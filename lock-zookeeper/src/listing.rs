@@ -34,8 +34,8 @@ pub(crate) async fn inspect(
         inspection.holders = u64::try_from(queue.holders().len()).ok().filter(|_| queue.has_group());
         inspection.waiters = u64::try_from(queue.len() - queue.holders().len()).ok();
         let (label, stat) = match call.reply(call.client().get_data(&node)).await {
-            // A busy group loses its first hold all the time, and is held all the same.
-            Err(Failure::Client(ClientError::NoNode)) if tries == TRIES && queue.has_group() => return Ok(inspection),
+            // A busy lock loses its first node all the time, and is held all the same.
+            Err(Failure::Client(ClientError::NoNode)) if tries == TRIES => return Ok(inspection),
             // The lock was released between the two reads, and another client may hold it now.
             Err(Failure::Client(ClientError::NoNode)) => continue,
             found => found?,
@@ -73,16 +73,26 @@ pub(crate) async fn list(session: &Session, options: &ZooKeeperOptions, prefix: 
     Ok(held)
 }
 
+/// Deletes the holders of one list, unless they are not the grant that was `seen`. The name of a node has its claim and
+/// its number, so a late request deletes no other.
 pub(crate) async fn force_release(
     session: &Session,
     options: &ZooKeeperOptions,
     key: &LockKey,
+    seen: Option<&Inspection>,
 ) -> Result<Release, Failure> {
     let Some(queue) = queue(session, options, key).await? else { return Ok(Release::NotHeld) };
     let parent = path::of_lock(options, key);
     let holders: Vec<_> = queue.holders().map(|holder| format!("{parent}/{holder}")).collect();
+    let Some((oldest, others)) = holders.split_first() else { return Ok(Release::NotHeld) };
+    if let Some(seen) = seen
+        && !is_seen(session, oldest, seen).await?
+    {
+        return Ok(Release::NotHeld);
+    }
     let mut any = false;
-    for holders in holders.chunks(DELETED_AT_ONCE) {
+    // The oldest hold goes last, because a repetition after a failure knows the group by it.
+    for holders in others.chunks(DELETED_AT_ONCE).chain([&holders[..1]]) {
         let deleted = join_all(holders.iter().map(|holder| delete(session, holder))).await;
         any |= deleted.iter().any(|deleted| matches!(deleted, Ok(true)));
         let mut failures = deleted.into_iter().filter_map(Result::err);
@@ -92,6 +102,17 @@ pub(crate) async fn force_release(
         }
     }
     released(Ok(any))
+}
+
+/// Whether this node is the holder that an inspection has shown.
+async fn is_seen(session: &Session, node: &str, seen: &Inspection) -> Result<bool, Failure> {
+    let call = session.call().await?;
+    let stat = call.reply(call.client().check_stat(node)).await?;
+    let mut now = Inspection::default();
+    now.held = stat.is_some();
+    now.holder = Some(path::split(node).1.to_owned());
+    now.fencing_token = stat.and_then(|stat| u64::try_from(stat.czxid).ok()).map(FencingToken::new);
+    Ok(now.has_grant_of(seen))
 }
 
 /// Reads the queue of a lock; none if the lock has no path.

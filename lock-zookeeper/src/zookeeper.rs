@@ -261,6 +261,12 @@ impl ZooKeeper {
         }
     }
 
+    async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
+        let error = |failure: Failure| self.explain(&failure, "force_release").with_key(key);
+        let session = self.session(Purpose::Call).await.map_err(error)?;
+        listing::force_release(&session, &self.options, key, seen).await.map_err(error)
+    }
+
     async fn abandon_once(&self, claim: &Claim) -> Result<Undone, Failure> {
         let session = self.session_of(claim, Purpose::Call).await?;
         let parent = path::of_lock(&self.options, &claim.key);
@@ -368,9 +374,11 @@ impl Backend for ZooKeeper {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        let error = |failure: Failure| self.explain(&failure, "force_release").with_key(key);
-        let session = self.session(Purpose::Call).await.map_err(error)?;
-        listing::force_release(&session, &self.options, key).await.map_err(error)
+        self.force(key, None).await
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        self.force(key, Some(seen)).await
     }
 
     async fn close(&self) -> Result<()> {

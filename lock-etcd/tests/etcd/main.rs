@@ -9,6 +9,7 @@ mod clusters;
 mod errors;
 mod failing;
 mod fixture;
+mod forced;
 mod foreign;
 mod idle;
 mod leases;

@@ -6,6 +6,7 @@ mod errors;
 mod failing;
 mod failures;
 mod fixture;
+mod forced;
 mod group_faults;
 mod groups;
 mod hostile;
