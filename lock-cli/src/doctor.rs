@@ -108,6 +108,6 @@ async fn check_servers(
             (findings, postgres::STRATEGIES)
         }
         #[cfg(feature = "zookeeper")]
-        Kind::ZooKeeper(kind) => (zookeeper::check(&kind.hosts, store.limits.connect).await, zookeeper::STRATEGIES),
+        Kind::ZooKeeper(kind) => (zookeeper::check(kind, store.limits.connect).await, zookeeper::STRATEGIES),
     }
 }

@@ -22,7 +22,7 @@ mod sources;
 mod tls;
 mod url;
 #[cfg(feature = "zookeeper")]
-mod zookeeper;
+pub(crate) mod zookeeper;
 
 use std::sync::Arc;
 use std::time::Duration;

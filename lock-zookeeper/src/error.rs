@@ -18,6 +18,8 @@ pub(crate) enum Failure {
     Connect(ClientError, Vec<String>),
     /// No session was created within the limit. The texts are the same as for `Connect`.
     ConnectLimit(Duration, Vec<String>),
+    /// The servers that answer do not show which ensemble keeps the locks. The text says what they show.
+    NoEnsemble(String),
     /// There was no connection for the whole limit, so nothing was sent.
     Disconnected(Duration),
     /// The request was sent and not answered within the limit.
@@ -95,6 +97,13 @@ pub(crate) const fn is_answer(error: &ClientError) -> bool {
     )
 }
 
+/// Whether a create has failed in a way that another try would not change.
+pub(crate) const fn refuses_nodes(error: &ClientError) -> bool {
+    use ClientError as C;
+
+    is_answer(error) || matches!(error, C::BadArguments(_) | C::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION))
+}
+
 /// Whether the server has sent an error that describes its own state, so that another server may succeed.
 pub(crate) const fn is_server_fault(error: &ClientError) -> bool {
     use ClientError as C;
@@ -151,6 +160,7 @@ pub(crate) fn explain(failure: &Failure, servers: &Servers, backend: &str, opera
             format!("no session within {limit:?}{}; {CONNECT_REMEDY}", reasons(faults, servers)),
             None,
         ),
+        Failure::NoEnsemble(found) => (K::Unavailable, E::None, format!("{found}; {CONNECT_REMEDY}"), None),
         Failure::Disconnected(limit) => (
             K::Unavailable,
             E::None,

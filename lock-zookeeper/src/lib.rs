@@ -20,6 +20,7 @@
 //! - It has [shared locks](lock_core::Lock::shared) and [semaphores](lock_core::Locks::semaphore), with the same
 //!   guarantees: no writer beside a reader, and no permit too many.
 //! - Fencing tokens come from the servers' consensus (the node's czxid) and never go back.
+//! - A host that leads to another ensemble than most hosts is refused.
 //! - Curator or kazoo can share the same locks, as [`Naming`] describes.
 //!
 //! # What it does not

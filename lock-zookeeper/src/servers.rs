@@ -4,13 +4,19 @@ use std::fmt;
 
 /// `host:port,host:port/path`, as the client library reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Servers(pub(crate) Vec<Server>);
+pub(crate) struct Servers {
+    pub(crate) all: Vec<Server>,
+    /// Empty, or with a slash at its beginning.
+    chroot: String,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Server {
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) is_tls: bool,
+    /// Its part of the connect string, without the path.
+    written: String,
 }
 
 const FORM: &str = "write it as host:port,host:port/path";
@@ -24,6 +30,7 @@ impl Servers {
             return Err(format!("the connect string is empty; {FORM}"));
         }
         let parts: Vec<_> = connect.split(',').collect();
+        let mut chroot = String::new();
         let mut servers = Vec::with_capacity(parts.len());
         for (at, part) in parts.iter().enumerate() {
             let fault =
@@ -55,15 +62,29 @@ impl Servers {
             }
             let port = if port.is_empty() { Some(PORT) } else { port.parse().ok().filter(|&port: &u16| port > 0) };
             let port = port.ok_or_else(|| fault("has no port (a number from 1 to 65535) after its last `:`"))?;
-            servers.push(Server { host: host.to_owned(), port, is_tls });
+            chroot = path.map(|path| format!("/{path}")).unwrap_or_default();
+            let written = parts[at][..parts[at].len() - chroot.len()].to_owned();
+            servers.push(Server { host: host.to_owned(), port, is_tls, written });
         }
-        Ok(Self(servers))
+        Ok(Self { all: servers, chroot })
+    }
+
+    /// Whether the servers could belong to different ensembles.
+    pub(crate) fn are_several(&self) -> bool {
+        self.all.iter().any(|server| *server != self.all[0])
+    }
+
+    /// The connect string with only the chosen servers.
+    pub(crate) fn connect_string(&self, is_chosen: impl Fn(&Server) -> bool) -> String {
+        let chosen: Vec<_> =
+            self.all.iter().filter(|server| is_chosen(server)).map(|server| &*server.written).collect();
+        chosen.join(",") + &self.chroot
     }
 }
 
 impl fmt::Display for Servers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, server) in self.0.iter().enumerate() {
+        for (at, server) in self.all.iter().enumerate() {
             let comma = if at == 0 { "" } else { ", " };
             write!(f, "{comma}{server}")?;
         }

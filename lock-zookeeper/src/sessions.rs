@@ -1,11 +1,13 @@
 //! The sessions of one client: creates them, chooses one for each use, and ends them.
 
+mod dialer;
 mod load;
 mod probe;
 mod proof;
 mod session;
+mod vote;
 
-use std::future::poll_fn;
+use std::collections::HashSet;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,23 +16,24 @@ use std::{fmt, mem};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use lock_core::Moment;
+use lock_core::backend::timeout;
 use lock_core::backend::wait::Turn;
-use lock_core::backend::{timeout, yielding};
-use spawns::{Spawn, Task};
 use tokio::sync::watch;
 use zookeeper_client::{Client, Connector, Error as ClientError};
 
+use self::dialer::Dialer;
 pub(crate) use self::session::{Call, Purpose, Session, SessionUse};
+use self::vote::{Sign, Vote};
 use crate::ZooKeeperOptions;
 use crate::error::Failure;
-use crate::servers::Servers;
+use crate::servers::{Server, Servers};
 
 /// The open sessions. There is one, unless it carries too much for another claim. A client cannot be used after its
 /// session has ended, so later claims get a new session.
 pub(crate) struct Sessions {
-    connector: Connector,
-    hosts: String,
-    servers: Servers,
+    dialer: Arc<Dialer>,
+    /// What the servers of earlier sessions have shown of their ensemble.
+    known: Mutex<HashSet<Sign>>,
     open: Mutex<OpenSessions>,
     connecting: Turn,
     /// What is wrong at the servers, found out while no session could be created. Callers that wait for the connecting
@@ -69,11 +72,10 @@ impl OpenSessions {
 }
 
 impl Sessions {
-    pub(crate) fn new(connector: Connector, hosts: String, servers: Servers) -> Self {
+    pub(crate) fn new(connector: Connector, servers: Servers) -> Self {
         Self {
-            connector,
-            hosts,
-            servers,
+            dialer: Arc::new(Dialer { connector, servers }),
+            known: Mutex::default(),
             open: Mutex::default(),
             connecting: Turn::default(),
             faults: watch::Sender::default(),
@@ -82,7 +84,7 @@ impl Sessions {
 
     /// The servers, as error messages name them.
     pub(crate) fn servers(&self) -> &Servers {
-        &self.servers
+        &self.dialer.servers
     }
 
     /// Uses the session with this id, another one that has room, or a new one. One caller connects, and the others wait
@@ -128,9 +130,8 @@ impl Sessions {
         if let Some(used) = self.lock().enter(purpose, known) {
             return Ok(used);
         }
-        let made = Moment::now();
-        let client = self.connect(options.connect_limit).await?;
-        let session = Session::start(client, made, options.request_limit);
+        let (client, made) = self.join_ensemble(options).await?;
+        let session = Session::start(client, made, options.request_limit, Arc::clone(&self.dialer));
         tracing::debug!(?session, "a session was created");
         let used = session.enter(purpose);
         // The new session if it is needed only for this request, or else the previous one, which carries too much for
@@ -158,10 +159,43 @@ impl Sessions {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Creates a session that the [vote] of the servers accepts. Also returns when it was requested.
+    async fn join_ensemble(&self, options: &ZooKeeperOptions) -> Result<(Client, Moment), Failure> {
+        let mut refused = Vec::new();
+        loop {
+            let made = Moment::now();
+            let client = self.connect(&refused, options.connect_limit).await?;
+            if !self.servers().are_several() {
+                return Ok((client, made));
+            }
+            let vote = match Vote::take(&self.dialer, options, &client).await {
+                Ok(vote) if !vote.agreeing.is_empty() => vote,
+                other => {
+                    tracing::debug!(error = ?other.err(), "no server has confirmed a new session; creating another");
+                    tokio::time::sleep(vote::PAUSE).await;
+                    continue;
+                }
+            };
+            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            if vote.accepts(&known) {
+                let is_foreign = |server: &&Server| refused.contains(server) || vote.dissenting.contains(server);
+                for server in self.servers().all.iter().filter(is_foreign) {
+                    tracing::warn!(%server, "a server belongs to another ZooKeeper ensemble and is refused");
+                }
+                known.extend(vote.signs);
+                return Ok((client, made));
+            }
+            refused.extend(&vote.agreeing);
+            if vote.dissenting.is_empty() || refused.len() * 2 >= self.servers().all.len() {
+                return Err(vote.failure());
+            }
+        }
+    }
+
     /// Connects. If this fails or has taken half of the limit, also checks each server for the reason.
-    async fn connect(&self, limit: Duration) -> Result<Client, Failure> {
+    async fn connect(&self, refused: &[&Server], limit: Duration) -> Result<Client, Failure> {
         self.faults.send_replace(Vec::new());
-        let mut connecting = pin!(connect(self.connector.clone(), &self.hosts));
+        let mut connecting = pin!(self.dialer.connect(refused));
         let connected = match timeout(limit / 2, &mut connecting).await {
             Ok(connected) => connected,
             Err(_elapsed) => {
@@ -189,31 +223,12 @@ impl Sessions {
     }
 
     async fn check_servers(&self, limit: Duration) {
-        self.faults.send_replace(probe::faults(&self.servers, limit).await);
+        self.faults.send_replace(probe::faults(self.servers(), limit).await);
     }
 }
 
 impl fmt::Debug for Sessions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sessions").field("hosts", &self.hosts).finish_non_exhaustive()
-    }
-}
-
-/// Creates a session whose connection writes the requests of several tasks together.
-async fn connect(connector: Connector, hosts: &str) -> Result<Client, ClientError> {
-    let mut connecting = connector.connect(hosts).boxed();
-    poll_fn(|context| {
-        // The client library spawns the task of the session during one of these polls.
-        let _scope = spawns::enter(&SharedConnection);
-        connecting.as_mut().poll(context)
-    })
-    .await
-}
-
-struct SharedConnection;
-
-impl Spawn for SharedConnection {
-    fn spawn(&self, task: Task) {
-        tokio::spawn(yielding(Box::into_pin(task.future), || true));
+        f.debug_struct("Sessions").field("hosts", &self.servers().connect_string(|_| true)).finish_non_exhaustive()
     }
 }

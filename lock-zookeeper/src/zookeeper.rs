@@ -104,11 +104,14 @@ impl ZooKeeper {
 
     /// Connects to the servers of a connect string with `options`, and creates a session.
     ///
+    /// More than half of the servers must belong to the ensemble of that session, or else all that answer within one
+    /// request limit of the first. To check this, the client creates one ephemeral node and deletes it again.
+    ///
     /// # Errors
     ///
     /// - `InvalidInput` if the prefix is not a path, a limit is zero, or the connect string cannot be read.
     /// - `Rejected` if the servers refuse the credentials.
-    /// - `Unavailable` if no server answers.
+    /// - `Unavailable` if no server answers, or if the servers belong to different ensembles and none has a majority.
     ///
     /// # Cancel safety
     ///
@@ -117,7 +120,7 @@ impl ZooKeeper {
         let invalid = |message| Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "connect", message);
         options.check().map_err(invalid)?;
         let servers = Servers::parse(hosts).map_err(invalid)?;
-        let sessions = Arc::new(Sessions::new(options.connector.clone(), hosts.to_owned(), servers));
+        let sessions = Arc::new(Sessions::new(options.connector.clone(), servers));
         let zookeeper = Self {
             created_paths: CreatedPaths::new(&sessions),
             sessions,

@@ -1,5 +1,7 @@
 //! The checks of ZooKeeper.
 
+mod ensembles;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,6 +9,7 @@ use futures_util::future::join_all;
 
 use super::finding::Finding;
 use super::plain_text;
+use crate::store::zookeeper::ZooKeeper;
 
 /// From how many nodes on their number is reported. If they are the paths of locks, their list has about 2 MB, which is
 /// more than a Java client reads.
@@ -22,9 +25,11 @@ const CHECKS: [&str; 4] = ["topology", "version", "nodes", "persistence"];
 pub(super) const STRATEGIES: &[(&str, &str)] =
     &[("zookeeper", "waiters get it in the order of their arrival, and fencing tokens always grow")];
 
-pub(super) async fn check(hosts: &[String], connect_limit: Duration) -> Vec<Finding> {
-    let (mut answers, mut findings) = (Vec::new(), Vec::new());
-    for (host, answer) in hosts.iter().zip(join_all(hosts.iter().map(|host| state(host, connect_limit))).await) {
+pub(super) async fn check(store: &ZooKeeper, connect_limit: Duration) -> Vec<Finding> {
+    let (hosts, mut answers) = (&store.hosts, Vec::new());
+    let states = join_all(hosts.iter().map(|host| state(host, connect_limit)));
+    let (states, mut findings) = tokio::join!(states, ensembles::check(store));
+    for (host, answer) in hosts.iter().zip(states) {
         match answer {
             Ok(answer) => answers.push(answer),
             Err(why) => findings.push(

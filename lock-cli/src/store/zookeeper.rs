@@ -47,6 +47,13 @@ impl ZooKeeper {
         Ok(Self { chroot: url.path.trim_end_matches('/').to_owned(), hosts: url.hosts, options })
     }
 
+    /// Tries once to connect to one of the servers.
+    pub(crate) async fn connect_to(&self, host: &str) -> Result<Arc<dyn Backend>> {
+        let mut one = Self { hosts: vec![host.to_owned()], ..self.clone() };
+        one.options.connector = one.options.connector.with_fail_eagerly();
+        one.connect().await
+    }
+
     /// The client tries again by itself, until the connect limit has passed.
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
         // The client opens three files and a socket, and panics if it cannot open the files.

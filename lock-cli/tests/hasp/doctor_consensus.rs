@@ -5,7 +5,7 @@ use lock_testkit::support::block_until;
 use serde_json::{Value, json};
 
 use crate::program::run;
-use crate::servers::{ZOOKEEPER, quick_etcd};
+use crate::servers::{ZOOKEEPER, quick_etcd, start_zookeeper};
 
 #[test]
 fn etcd_reports_each_check_that_could_not_run() {
@@ -59,6 +59,23 @@ fn zookeeper_reports_each_check_that_could_not_run() {
     assert_unchecked(&blind, "endpoint", &format!("{}: Connection refused", proxy.addr()));
     for check in ["topology", "version", "nodes", "persistence"] {
         assert_unchecked(&blind, check, "no server");
+    }
+}
+
+#[test]
+fn zookeeper_names_the_hosts_of_each_ensemble() {
+    let (other, proxy) = (start_zookeeper(), Proxy::start_opaque(ZOOKEEPER.addr(0)).unwrap());
+    let ours = [ZOOKEEPER.hosts(), proxy.addr().to_string()];
+    let healthy = findings(&format!("zookeeper://{}", ours.join(",")));
+    assert!(healthy.iter().all(|finding| finding["check"] != "ensemble"), "{healthy:?}");
+
+    for ours in [&ours[..], &ours[..1]] {
+        let found = findings(&format!("zookeeper://{},{}", ours.join(","), other.hosts()));
+        for servers in [json!(ours), json!([other.hosts()])] {
+            let is_named =
+                |one: &Value| one["check"] == "ensemble" && one["level"] == "danger" && one["servers"] == servers;
+            assert!(found.iter().any(is_named), "{found:?}");
+        }
     }
 }
 

@@ -18,7 +18,7 @@ const FIRST_ANSWER_LIMIT: Duration = Duration::from_millis(200);
 /// Describes what is wrong at each server, as far as it can be found out within `limit`. Servers without a problem are
 /// left out.
 pub(crate) async fn faults(servers: &Servers, limit: Duration) -> Vec<String> {
-    let checks = servers.0.iter().map(async |server| match timeout(limit, fault(server)).await {
+    let checks = servers.all.iter().map(async |server| match timeout(limit, fault(server)).await {
         Ok(fault) => fault.map(|message| format!("{server} {message}")),
         Err(_elapsed) => Some(format!("{server} did not answer within {limit:?}")),
     });

@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::{MissedTickBehavior, interval};
 use zookeeper_client::{CheckWriteError, Client, Error as ClientError, SessionState, StateWatcher};
 
+use super::dialer::Dialer;
 use super::load::{NODE_BYTES, PathBudget, WAIT_BYTES};
 use super::proof::Proofs;
 use crate::error::{Failure, ends_session, is_answer, is_server_fault};
@@ -19,6 +20,7 @@ use crate::error::{Failure, ends_session, is_answer, is_server_fault};
 /// One session. The server decides when it ends, and an ended session is never used again.
 pub(crate) struct Session {
     usage: Mutex<Usage>,
+    dialer: Arc<Dialer>,
     id: i64,
     timeout: Duration,
     request_limit: Duration,
@@ -30,7 +32,7 @@ pub(crate) struct Session {
     /// Proven by each answer, because the server sends the events of the session's watches on the same connection.
     signal: Signal,
     lists_nodes: AtomicBool,
-    /// Changes with the state of the client.
+    /// Changes with the state of the client. It is `Expired` only if the session could not be resumed.
     states: watch::Receiver<SessionState>,
     /// When the session's task last ran. The client's own task is on the same runtime.
     last_run: Mutex<Moment>,
@@ -120,16 +122,17 @@ impl Drop for SessionUse {
 
 impl Session {
     /// Starts the session of a client that began to connect at `made`.
-    pub(crate) fn start(client: Client, made: Moment, request_limit: Duration) -> Arc<Self> {
+    pub(super) fn start(client: Client, made: Moment, request_limit: Duration, dialer: Arc<Dialer>) -> Arc<Self> {
         let timeout = client.session_timeout();
+        let watcher = client.state_watcher();
         let (changes, states) = watch::channel(client.state());
-        tokio::spawn(forward_states(client.state_watcher(), changes));
         let session = Arc::new(Self {
             id: client.session_id().0,
             chroot: client.path().len(),
             nodes: PathBudget::new(NODE_BYTES),
             waits: PathBudget::new(WAIT_BYTES),
             usage: Mutex::new(Usage { client: Some(Arc::new(client)), uses: 0, retired: false }),
+            dialer,
             timeout,
             request_limit,
             proofs: Mutex::new(Proofs::new(timeout, made)),
@@ -141,6 +144,7 @@ impl Session {
             over: AtomicBool::new(false),
             loss: LossSignal::new(),
         });
+        tokio::spawn(forward_states(Arc::downgrade(&session), watcher, changes));
         tokio::spawn(monitor(Arc::downgrade(&session), states, session.heartbeat_interval()));
         session
     }
@@ -212,24 +216,26 @@ impl Session {
     /// without a bound and send them later, even if their futures were dropped. So this sends no request until there is
     /// one.
     pub(crate) async fn call(&self) -> Result<Call<'_>, Failure> {
-        let client = self.usage().client.clone().ok_or(ClientError::ClientClosed)?;
         let until = Moment::now().saturating_add(self.request_limit);
         let mut states = self.states.clone();
-        loop {
+        let client = loop {
             // Before the check, so that no later change is missed.
             states.mark_unchanged();
+            let client = self.usage().client.clone().ok_or(ClientError::ClientClosed)?;
             match client.state() {
-                SessionState::SyncConnected | SessionState::ConnectedReadOnly => break,
-                SessionState::Disconnected => match timeout(until.remaining(), states.changed()).await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(_runtime_has_ended)) => return Err(self.note_end(ClientError::ClientClosed)),
-                    Err(_elapsed) => return Err(Failure::Disconnected(self.request_limit)),
-                },
-                SessionState::Expired => return Err(self.note_end(ClientError::SessionExpired)),
+                SessionState::SyncConnected | SessionState::ConnectedReadOnly => break client,
+                SessionState::Expired if !self.may_resume() => return Err(self.note_end(ClientError::SessionExpired)),
+                SessionState::Disconnected | SessionState::Expired => {
+                    match timeout(until.remaining(), states.changed()).await {
+                        Ok(Ok(())) => {}
+                        Ok(Err(_runtime_has_ended)) => return Err(self.note_end(ClientError::ClientClosed)),
+                        Err(_elapsed) => return Err(Failure::Disconnected(self.request_limit)),
+                    }
+                }
                 SessionState::AuthFailed => return Err(self.note_end(ClientError::AuthFailed)),
                 SessionState::Closed => return Err(self.note_end(ClientError::ClientClosed)),
             }
-        }
+        };
         Ok(Call { session: self, client, sent_at: Moment::now(), until })
     }
 
@@ -269,6 +275,24 @@ impl Session {
             }
         };
         timeout(self.request_limit, ended).await.map_err(|_elapsed| Failure::NotClosed(self.request_limit))
+    }
+
+    /// Whether the report of an expiry may still turn out to come from a server of another ensemble.
+    fn may_resume(&self) -> bool {
+        self.dialer.servers.are_several() && *self.states.borrow() != SessionState::Expired
+    }
+
+    /// Replaces a client whose session was called expired before its time, if another server knows the session.
+    async fn resume(&self) -> Option<StateWatcher> {
+        if !self.may_resume() || self.ttl(Moment::now()).is_zero() {
+            return None;
+        }
+        let session = self.usage().client.as_ref()?.session().clone();
+        let client = timeout(self.request_limit, self.dialer.resume(&session)).await.ok()??;
+        tracing::warn!("a server did not know a live session, so it may belong to another ZooKeeper ensemble");
+        let watcher = client.state_watcher();
+        *self.usage().client.as_mut()? = Arc::new(client);
+        Some(watcher)
     }
 
     /// How often the session's task sends a request, so that the session is never silent for long.
@@ -413,6 +437,7 @@ impl Call<'_> {
                 self.session.note_answer(self.sent_at);
                 Err(error.into())
             }
+            Err(ClientError::SessionExpired) if self.session.may_resume() => Err(ClientError::ConnectionLoss.into()),
             Err(error) if ends_session(&error) => Err(self.session.note_end(error)),
             Err(error) => {
                 if is_server_fault(&error) {
@@ -426,9 +451,16 @@ impl Call<'_> {
 
 /// Forwards the states of a client. The client's own watcher does not work with many waiters: if more than 32 wait for
 /// a change and one of them is dropped, it writes to freed memory (asyncs-sync 0.4.0).
-async fn forward_states(mut watcher: StateWatcher, states: watch::Sender<SessionState>) {
+async fn forward_states(session: Weak<Session>, mut watcher: StateWatcher, states: watch::Sender<SessionState>) {
     loop {
-        let state = watcher.changed().await;
+        let mut state = watcher.changed().await;
+        if state == SessionState::Expired
+            && let Some(session) = session.upgrade()
+            && let Some(resumed) = session.resume().await
+        {
+            watcher = resumed;
+            state = watcher.state();
+        }
         if states.send(state).is_err() || state.is_terminated() {
             return;
         }

@@ -26,15 +26,16 @@ proptest! {
         let servers = Servers::parse(&(written.join(",") + &chroot)).unwrap();
         prop_assert_eq!(servers.to_string(), named.join(", "));
         let is_tls = given.iter().map(|(scheme, ..)| scheme.contains("tls"));
-        prop_assert!(servers.0.iter().map(|server| server.is_tls).eq(is_tls));
+        prop_assert!(servers.all.iter().map(|server| server.is_tls).eq(is_tls));
     }
 
     #[test]
     fn any_text_is_refused_or_names_servers_and_no_password_is_shown(connect in text(PIECES, 0..6)) {
         let shown = match Servers::parse(&connect) {
             Ok(servers) => {
-                prop_assert_eq!(servers.0.len(), connect.split(',').count());
-                prop_assert!(servers.0.iter().all(|server| !server.host.is_empty() && server.port > 0));
+                prop_assert_eq!(servers.all.len(), connect.split(',').count());
+                prop_assert!(servers.all.iter().all(|server| !server.host.is_empty() && server.port > 0));
+                prop_assert_eq!(servers.connect_string(|_| true), connect);
                 servers.to_string()
             }
             Err(fault) => fault,

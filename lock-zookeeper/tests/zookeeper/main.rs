@@ -2,6 +2,7 @@
 
 mod access;
 mod cancelled;
+mod ensembles;
 mod errors;
 mod failing;
 mod failures;
@@ -15,6 +16,7 @@ mod input;
 mod load;
 mod nodes;
 mod numbers;
+mod old_server;
 mod replies;
 mod runtimes;
 mod sessions;

@@ -1,0 +1,133 @@
+//! A connect string in which one server belongs to another ensemble.
+
+#![allow(clippy::unwrap_used, reason = "helpers of a test may panic")]
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use lock_core::ErrorKind;
+use lock_core::backend::{Backend, Renew};
+use lock_testkit::fault::Proxy;
+use lock_testkit::support::{acquire, eventually, soon};
+use lock_zookeeper::ZooKeeper;
+use zookeeper_client::{Acls, CreateMode};
+
+use crate::fixture::{Fixture, claim, connector, nodes, open, patient};
+use crate::old_server::OLD_SERVER;
+
+/// The client library chooses a server at random. One of this many clients is all but certain to choose the wrong one.
+const CLIENTS: usize = 16;
+
+/// Three addresses of the shared server.
+struct Addresses {
+    fixture: Fixture,
+    proxies: [Proxy; 3],
+}
+
+impl Addresses {
+    async fn new() -> Self {
+        let fixture = Fixture::new().await;
+        let other = connector().connect(&OLD_SERVER.0.hosts()).await.unwrap();
+        other.mkdir(&fixture.root, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await.unwrap();
+        Self { proxies: [(); 3].map(|()| Proxy::start_zookeeper(fixture.ensemble.addr(0)).unwrap()), fixture }
+    }
+
+    fn hosts(&self) -> String {
+        self.proxies.each_ref().map(|proxy| proxy.addr().to_string()).join(",") + &self.fixture.root
+    }
+
+    fn misdirect_the_last(&self) {
+        self.proxies[2].set_server(OLD_SERVER.0.addr(0));
+    }
+
+    async fn clients(&self) -> Vec<Arc<dyn Backend>> {
+        let hosts = self.hosts();
+        join_all((0..CLIENTS).map(|_| open(&hosts, patient()))).await
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_clients_use_the_ensemble_of_most_servers_and_leave_no_node() {
+    let addresses = Addresses::new().await;
+    addresses.misdirect_the_last();
+    let clients = addresses.clients().await;
+    assert!(nodes(&addresses.fixture.admin().await, "/").await.is_empty());
+    let _held = acquire(&addresses.fixture.direct().await, &claim("a")).await;
+    for client in clients {
+        assert!(client.try_acquire(&claim("a")).await.unwrap().is_none(), "two holders");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_that_may_only_read_the_prefix_finds_the_ensemble_too() {
+    let addresses = Addresses::new().await;
+    addresses.misdirect_the_last();
+    let _held = acquire(&addresses.fixture.direct().await, &claim("a")).await;
+    addresses.fixture.admin().await.set_acl("/hasp", &Acls::anyone_read(), None).await.unwrap();
+    for client in addresses.clients().await {
+        assert!(client.try_acquire(&claim("a")).await.unwrap().is_none(), "two holders");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn servers_that_disagree_without_a_majority_are_refused() {
+    let addresses = Addresses::new().await;
+    addresses.misdirect_the_last();
+    addresses.proxies[0].refuse_connections();
+    let error = ZooKeeper::connect_with(&addresses.hosts(), patient()).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    let is_named = |proxy: &Proxy| error.to_string().contains(&proxy.addr().to_string());
+    assert!(addresses.proxies[1..].iter().all(is_named) && error.to_string().contains("ensemble"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_server_suffices_but_one_that_answers_later_does_not_take_its_place() {
+    let addresses = Addresses::new().await;
+    addresses.misdirect_the_last();
+    let [right, down, wrong] = &addresses.proxies;
+    down.refuse_connections();
+    wrong.refuse_connections();
+    let client = open(&addresses.hosts(), patient()).await;
+    let _held = acquire(&addresses.fixture.direct().await, &claim("a")).await;
+    // The next claim needs a new session.
+    client.close().await.unwrap();
+
+    right.refuse_connections();
+    wrong.accept_connections().unwrap();
+    let error = client.try_acquire(&claim("a")).await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("another ensemble"), "{error}");
+
+    wrong.refuse_connections();
+    right.accept_connections().unwrap();
+    assert!(client.try_acquire(&claim("a")).await.unwrap().is_none());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reconnection_to_another_ensemble_costs_no_lock() {
+    let addresses = Addresses::new().await;
+    let clients = addresses.clients().await;
+    let grants = clients.iter().enumerate().map(async |(at, client)| acquire(client, &claim(&at.to_string())).await);
+    let grants = join_all(grants).await;
+    addresses.misdirect_the_last();
+    addresses.proxies.iter().for_each(Proxy::cut_connections);
+    for (client, grant) in clients.iter().zip(&grants) {
+        eventually("the lock is renewed", async || {
+            let renewal = client.renew(&[Renew::new(grant, grant.ttl)]).await.remove(0);
+            renewal.inspect_err(|error| assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}")).is_ok()
+        })
+        .await;
+        assert!(!grant.loss.as_ref().unwrap().is_fired());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_no_server_knows_is_lost() {
+    let addresses = Addresses::new().await;
+    let client = open(&addresses.hosts(), patient()).await;
+    let grant = acquire(&client, &claim("a")).await;
+    for proxy in &addresses.proxies {
+        proxy.set_server(OLD_SERVER.0.addr(0));
+    }
+    addresses.proxies.iter().for_each(Proxy::cut_connections);
+    soon(grant.loss.as_ref().unwrap().fired()).await;
+}
