@@ -10,6 +10,7 @@ mod channel;
 mod client;
 mod cluster;
 mod connection;
+mod keep_alive;
 mod managed_client;
 mod vote;
 mod watch;
@@ -20,8 +21,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_client::{
-    Client, ConnectOptions, Error as ClientError, GetOptions, GetResponse, LeaseGrantOptions, ResponseHeader, Txn,
-    TxnResponse, WatchFilterType, WatchOptions,
+    Client, ConnectOptions, Error as ClientError, GetOptions, GetResponse, LeaseGrantOptions, Txn, TxnResponse,
+    WatchFilterType, WatchOptions,
 };
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::FuturesUnordered;
@@ -34,19 +35,12 @@ pub(crate) use self::address::parse_all;
 use self::client::{ClientParts, EndpointClient};
 pub(crate) use self::cluster::Cluster;
 use self::connection::Answer;
+pub(crate) use self::keep_alive::KeepAlive;
 use self::vote::Vote;
 pub(crate) use self::watch::ActiveWatch;
 use self::watch::WatchEvents;
 use crate::error::Failure;
 use crate::options::Limits;
-
-/// A keep-alive that was answered.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct KeepAlive {
-    pub(crate) sent_at: Moment,
-    /// The raft term of the last change that the answering member had applied before it restarted the ttl.
-    pub(crate) term: u64,
-}
 
 pub(crate) struct Endpoints {
     cluster: Arc<Cluster>,
@@ -132,19 +126,8 @@ impl Endpoints {
     /// Restarts the ttl of a lease.
     pub(crate) async fn keep_alive(&self, id: i64) -> Result<KeepAlive, Failure> {
         let sent_at = Moment::now();
-        self.call_idempotent(&|parts: &ClientParts| {
-            let mut lease = parts.connection.lease.clone();
-            async move {
-                let (mut keeper, mut replies) = lease.keep_alive(id).await?;
-                // The client library does not return the first reply, and we need the term in it. So this sends a
-                // second keep-alive.
-                keeper.keep_alive().await?;
-                let reply = replies.message().await?.filter(|reply| reply.ttl() > 0);
-                reply.ok_or_else(|| ClientError::LeaseKeepAliveError("lease not found".to_owned()))
-            }
-        })
-        .await
-        .map(|reply| KeepAlive { sent_at, term: reply.header().map_or(0, ResponseHeader::raft_term) })
+        let send = |parts: &ClientParts| keep_alive::send(Arc::clone(&parts.connection), &self.cluster.probe_key, id);
+        Ok(KeepAlive { sent_at, term: self.call_idempotent(&send).await?.term() })
     }
 
     pub(crate) async fn revoke(&self, id: i64) -> Result<(), Failure> {

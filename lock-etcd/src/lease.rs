@@ -124,11 +124,11 @@ impl Lease {
     /// `docs/strategies/etcd.md` has the proof.
     pub(crate) fn prove(&self, kept: Option<KeepAlive>, term: u64) -> bool {
         let Some(kept) = kept else { return true };
-        if kept.term == term {
+        if kept.term == Some(term) {
             let mut liveness = self.liveness();
             liveness.since = liveness.since.max(kept.sent_at);
         }
-        kept.term == term
+        kept.term == Some(term)
     }
 
     /// When the next keep-alive is due: a third of the ttl after the last one.
@@ -250,7 +250,8 @@ mod tests {
     fn a_keep_alive_counts_once_an_answer_in_the_same_term_has_proven_it() {
         let lease = lease(1);
         let made = lease.alive_since();
-        let kept = |seconds, term| KeepAlive { sent_at: made.saturating_add(Duration::from_secs(seconds)), term };
+        let kept =
+            |seconds, term| KeepAlive { sent_at: made.saturating_add(Duration::from_secs(seconds)), term: Some(term) };
         lease.prove(lease.last_keep_alive(), 7);
         lease.note_keep_alive(kept(2, 7));
         lease.prove(lease.last_keep_alive(), 8);

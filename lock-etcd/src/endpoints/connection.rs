@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd_client::{
-    Client, GetOptions, GetResponse, KvClient, LeaseClient, LeaseGrantResponse, LeaseKeepAliveResponse,
-    LeaseRevokeResponse, LeaseTimeToLiveResponse, ResponseHeader, TxnResponse, WatchClient,
+    Client, GetOptions, GetResponse, KvClient, LeaseClient, LeaseGrantResponse, LeaseRevokeResponse,
+    LeaseTimeToLiveResponse, ResponseHeader, TxnResponse, WatchClient,
 };
 use lock_core::backend::LossSignal;
 
@@ -96,12 +96,6 @@ impl Answer for GetResponse {
 }
 
 impl Answer for LeaseGrantResponse {
-    fn origin(&self) -> Option<&ResponseHeader> {
-        self.header()
-    }
-}
-
-impl Answer for LeaseKeepAliveResponse {
     fn origin(&self) -> Option<&ResponseHeader> {
         self.header()
     }
