@@ -38,6 +38,7 @@ pub(crate) fn of(client: &ForeignClient) -> Vec<(&'static str, Run)> {
     }
     if matches!(client.store, Store::Etcd | Store::ZooKeeper) {
         trials.push(("a_mixed_queue_is_served_in_order", serves_in_order));
+        trials.push(("the_lock_of_the_readme_is_shared", shares_the_lock_of_the_readme));
     }
     if matches!(client.store, Store::ZooKeeper) {
         trials.push(("their_lock_works_after_its_empty_path_was_removed", survives_the_removal_of_its_path));
@@ -67,6 +68,33 @@ fn excludes(fixture: &Fixture, client: &ForeignClient, holding: Side) {
     // Not `try`, for which the driver of etcdctl has a time limit.
     assert_eq!(holder.ask("acquire", &name), "ok");
     assert_eq!(holder.ask("release", &name), "ok");
+}
+
+/// Our side has the key of the README's program, and theirs the name that the README gives for it.
+fn shares_the_lock_of_the_readme(_: &Fixture, client: &ForeignClient) {
+    const ETCD: &str = include_str!("../../lock-etcd/README.md");
+    const ZOOKEEPER: &str = include_str!("../../lock-zookeeper/README.md");
+
+    let (page, their_call, ours) = match client.name {
+        "etcdctl" => (ETCD, "etcdctl lock ", "etcd"),
+        "etcd-go" => (ETCD, "NewMutex(", "etcd"),
+        "curator" => (ZOOKEEPER, "InterProcessMutex(", client.ours),
+        "kazoo" => (ZOOKEEPER, "client.Lock(", client.ours),
+        other => panic!("no README names {other}"),
+    };
+    assert!(page.contains("::connect("), "our driver has the default prefix and escaping");
+    let [key, name] =
+        ["locks.lock(", their_call].map(|call| page.split_once(call).unwrap().1.split('"').nth(1).unwrap());
+    // A server of its own, because the trials of two clients use the same name.
+    let fixture = Fixture::default();
+    let client = ForeignClient { ours, prefix: "", ..*client };
+    let [mut ours, mut theirs] = [Side::Ours, Side::Theirs].map(|side| fixture.driver(&client, side, LONG));
+    assert_eq!(theirs.ask("acquire", name), "ok");
+    assert_eq!(ours.ask("try", key), "busy");
+    assert_eq!(theirs.ask("release", name), "ok");
+    assert_eq!(ours.ask("acquire", key), "ok");
+    assert_eq!(theirs.ask("try", name), "busy");
+    assert_eq!(ours.ask("release", key), "ok");
 }
 
 /// A foreign client that expects a wake-up does not ask again before the end of the lease, which is too late. Ours

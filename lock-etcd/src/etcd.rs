@@ -33,8 +33,9 @@ const LEASES_TRIED: u32 = 3;
 ///   The key lives as long as its lease.
 ///
 /// Clients, leases and claims are written in hex. The key with the smallest create revision holds the lock, and that
-/// revision is the fencing token. Go's `concurrency.Mutex`, `etcdctl lock` and the Lock service use the same order
-/// under the same names, so all of them exclude each other. A user needs readwrite on the prefix.
+/// revision is the fencing token. Go's `concurrency.Mutex`, `etcdctl lock` and the Lock service use the same order,
+/// so they share the lock if they call it `<prefix><name>`, with the name [as it is written](crate::Names). A user
+/// needs readwrite on the prefix.
 ///
 /// A reader also holds the lock if no older key is a writer's. So does a permit, if fewer keys than its size are older.
 ///

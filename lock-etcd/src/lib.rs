@@ -21,7 +21,8 @@
 //! - The failure of one member loses no lock.
 //! - An endpoint that leads to a cluster with another id is refused.
 //! - A request that is repeated after a lost reply counts once.
-//! - These locks and those of Go's `concurrency.Mutex` and `etcdctl lock` exclude each other under the same prefix.
+//! - These locks and those of Go's `concurrency.Mutex` and `etcdctl lock` exclude each other if their name is the
+//!   prefix and the key. A key with `/` or `%` needs [`Names::Raw`] for that.
 //!
 //! # What it does not
 //!

@@ -21,7 +21,8 @@
 //!   guarantees: no writer beside a reader, and no permit too many.
 //! - Fencing tokens come from the servers' consensus (the node's czxid) and never go back.
 //! - A host that leads to another ensemble than most hosts is refused.
-//! - Curator or kazoo can share the same locks, as [`Naming`] describes.
+//! - Curator or kazoo can share the same locks, as [`Naming`] describes. They must use [the lock's
+//!   path](ZooKeeper#nodes), in which a `/` of the key is escaped.
 //!
 //! # What it does not
 //!
