@@ -39,7 +39,7 @@ async fn idle_waiters_send_few_requests() {
         waiters.push(Waiter::start(Arc::clone(&waiting), renewed_claim("a", PROOF_INTERVAL * 3)).await);
     }
     eventually("the waiters have been idle", async || {
-        proxy.count("Range") >= FIRST_READS + heartbeats && proxy.count("LeaseKeepAlive") > 0
+        proxy.count("Range") >= FIRST_READS + 2 * heartbeats && proxy.count("LeaseKeepAlive") > 0
     })
     .await;
     let [checks, reads, kept] = ["Txn", "Range", "LeaseKeepAlive"].map(|command| proxy.count(command));
@@ -47,7 +47,8 @@ async fn idle_waiters_send_few_requests() {
     let intervals = time.as_secs() / PROOF_INTERVAL.as_secs() + 1;
     // A waiter also enters the queue, and may check at the start of its watch. One check follows each keep-alive.
     assert!(checks <= count * (2 + most_checks(time)) + intervals, "{checks} checks in {time:?}");
-    assert!(reads <= FIRST_READS + intervals, "{reads} reads in {time:?} for one connection");
+    // Each heartbeat and each keep-alive has one read.
+    assert!(reads <= FIRST_READS + 2 * intervals, "{reads} reads in {time:?} for one connection");
     assert!(kept <= 2 * intervals, "{kept} messages in {time:?} keep one session alive");
     for waiter in waiters {
         waiter.stop();
