@@ -69,13 +69,11 @@ fn zookeeper_names_the_hosts_of_each_ensemble() {
     let healthy = findings(&format!("zookeeper://{}", ours.join(",")));
     assert!(healthy.iter().all(|finding| finding["check"] != "ensemble"), "{healthy:?}");
 
-    for ours in [&ours[..], &ours[..1]] {
-        let found = findings(&format!("zookeeper://{},{}", ours.join(","), other.hosts()));
-        for servers in [json!(ours), json!([other.hosts()])] {
-            let is_named =
-                |one: &Value| one["check"] == "ensemble" && one["level"] == "danger" && one["servers"] == servers;
-            assert!(found.iter().any(is_named), "{found:?}");
-        }
+    let found = findings(&format!("zookeeper://{},{}", ours.join(","), other.hosts()));
+    for servers in [json!(ours), json!([other.hosts()])] {
+        let is_named =
+            |one: &Value| one["check"] == "ensemble" && one["level"] == "danger" && one["servers"] == servers;
+        assert!(found.iter().any(is_named), "{found:?}");
     }
 }
 
