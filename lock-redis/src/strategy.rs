@@ -3,6 +3,8 @@
 mod answer;
 pub(crate) mod entry;
 pub(crate) mod fair;
+mod fence;
+mod force;
 pub(crate) mod keys;
 mod probe;
 pub(crate) mod reentrant;

@@ -26,4 +26,6 @@ redis.call('SET', KEYS[1], ARGV[1] .. ':' .. ARGV[2] .. ARGV[4], 'PX', string.fo
 
 if not fence then return {{1}, false} end
 local last, minter = string.match(fence, '^(%d+) (%x+)$')
-return {{1, tonumber(last or '0'), minter == ARGV[1] and 1 or 0, tonumber(time[1]), tonumber(time[2])}, false}
+-- A claim keeps its token only while it keeps its vote.
+local is_own = held and minter == ARGV[1]
+return {{1, tonumber(last or '0'), is_own and 1 or 0, tonumber(time[1]), tonumber(time[2])}, false}

@@ -35,7 +35,7 @@ use crate::entry::Entry;
 use crate::error::{explain, too_late};
 use crate::fencing;
 use crate::merge::{RefusalLog, Refusals};
-use crate::node::{Ballot, VoteRenewal};
+use crate::node::{Ballot, GrantId, VoteRenewal};
 use crate::nodes::Nodes;
 use crate::restoration::Restoration;
 use crate::round::{Round, RoundKind, Verdict};
@@ -150,15 +150,17 @@ impl Algorithm {
 
     /// Releases a lock. It was still held if a majority of the nodes has deleted the key.
     pub(crate) async fn release(&self, grant: &Grant) -> Result<Release> {
-        let won = WonRound::of(grant).map(|won| {
+        let won = WonRound::of(grant);
+        let is_lost = won.as_ref().is_some_and(|won| won.votes().is_lost());
+        let won = won.map(|won| {
             won.votes().end(End::Released);
             won.round.lock().mark_released();
-            won.round.clone()
+            (won.round.clone(), GrantId { round: won.number, token: grant.fencing_token })
         });
         let (tally, limit) = self.release_all(&grant.claim, grant.ttl, "release", won, |was_there| was_there).await?;
         match tally.verdict {
-            Verdict::Won => Ok(Release::Released),
-            Verdict::Refused => Ok(Release::NotHeld),
+            Verdict::Won if !is_lost => Ok(Release::Released),
+            Verdict::Won | Verdict::Refused => Ok(Release::NotHeld),
             Verdict::Failed | Verdict::TooLate => {
                 let error = explain(&tally, &self.nodes, limit, self.settings.name(), "release");
                 Err(error.with_key(&grant.claim.key))
@@ -181,26 +183,26 @@ impl Algorithm {
     }
 
     /// Deletes the claim's key on every node. Each node reports whether the key existed, and `vote` turns that into its
-    /// vote. `won` is the round that won the lock, if it is known.
+    /// vote. `won` is the round that won the lock and its grant, if they are known.
     async fn release_all(
         &self,
         claim: &Claim,
         ttl: Duration,
         operation: &'static str,
-        won: Option<SharedRound>,
+        won: Option<(SharedRound, GrantId)>,
         vote: fn(Option<()>) -> Option<()>,
     ) -> Result<(Tally<()>, Duration)> {
         let entry = self.settings.entry(claim, operation)?;
         let limit = self.settings.options.node_limit(ttl);
         let calls = self.nodes.calls(|nodes, at| {
-            let (entry, won) = (Arc::clone(&entry), won.clone());
+            let (entry, (won, grant)) = (Arc::clone(&entry), won.clone().unzip());
             async move {
-                let mut released = nodes[at].release(&entry, operation).await;
+                let mut released = nodes[at].release(&entry, grant, operation).await;
                 // The release may have overtaken a vote that was still on its way.
                 if let Some(won) = won
                     && won.lock().release_ended(at, matches!(released, Ok(Some(()))))
                 {
-                    released = Box::pin(nodes[at].release(&entry, operation)).await;
+                    released = Box::pin(nodes[at].release(&entry, grant, operation)).await;
                 }
                 released.map(vote)
             }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use futures_util::future::join;
 use futures_util::{StreamExt, stream};
 use lock_core::backend::Renew;
-use lock_core::{FencingToken, Moment, Result};
+use lock_core::{Moment, Result};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use crate::RedlockOptions;
 use crate::ask::{self, BatchReplies, Calls, Tally};
-use crate::node::{Node, VoteRenewal};
+use crate::node::{GrantId, Node, VoteRenewal};
 use crate::nodes::Nodes;
 use crate::restoration::Restoration;
 use crate::round::Verdict;
@@ -22,13 +22,8 @@ use crate::won_round::{WonLease, WonRound};
 #[derive(Default)]
 pub(crate) struct Batch {
     pub(crate) requests: Vec<VoteRenewal>,
-    grants: Vec<GrantState>,
-}
-
-struct GrantState {
     /// `None` for a grant that this crate has not made.
-    won: Option<Arc<WonRound>>,
-    token: Option<FencingToken>,
+    won: Vec<Option<Arc<WonRound>>>,
 }
 
 /// A batch that is on its way to the nodes.
@@ -53,8 +48,9 @@ impl Batch {
         if last && let Some(won) = &won {
             won.votes().end(End::LastRenewal);
         }
-        self.requests.push(VoteRenewal { entry, round: won.as_ref().map_or(0, |won| won.number), ttl, last });
-        self.grants.push(GrantState { won, token: grant.fencing_token });
+        let grant = GrantId { round: won.as_ref().map_or(0, |won| won.number), token: grant.fencing_token };
+        self.requests.push(VoteRenewal { entry, grant, ttl, last });
+        self.won.push(won);
         Ok(self.requests.len() - 1)
     }
 
@@ -71,8 +67,8 @@ impl Batch {
 
     /// Sends the batch to the node with the index `at`. A vote that does not count is a refusal.
     async fn send_to(&self, node: &Node, at: usize, report: &UnboundedSender<MissingVote>) -> BatchReplies {
-        let replies = node.renew(&self.requests).await.into_iter().zip(&self.grants).enumerate();
-        let votes = replies.map(|(item, (reply, GrantState { won, .. }))| {
+        let replies = node.renew(&self.requests).await.into_iter().zip(&self.won).enumerate();
+        let votes = replies.map(|(item, (reply, won))| {
             let vote = reply?.filter(|&round| won.as_ref().is_none_or(|won| won.votes().counts(at, round)));
             if vote.is_none() {
                 let _nobody_restores = report.send(MissingVote { item, node: at });
@@ -84,7 +80,7 @@ impl Batch {
 
     /// Records that the lock of an item is lost, so that none of its votes counts again.
     pub(crate) fn mark_lost(&self, item: usize) {
-        if let Some(won) = &self.grants[item].won {
+        if let Some(won) = &self.won[item] {
             won.votes().end(End::Lost);
         }
     }
@@ -109,8 +105,8 @@ impl Batch {
     }
 
     fn lease(&self, item: usize, sent_at: Moment) -> Option<WonLease> {
-        let (VoteRenewal { entry, ttl, .. }, GrantState { won, token }) = (&self.requests[item], &self.grants[item]);
-        Some(WonLease { won: won.clone()?, entry: Arc::clone(entry), token: *token, ttl: ttl.clone(), sent_at })
+        let (VoteRenewal { entry, grant, ttl, .. }, won) = (&self.requests[item], &self.won[item]);
+        Some(WonLease { won: won.clone()?, entry: Arc::clone(entry), token: grant.token, ttl: ttl.clone(), sent_at })
     }
 }
 

@@ -7,7 +7,7 @@ use lock_core::backend::Claim;
 
 use crate::Redlock;
 use crate::algorithm::Algorithm;
-use crate::node::{Ballot, VoteRenewal};
+use crate::node::{Ballot, GrantId, VoteRenewal};
 
 /// The number of every round. One number is enough, because the lab undoes a round before it starts the next one.
 const ROUND: u64 = 1;
@@ -24,12 +24,13 @@ pub async fn vote(redlock: &Redlock, node: usize, claim: &Claim) -> Result<bool>
 pub async fn renew_vote(redlock: &Redlock, node: usize, claim: &Claim, ttl: Duration) -> Result<bool> {
     let Algorithm { nodes, settings } = &redlock.algorithm;
     let (entry, ttl) = (settings.entry(claim, "renew")?, settings.ttl(ttl, "renew", &claim.key)?);
-    let votes = nodes[node].renew(&[VoteRenewal { entry, round: ROUND, ttl, last: false }]).await;
+    let grant = GrantId { round: ROUND, token: None };
+    let votes = nodes[node].renew(&[VoteRenewal { entry, grant, ttl, last: false }]).await;
     votes.into_iter().next().expect("each item has a result").map(|vote| vote.is_some())
 }
 
 /// Releases a node's vote, and returns whether there was one.
 pub async fn undo_vote(redlock: &Redlock, node: usize, claim: &Claim) -> Result<bool> {
     let Algorithm { nodes, settings } = &redlock.algorithm;
-    Ok(nodes[node].release(&*settings.entry(claim, "acquire")?, "acquire").await?.is_some())
+    Ok(nodes[node].release(&*settings.entry(claim, "acquire")?, None, "acquire").await?.is_some())
 }

@@ -34,6 +34,7 @@ mod deprecated;
 mod entry;
 mod error;
 mod fencing;
+mod force;
 #[cfg(feature = "lab")]
 #[doc(hidden)]
 pub mod lab;

@@ -89,11 +89,8 @@ mod tests {
     const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
 
     fn vote(claim: &str, round: u64, millis: u64, fence: Option<(u64, &str)>) -> Option<NodeView> {
-        Some(NodeView {
-            value: format!("{claim}:{round}:host"),
-            remaining: Some(Duration::from_millis(millis)),
-            fence: fence.map(|(token, claim)| (token, claim.to_owned())),
-        })
+        let fence = fence.map(|(token, claim)| (token, claim.to_owned()));
+        Some(NodeView::new(format!("{claim}:{round}:host").as_bytes(), millis, fence))
     }
 
     #[test]

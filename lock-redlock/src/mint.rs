@@ -5,7 +5,7 @@
 pub(crate) struct Reading {
     /// The last token that the node stored; zero if there is none.
     pub(crate) last: u64,
-    /// Whether this claim minted the last token.
+    /// Whether this claim minted the last token, and still had its vote.
     pub(crate) is_own: bool,
     /// The node's clock, in microseconds since 1970.
     pub(crate) time: u64,

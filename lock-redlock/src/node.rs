@@ -11,6 +11,7 @@ use lock_redis::{Call, Channel, Connection, ConnectionOptions, Identity, Listene
 use tokio::time::timeout;
 
 use crate::entry::{Entry, Names, channel_of};
+use crate::force::Target;
 use crate::mint::Reading;
 use crate::reply::{NodeView, Vote, parse_fence, parse_vote, positive};
 use crate::scripts;
@@ -82,12 +83,26 @@ impl Ballot {
     }
 }
 
+/// What distinguishes a grant from the other attempts of its claim; see `grant.lua`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct GrantId {
+    /// The number of the round that won the lock.
+    pub(crate) round: u64,
+    pub(crate) token: Option<FencingToken>,
+}
+
+impl GrantId {
+    /// Without a token, no stored one counts as later.
+    fn args(self) -> [String; 2] {
+        [self.round, self.token.map_or(u64::MAX, FencingToken::value)].map(|number| number.to_string())
+    }
+}
+
 /// The renewal of one vote.
 #[derive(Clone, Debug)]
 pub(crate) struct VoteRenewal {
     pub(crate) entry: Arc<Entry>,
-    /// The number of the round that won the lock.
-    pub(crate) round: u64,
+    pub(crate) grant: GrantId,
     pub(crate) ttl: Ttl,
     /// Whether this is the last renewal of the grant, which may shorten the ttl.
     pub(crate) last: bool,
@@ -237,9 +252,9 @@ impl Node {
             Err(error) => return vec![Err(error); batch.len()],
         };
         let keys: Vec<_> = batch.iter().map(|renewal| renewal.entry.names.all()).collect();
-        let rounds: Vec<_> = batch.iter().map(|renewal| renewal.round.to_string()).collect();
-        let args = batch.iter().zip(&rounds).map(|(VoteRenewal { entry, ttl, last, .. }, round)| {
-            [&*entry.claim, &ttl.millis, &ttl.fence_millis, round, if *last { "1" } else { "0" }]
+        let grants: Vec<_> = batch.iter().map(|renewal| renewal.grant.args()).collect();
+        let args = batch.iter().zip(&grants).map(|(VoteRenewal { entry, ttl, last, .. }, [round, token])| {
+            [&*entry.claim, &ttl.millis, &ttl.fence_millis, round, if *last { "1" } else { "0" }, token]
         });
         let args: Vec<_> = args.collect();
         let calls: Vec<_> = keys.iter().zip(&args).map(|(keys, args)| Call { keys, args }).collect();
@@ -277,39 +292,59 @@ impl Node {
         Ok(seen.and_then(|seen| entry.round_in(&seen.value)))
     }
 
-    /// Deletes the claim's vote, and wakes the waiters. Returns `None` if there was none.
-    pub(crate) async fn release(&self, entry: &Entry, operation: &'static str) -> Result<Option<()>> {
-        self.release_of(entry, "", true, operation).await
+    /// Deletes the claim's vote, and wakes the waiters. Returns `None` if there was none, or it was not of `grant`.
+    pub(crate) async fn release(
+        &self,
+        entry: &Entry,
+        grant: Option<GrantId>,
+        operation: &'static str,
+    ) -> Result<Option<()>> {
+        let (connection, channel) = self.publishing().await?;
+        let (keys, [won, token]) = (entry.names.all(), grant.map(GrantId::args).unwrap_or_default());
+        let args = [&*entry.claim, "", channel.to_publish(entry.names.channel()), channel.publish(), &won, &token];
+        let (keys, args) = if grant.is_some() { (&keys[..], &args[..]) } else { (&keys[..1], &args[..4]) };
+        self.delete(connection, operation, &self.checked().release, &Call { keys, args }).await
     }
 
     /// Deletes the claim's vote if it is of `round` or an earlier one. Wakes the waiters if they may have taken this
     /// claim for the holder.
     pub(crate) async fn undo(&self, entry: &Entry, round: u64, may_have_held: bool) -> Result<Option<()>> {
-        self.release_of(entry, &round.to_string(), may_have_held, "acquire").await
+        let (connection, channel) = self.publishing().await?;
+        let args = [&*entry.claim, &round.to_string(), channel.to_publish(entry.names.channel()), channel.publish()];
+        let call = Call { keys: &[&entry.names.lock], args: if may_have_held { &args } else { &args[..2] } };
+        self.delete(connection, "acquire", &self.checked().release, &call).await
     }
 
-    async fn release_of(
+    /// Deletes the vote if it is one of `targets`, and wakes the waiters. Returns `None` otherwise.
+    pub(crate) async fn force_release(&self, names: &Names, targets: &[Target]) -> Result<Option<()>> {
+        let (connection, channel) = self.publishing().await?;
+        let (waiting, publish) = (channel.to_publish(names.channel()), channel.publish());
+        for target in targets {
+            let last_round;
+            let (script, args) = match target {
+                Target::Claim { claim, round } => {
+                    last_round = round.to_string();
+                    (&*scripts::RELEASE, vec![&**claim, &last_round, waiting, publish])
+                }
+                Target::Foreign(value) => (&*scripts::FORCE_RELEASE, vec![waiting, publish, value]),
+            };
+            let call = Call { keys: &[&names.lock], args: &args };
+            if self.delete(connection, "force_release", script, &call).await?.is_some() {
+                return Ok(Some(()));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn delete(
         &self,
-        entry: &Entry,
-        round: &str,
-        publishes: bool,
+        connection: &Connection,
         operation: &'static str,
+        script: &Script,
+        call: &Call<'_>,
     ) -> Result<Option<()>> {
-        let (connection, channel) = self.publishing().await?;
-        let args = [&*entry.claim, round, channel.to_publish(entry.names.channel()), channel.publish()];
-        let args = if publishes { &args[..] } else { &args[..2] };
-        let call = Call { keys: &[&entry.names.lock], args };
-        let answer = connection.run_script(operation, &self.checked().release, &call).await?;
-        Ok((channel.released(answer) == Release::Released).then_some(()))
-    }
-
-    /// Deletes the lock, whichever claim holds it, and wakes the waiters. Returns `None` if the lock was free.
-    pub(crate) async fn force_release(&self, names: &Names) -> Result<Option<()>> {
-        let (connection, channel) = self.publishing().await?;
-        let args = [channel.to_publish(names.channel()), channel.publish()];
-        let call = Call { keys: &[&names.lock], args: &args };
-        let answer = connection.run_script("force_release", &scripts::FORCE_RELEASE, &call).await?;
-        Ok((channel.released(answer) == Release::Released).then_some(()))
+        let answer = connection.run_script(operation, script, call).await?;
+        Ok((self.checked().channel.released(answer) == Release::Released).then_some(()))
     }
 
     /// The connection, and the rights to publish over it.

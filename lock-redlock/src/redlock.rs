@@ -14,10 +14,11 @@ use crate::algorithm::{Algorithm, Outcome};
 use crate::error::explain;
 use crate::node::Node;
 use crate::nodes::Nodes;
+use crate::reply::NodeView;
 use crate::round::{Verdict, majority};
 use crate::settings::Settings;
 use crate::waiter::Waiter;
-use crate::{RedlockOptions, merge};
+use crate::{RedlockOptions, force, merge};
 
 /// A lock on a majority of independent Redis nodes: the algorithm of redis.io's "Distributed Locks with Redis".
 ///
@@ -228,6 +229,56 @@ impl Redlock {
         let nodes = Nodes::new(nodes, &options.prefix);
         Ok(Self { algorithm: Algorithm { nodes, settings: Settings { options, fenced: false } } })
     }
+
+    /// Reads a lock on all nodes that answer.
+    async fn views(&self, key: &LockKey, operation: &'static str) -> Result<Vec<Option<NodeView>>> {
+        let Algorithm { nodes, settings } = &self.algorithm;
+        let names = Arc::new(settings.names(key, operation)?);
+        let calls = nodes.calls(|nodes, at| {
+            let names = Arc::clone(&names);
+            async move { nodes[at].inspect(&names).await }
+        });
+        let views = nodes.read(settings.options.read_limit(), self.name(), operation, calls).await;
+        views.map_err(|error| error.with_key(key))
+    }
+
+    fn merged(&self, views: &[Option<NodeView>], key: &LockKey, operation: &'static str) -> Result<Inspection> {
+        merge::inspection(views, self.algorithm.nodes.len()).ok_or_else(|| {
+            let message = "too few nodes answered to decide whether the lock is held; try again when all nodes are up";
+            Error::new(ErrorKind::Unavailable, Effect::None, self.name(), operation, message).with_key(key)
+        })
+    }
+
+    /// Reads the lock, and ends the grant that it has found.
+    async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
+        let Algorithm { nodes, settings } = &self.algorithm;
+        let views = self.views(key, "force_release").await?;
+        if let Some(seen) = seen
+            && !self.merged(&views, key, "force_release")?.has_grant_of(seen)
+        {
+            return Ok(Release::NotHeld);
+        }
+        let targets = Arc::new(force::targets(&views, nodes.len()));
+        if targets.is_empty() {
+            return Ok(Release::NotHeld);
+        }
+        let names = Arc::new(settings.names(key, "force_release")?);
+        let limit = settings.options.read_limit();
+        let calls = nodes.calls(|nodes, at| {
+            let (names, targets) = (Arc::clone(&names), Arc::clone(&targets));
+            async move { nodes[at].force_release(&names, &targets).await }
+        });
+        let tally = nodes.ask(limit, None, calls).await;
+        match tally.verdict {
+            Verdict::Won => Ok(Release::Released),
+            Verdict::Refused => Ok(Release::NotHeld),
+            // The lock is now free on a majority, and at least one of these nodes held it.
+            Verdict::Failed if tally.yes.len() + tally.no >= majority(nodes.len()) => Ok(Release::Released),
+            Verdict::Failed | Verdict::TooLate => {
+                Err(explain(&tally, nodes, limit, self.name(), "force_release").with_key(key))
+            }
+        }
+    }
 }
 
 #[async_trait]
@@ -277,20 +328,7 @@ impl Backend for Redlock {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        let Algorithm { nodes, settings } = &self.algorithm;
-        let names = Arc::new(settings.names(key, "inspect")?);
-        let calls = nodes.calls(|nodes, at| {
-            let names = Arc::clone(&names);
-            async move { nodes[at].inspect(&names).await }
-        });
-        let seen = nodes
-            .read(settings.options.read_limit(), self.name(), "inspect", calls)
-            .await
-            .map_err(|error| error.with_key(key))?;
-        merge::inspection(&seen, nodes.len()).ok_or_else(|| {
-            let message = "too few nodes answered to decide whether the lock is held; try again when all nodes are up";
-            Error::new(ErrorKind::Unavailable, Effect::None, self.name(), "inspect", message).with_key(key)
-        })
+        self.merged(&self.views(key, "inspect").await?, key, "inspect")
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
@@ -312,23 +350,11 @@ impl Backend for Redlock {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        let Algorithm { nodes, settings } = &self.algorithm;
-        let names = Arc::new(settings.names(key, "force_release")?);
-        let limit = settings.options.read_limit();
-        let calls = nodes.calls(|nodes, at| {
-            let names = Arc::clone(&names);
-            async move { nodes[at].force_release(&names).await }
-        });
-        let tally = nodes.ask(limit, None, calls).await;
-        match tally.verdict {
-            Verdict::Won => Ok(Release::Released),
-            Verdict::Refused => Ok(Release::NotHeld),
-            // The lock is now free on a majority, and at least one of these nodes held it.
-            Verdict::Failed if tally.yes.len() + tally.no >= majority(nodes.len()) => Ok(Release::Released),
-            Verdict::Failed | Verdict::TooLate => {
-                Err(explain(&tally, nodes, limit, self.name(), "force_release").with_key(key))
-            }
-        }
+        self.force(key, None).await
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        self.force(key, Some(seen)).await
     }
 
     async fn close(&self) -> Result<()> {

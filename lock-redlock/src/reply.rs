@@ -8,15 +8,22 @@ use crate::mint::Reading;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeView {
     pub(crate) value: String,
+    /// The exact value, which another library may have filled with any bytes.
+    pub(crate) bytes: Vec<u8>,
     pub(crate) remaining: Option<Duration>,
     /// The last token, and the claim that minted it.
     pub(crate) fence: Option<(u64, String)>,
 }
 
 impl NodeView {
-    pub(crate) fn new(value: &[u8], remaining: u64, fence: Option<(u64, String)>) -> Self {
-        let value = String::from_utf8_lossy(value).into_owned();
-        Self { value, remaining: (remaining > 0).then(|| Duration::from_millis(remaining)), fence }
+    pub(crate) fn new(bytes: &[u8], remaining: u64, fence: Option<(u64, String)>) -> Self {
+        let value = String::from_utf8_lossy(bytes).into_owned();
+        Self {
+            value,
+            bytes: bytes.to_vec(),
+            remaining: (remaining > 0).then(|| Duration::from_millis(remaining)),
+            fence,
+        }
     }
 }
 

@@ -2,8 +2,8 @@ use std::sync::LazyLock;
 
 use lock_redis::Script;
 
-pub(crate) const RENEW_TEXT: &str = include_str!("renew.lua");
-pub(crate) const RELEASE_TEXT: &str = include_str!("release.lua");
+pub(crate) const RENEW_TEXT: &str = concat!(include_str!("grant.lua"), include_str!("renew.lua"));
+pub(crate) const RELEASE_TEXT: &str = concat!(include_str!("grant.lua"), include_str!("release.lua"));
 
 pub(crate) static ACQUIRE: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("acquire.lua")));
 pub(crate) static MINT: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("mint.lua")));

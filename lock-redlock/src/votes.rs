@@ -11,6 +11,8 @@ use crate::round::Verdict;
 /// What the holder of a grant knows about its votes.
 #[derive(Debug, Default)]
 pub(crate) struct Votes {
+    /// The round that won the lock. A vote of a lost round never counts, because it may arrive at any time.
+    won: u64,
     /// The round of the first restoration. Votes of earlier rounds are from the acquisition.
     first_restored: Option<u64>,
     /// For each node, the round of the restored vote that has passed its check.
@@ -29,10 +31,14 @@ pub(crate) enum End {
 }
 
 impl Votes {
+    pub(crate) fn new(won: u64) -> Self {
+        Self { won, ..Self::default() }
+    }
+
     /// Whether the claim's vote on `node`, which has the number `round`, counts towards a majority.
     pub(crate) fn counts(&self, node: usize, round: u64) -> bool {
         let is_acquired = self.first_restored.is_none_or(|first| round < first);
-        self.end != Some(End::Lost) && (is_acquired || self.confirmed.get(&node) == Some(&round))
+        !self.is_lost() && round >= self.won && (is_acquired || self.confirmed.get(&node) == Some(&round))
     }
 
     /// Records that a vote with the number `round` is about to be restored. Returns false if the grant has ended.
@@ -57,6 +63,10 @@ impl Votes {
         }
     }
 
+    pub(crate) fn is_lost(&self) -> bool {
+        self.end == Some(End::Lost)
+    }
+
     pub(crate) fn end(&mut self, end: End) {
         self.end = self.end.max(Some(end));
     }
@@ -73,7 +83,8 @@ mod tests {
 
     #[test]
     fn a_check_confirms_one_round_on_one_node() {
-        let mut votes = Votes::default();
+        let mut votes = Votes::new(6);
+        assert!(!votes.counts(0, 5));
         assert!(votes.begin_restoration(8) && votes.begin_restoration(7));
         votes.checked(2, 8, Verdict::Failed);
         assert!(votes.counts(0, 6) && !votes.counts(2, 7) && !votes.counts(2, 8));

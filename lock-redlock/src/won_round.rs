@@ -19,7 +19,7 @@ pub(crate) struct WonRound {
 
 impl WonRound {
     pub(crate) fn new(number: u64, round: SharedRound) -> Arc<Self> {
-        Arc::new(Self { number, round, votes: Mutex::default() })
+        Arc::new(Self { number, round, votes: Mutex::new(Votes::new(number)) })
     }
 
     pub(crate) fn of(grant: &Grant) -> Option<Arc<Self>> {

@@ -20,7 +20,10 @@ const NO_COMPARE: Mutant = Mutant {
     name: "mutant-token-no-compare",
     summary: "like redis-token, but the release checks only that the lock exists, not whose it is",
     kind: Kind::Token,
-    connect: |endpoint| TOKEN.with_release("if held ~= ARGV[1] then", "if not held then").backend(endpoint).boxed(),
+    connect: |endpoint| {
+        let compare = "held ~= ARGV[1] or is_interrupted(KEYS[2], ARGV[4])";
+        TOKEN.with_release(compare, "not held").backend(endpoint).boxed()
+    },
     flaw: "a late release frees the lock of its new holder",
     detected_by: &["S18", "S24"],
 };

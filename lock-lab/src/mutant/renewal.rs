@@ -16,7 +16,7 @@ use crate::strategy::kind::Kind;
 pub(super) const ALL: &[Mutant] = &[BLIND, IGNORES_LOSS, IGNORES_ERRORS, NEVER_STOPS];
 
 /// The line of the renewal's script that checks whose lock it is.
-const COMPARE: &str = "if held ~= ARGV[1] then";
+const COMPARE: &str = "if held ~= ARGV[1] or is_interrupted(KEYS[2], ARGV[5]) then";
 
 /// `PEXPIRE key ms` on a timer, as in most articles that add a renewal.
 const BLIND: Mutant = Mutant {

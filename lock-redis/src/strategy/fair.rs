@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicU64;
 use lock_core::backend::{
     Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{Lease, LockKey, Mode, Owner, Release, Result};
+use lock_core::{LockKey, Mode, Owner, Release, Result};
 
 use self::options::FairOptions;
 use self::queue::Queue;
@@ -103,8 +103,13 @@ impl Fair {
             include_str!("fair/acquire.lua")
         ),
         renew: Token::SCRIPTS.renew,
-        release: concat!(include_str!("fair/queue.lua"), include_str!("fair/release.lua")),
-        force_release: concat!(include_str!("fair/queue.lua"), include_str!("fair/force_release.lua")),
+        release: concat!(include_str!("fence.lua"), include_str!("fair/queue.lua"), include_str!("fair/release.lua")),
+        force_release: concat!(
+            include_str!("fence.lua"),
+            include_str!("force.lua"),
+            include_str!("fair/queue.lua"),
+            include_str!("fair/force_release.lua")
+        ),
     };
 
     /// Connects to the server at `url` with the default options. [`Connection::connect_with`] describes the forms of a
@@ -194,9 +199,9 @@ impl Fair {
         let (texts, ticket) = (Texts::new(&self.queue, &next, "acquire")?, AtomicU64::new(0));
         self.queue.try_acquire(&holder).await?;
         self.queue.ask(&next, &texts, Some(&ticket)).await?;
-        self.queue.release(&holder, "release").await?;
+        self.queue.release(&holder, None, "release").await?;
         self.queue.ask(&next, &texts, Some(&ticket)).await?;
-        self.queue.release(&next, "release").await.map(drop)
+        self.queue.release(&next, None, "release").await.map(drop)
     }
 }
 
@@ -231,13 +236,13 @@ impl Backend for Fair {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.queue.release(&grant.claim, "release").await
+        self.queue.release(&grant.claim, grant.fencing_token, "release").await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         // A delayed acquire request may still reach the server after this one, and nothing that is sent now can rule
         // that out.
-        self.queue.release(claim, "abandon").await.map(|_| Undone::MayStillLand)
+        self.queue.release(claim, None, "abandon").await.map(|_| Undone::MayStillLand)
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
@@ -258,10 +263,11 @@ impl Backend for Fair {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        // A claim that does not exist, because the scripts also name the claim that they are for.
-        let nobody = Claim::new(key.clone(), Owner::random(), Lease::default());
-        let texts = Texts::new(&self.queue, &nobody, "force_release")?;
-        self.queue.released(self.queue.free(&self.queue.scripts.force_release, &texts).await, "force_release", key)
+        self.queue.force(key, None).await
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        self.queue.force(key, Some(seen)).await
     }
 
     async fn close(&self) -> Result<()> {

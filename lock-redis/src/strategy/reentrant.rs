@@ -17,13 +17,13 @@ use std::time::Duration;
 
 use lock_core::backend::wait::Attempt;
 use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
-use lock_core::{Error, FencingToken, LockKey, Moment, Release, Result};
+use lock_core::{Effect, Error, FencingToken, LockKey, Moment, Release, Result};
 
 use self::layout::{Names, id, label, owner};
 use self::options::ReentrantOptions;
 use crate::connection::{Call, Calls, Channel, Connection, Script, Ttl, guarantees};
 use crate::error::{Failure, explain};
-use crate::strategy::{Scripts, answer, renewal};
+use crate::strategy::{Scripts, answer, fence, force, renewal};
 
 const NAME: &str = "redis-reentrant";
 
@@ -47,7 +47,7 @@ impl Reentrant {
         let answer: Result<i64, Failure> = match &self.options.min_replicas {
             None => self.scripts.acquire.run_idempotent(&self.connection, &call).await,
             Some(min_replicas) => {
-                let undo = self.end_hold(claim, "acquire");
+                let undo = self.end_hold(claim, None, "acquire");
                 // Boxed, so that the future of an attempt without replicas does not have its size.
                 Box::pin(min_replicas.acquire(&self.connection, &self.scripts.acquire, &call, undo)).await
             }
@@ -67,7 +67,8 @@ impl Reentrant {
             let claim = &renew.grant.claim;
             let ttl = self.ttl(renew.ttl, "renew", &claim.key)?;
             let names = Names::new(&claim.key, "renew")?;
-            let args = &[&*owner(claim), &id(claim), &ttl.millis, &ttl.fence_millis, renewal::is_last(renew)];
+            let token = fence::argument(renew.grant.fencing_token);
+            let args = &[&*owner(claim), &id(claim), &ttl.millis, &ttl.fence_millis, renewal::is_last(renew), &token];
             calls.push(&Call { keys: &[claim.key.as_str(), &names.fence], args });
             Ok(ttl.given)
         };
@@ -76,13 +77,29 @@ impl Reentrant {
     }
 
     /// Step 3: ends the hold of `claim`, if it has one.
-    async fn end_hold(&self, claim: &Claim, operation: &'static str) -> Result<Release> {
+    async fn end_hold(&self, claim: &Claim, token: Option<FencingToken>, operation: &'static str) -> Result<Release> {
         let names = Names::new(&claim.key, operation)?;
         let channel = self.channel.to_publish(names.channel);
-        let call =
-            Call { keys: &[claim.key.as_str()], args: &[&owner(claim), &id(claim), &channel, self.channel.publish()] };
-        let answer = self.scripts.release.run(&self.connection, &call).await;
+        let args = [&*owner(claim), &id(claim), &channel, self.channel.publish(), &fence::argument(token)];
+        let answer = fence::release(&self.scripts.release, &self.connection, claim.key.as_str(), &args).await;
         Ok(self.channel.released(answer.map_err(|failure| explain_key(&failure, operation, &claim.key))?))
+    }
+
+    /// Reads the lock, and ends the grant that it has found: all holds of that owner with that token.
+    async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
+        let explain = |failure| explain_key(&failure, "force_release", key);
+        let names = Names::new(key, "force_release")?;
+        let read = force::read::<Vec<Vec<u8>>>(&self.connection, "HKEYS", key.as_str()).await;
+        let (last, fields) = read.map_err(|failure| explain(failure).with_effect(Effect::None))?;
+        let fields = fields.iter().map(|field| (String::from_utf8_lossy(field).into_owned(), String::new()));
+        let found = layout::inspection(fields, last.filter(|last| last.value() > 0));
+        let owner = found.holder.as_deref().filter(|_| seen.is_none_or(|seen| found.has_grant_of(seen)));
+        let channel = self.channel.to_publish(names.channel);
+        let call = Call {
+            keys: &[key.as_str(), &names.fence][..if last.is_some() { 2 } else { 1 }],
+            args: &[&channel, self.channel.publish(), owner.unwrap_or_default(), &fence::argument(last)],
+        };
+        Ok(self.channel.released(self.scripts.force_release.run(&self.connection, &call).await.map_err(explain)?))
     }
 
     fn ttl(&self, ttl: Duration, operation: &'static str, key: &LockKey) -> Result<Ttl> {
@@ -119,13 +136,13 @@ impl Backend for Reentrant {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.end_hold(&grant.claim, "release").await
+        self.end_hold(&grant.claim, grant.fencing_token, "release").await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         // A delayed acquire request may still reach the server after this one, and nothing that is sent now can rule
         // that out.
-        self.end_hold(claim, "abandon").await.map(|_| Undone::MayStillLand)
+        self.end_hold(claim, None, "abandon").await.map(|_| Undone::MayStillLand)
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
@@ -139,11 +156,11 @@ impl Backend for Reentrant {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        let names = Names::new(key, "force_release")?;
-        let channel = self.channel.to_publish(names.channel);
-        let call = Call { keys: &[key.as_str()], args: &[&channel, self.channel.publish()] };
-        let answer = self.scripts.force_release.run(&self.connection, &call).await;
-        Ok(self.channel.released(answer.map_err(|failure| explain_key(&failure, "force_release", key))?))
+        self.force(key, None).await
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        self.force(key, Some(seen)).await
     }
 
     async fn close(&self) -> Result<()> {
@@ -160,9 +177,9 @@ impl Reentrant {
     /// The texts of the scripts.
     pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
         acquire: include_str!("reentrant/acquire.lua"),
-        renew: include_str!("reentrant/renew.lua"),
-        release: include_str!("reentrant/release.lua"),
-        force_release: include_str!("reentrant/force_release.lua"),
+        renew: concat!(include_str!("fence.lua"), include_str!("reentrant/renew.lua")),
+        release: concat!(include_str!("fence.lua"), include_str!("reentrant/release.lua")),
+        force_release: concat!(include_str!("fence.lua"), include_str!("reentrant/force_release.lua")),
     };
 
     /// Connects to the server at `url` with the default options. [`Connection::connect_with`] describes the forms of a

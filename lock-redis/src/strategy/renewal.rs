@@ -9,15 +9,16 @@ use crate::connection::transport::dedicated::Purpose;
 use crate::connection::{Call, Calls, Connection, Script};
 use crate::error::explain;
 use crate::strategy::entry::Entries;
-use crate::strategy::keys;
 use crate::strategy::replication::MinReplicas;
+use crate::strategy::{fence, keys};
 
 /// Adds the call of `token/renew.lua`, for a lock that is a string key. A hold has the set of the holds as a third key.
 pub(crate) fn add_entry(entries: &Entries, renew: &Renew<'_>, calls: &mut Calls) -> Result<Duration> {
     let claim = &renew.grant.claim;
     let ttl = entries.ttl(renew.ttl, "renew", &claim.key)?;
     let key = entries.key(&claim.key, "renew")?;
-    let args = &[&*keys::of_hold(claim), &ttl.millis, &ttl.fence_millis, is_last(renew)];
+    let token = fence::argument(renew.grant.fencing_token.filter(|_| entries.has_fence()));
+    let args = &[&*keys::of_hold(claim), &ttl.millis, &ttl.fence_millis, is_last(renew), &token];
     match entries.fence(&key) {
         None => calls.push(&Call { keys: &[&key], args }),
         Some(fence) if claim.mode.is_exclusive() => calls.push(&Call { keys: &[&key, &fence], args }),
@@ -26,7 +27,7 @@ pub(crate) fn add_entry(entries: &Entries, renew: &Renew<'_>, calls: &mut Calls)
     Ok(ttl.given)
 }
 
-/// The argument with which every renew script ends.
+/// The argument that marks the last renewal.
 pub(crate) const fn is_last(renew: &Renew<'_>) -> &'static str {
     if renew.last { "1" } else { "0" }
 }

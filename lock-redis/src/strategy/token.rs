@@ -9,7 +9,8 @@
 //!
 //! We add three things. By default step 1 is a script, too (`token/acquire.lua`), which creates a fencing token with
 //! the grant. That script accepts a key that already has the claim's value, so a request may be repeated after a lost
-//! reply. And step 3 publishes a message, so waiters need not poll.
+//! reply. And step 3 publishes a message, so waiters need not poll. Steps 2 and 3 also compare the
+//! token (`fence.lua`).
 //!
 //! Each script is written for one lock. `connection/script/batch.rs` runs it for many in one request.
 //!
@@ -29,7 +30,8 @@ use crate::connection::{Call, Channel, Connection, Script, SetIfAbsent, Ttl, gua
 use crate::error::Failure;
 use crate::strategy::entry::Entries;
 use crate::strategy::fair::holds;
-use crate::strategy::{Scripts, answer, keys, renewal};
+use crate::strategy::force::Target;
+use crate::strategy::{Scripts, answer, fence, keys, renewal};
 #[cfg(feature = "deadpool")]
 use crate::{connection::transport::pool::NamedPool, strategy::watch};
 
@@ -83,7 +85,7 @@ impl Token {
         let answer: i64 = match &self.options.min_replicas {
             None => self.scripts.acquire.run_idempotent(&self.connection, &call).await?,
             Some(min_replicas) => {
-                let undo = self.unlock(claim, "acquire");
+                let undo = self.unlock(claim, None, "acquire");
                 // Boxed, so that the future of an attempt without replicas does not have its size.
                 Box::pin(min_replicas.acquire(&self.connection, &self.scripts.acquire, &call, undo)).await?
             }
@@ -104,34 +106,61 @@ impl Token {
     }
 
     /// Step 3.
-    async fn unlock(&self, claim: &Claim, operation: &'static str) -> Result<Release> {
+    async fn unlock(&self, claim: &Claim, token: Option<FencingToken>, operation: &'static str) -> Result<Release> {
         let key = self.entries.key(&claim.key, operation)?;
         let channel = self.channel.to_publish(keys::channel_of(&key));
         let value = keys::of_claim(claim);
         let answer = match (self.options.unlock, self.connection.pool()) {
             // Boxed, so that the future of a release by script does not have its size.
             #[cfg(feature = "deadpool")]
-            (Unlock::Watch, Some(pool)) => Box::pin(self.unlock_by_watch(pool, &key, &value, &channel)).await,
-            (Unlock::Script | Unlock::Watch, _) => self.unlock_by_script(&key, &value, &channel).await,
+            (Unlock::Watch, Some(pool)) => Box::pin(self.unlock_by_watch(pool, &key, &value, token, &channel)).await,
+            (Unlock::Script | Unlock::Watch, _) => self.unlock_by_script(&key, &value, token, &channel).await,
         };
         Ok(self.channel.released(answer.map_err(|failure| self.entries.explain(&failure, operation, &claim.key))?))
     }
 
-    async fn unlock_by_script(&self, key: &str, value: &str, channel: &str) -> Result<i64, Failure> {
-        let call = Call { keys: &[key], args: &[value, channel, self.channel.publish()] };
-        self.scripts.release.run(&self.connection, &call).await
+    async fn unlock_by_script(
+        &self,
+        key: &str,
+        value: &str,
+        token: Option<FencingToken>,
+        channel: &str,
+    ) -> Result<i64, Failure> {
+        let args = [value, channel, self.channel.publish(), &fence::argument(token)];
+        fence::release(&self.scripts.release, &self.connection, key, &args).await
     }
 
     /// Compares and deletes in a transaction, and leaves two cases to the script.
     #[cfg(feature = "deadpool")]
-    async fn unlock_by_watch(&self, pool: &NamedPool, key: &str, value: &str, channel: &str) -> Result<i64, Failure> {
-        match watch::unlock(pool, self.connection.options().request_limit, key, value, channel).await {
+    async fn unlock_by_watch(
+        &self,
+        pool: &NamedPool,
+        key: &str,
+        value: &str,
+        token: Option<FencingToken>,
+        channel: &str,
+    ) -> Result<i64, Failure> {
+        match watch::unlock(pool, self.connection.options().request_limit, key, value, token, channel).await {
             // The lock is not ours, unless this is a replica that lags. Only the script can detect that.
-            Ok(0) => self.unlock_by_script(key, value, channel).await,
+            Ok(0) => self.unlock_by_script(key, value, token, channel).await,
             // A full server refuses every command inside a transaction, even DEL, but a script may delete there.
-            Err(failure) if failure.is_server_code("OOM") => self.unlock_by_script(key, value, channel).await,
+            Err(failure) if failure.is_server_code("OOM") => self.unlock_by_script(key, value, token, channel).await,
             answer => answer,
         }
+    }
+
+    /// Reads the lock, and ends the grants that it has found.
+    async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
+        let lock = self.entries.key(key, "force_release")?;
+        let target = Target::read(&self.connection, &self.entries, key, seen).await?;
+        let channel = self.channel.to_publish(keys::channel_of(&lock));
+        // Without a token the script does not read its second key.
+        let keys = [&lock, target.fence.as_ref().unwrap_or(&lock)].into_iter().chain(&target.holds);
+        let keys: Vec<_> = keys.map(String::as_str).collect();
+        let mut args = vec![&*channel, self.channel.publish()];
+        args.extend(target.args.iter().map(String::as_str));
+        let answer = self.scripts.force_release.run(&self.connection, &Call { keys: &keys, args: &args }).await;
+        Ok(self.channel.released(answer.map_err(|failure| self.entries.explain(&failure, "force_release", key))?))
     }
 }
 
@@ -181,7 +210,7 @@ impl Backend for Token {
         if self.is_permit(&grant.claim) {
             return self.permits.release(grant).await;
         }
-        self.unlock(&grant.claim, "release").await
+        self.unlock(&grant.claim, grant.fencing_token, "release").await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
@@ -190,7 +219,7 @@ impl Backend for Token {
         }
         // A delayed acquire request may still reach the server after this one, and nothing that is sent now can rule
         // that out.
-        self.unlock(claim, "abandon").await.map(|_| Undone::MayStillLand)
+        self.unlock(claim, None, "abandon").await.map(|_| Undone::MayStillLand)
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
@@ -203,11 +232,11 @@ impl Backend for Token {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        let redis_key = self.entries.key(key, "force_release")?;
-        let channel = self.channel.to_publish(keys::channel_of(&redis_key));
-        let call = Call { keys: &[&redis_key], args: &[&channel, self.channel.publish()] };
-        let answer = self.scripts.force_release.run(&self.connection, &call).await;
-        Ok(self.channel.released(answer.map_err(|failure| self.entries.explain(&failure, "force_release", key))?))
+        self.force(key, None).await
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        self.force(key, Some(seen)).await
     }
 
     async fn close(&self) -> Result<()> {
@@ -224,9 +253,13 @@ impl Token {
     /// The texts of the scripts.
     pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
         acquire: include_str!("token/acquire.lua"),
-        renew: include_str!("token/renew.lua"),
-        release: include_str!("token/release.lua"),
-        force_release: include_str!("token/force_release.lua"),
+        renew: concat!(include_str!("fence.lua"), include_str!("token/renew.lua")),
+        release: concat!(include_str!("fence.lua"), include_str!("token/release.lua")),
+        force_release: concat!(
+            include_str!("fence.lua"),
+            include_str!("force.lua"),
+            include_str!("token/force_release.lua")
+        ),
     };
 
     /// The texts of the scripts for locks without a fencing token.

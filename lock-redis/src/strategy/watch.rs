@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use deadpool_redis::Connection;
+use lock_core::FencingToken;
 use redis::{RedisResult, Value};
 
 use crate::connection::transport::pool::NamedPool;
 use crate::error::{Cause, Failure};
+use crate::strategy::keys;
 use crate::wire::request::bounded;
 
 /// How often the key may change between WATCH and EXEC before the release fails. A late renewal of the same claim
@@ -14,7 +16,7 @@ use crate::wire::request::bounded;
 const TRIES: u32 = 5;
 
 /// Deletes `key` if it holds `value`, and publishes on `channel` unless that is empty. Returns 1 if it deleted the key,
-/// 2 if the server then refused the message, and 0 if the key holds another value.
+/// 2 if the server then refused the message, and 0 if the key holds another value, or the last token is not `token`.
 ///
 /// From `WATCH` to `EXEC` no other request uses the connection (redis.io, "Transactions": optimistic locking).
 pub(crate) async fn unlock(
@@ -22,10 +24,11 @@ pub(crate) async fn unlock(
     limit: Duration,
     key: &str,
     value: &str,
+    token: Option<FencingToken>,
     channel: &str,
 ) -> Result<i64, Failure> {
     let mut pooled = pool.take(limit).await?;
-    let answer = unlock_on(&mut pooled.connection, limit, key, value).await;
+    let answer = unlock_on(&mut pooled.connection, limit, key, value, token).await;
     if answer.is_err() {
         // The connection may still watch the key, or may not answer, so it does not go back to the pool.
         pooled.end(false);
@@ -47,14 +50,26 @@ pub(crate) async fn unlock(
     }
 }
 
-async fn unlock_on(connection: &mut Connection, limit: Duration, key: &str, value: &str) -> Result<i64, Failure> {
+async fn unlock_on(
+    connection: &mut Connection,
+    limit: Duration,
+    key: &str,
+    value: &str,
+    token: Option<FencingToken>,
+) -> Result<i64, Failure> {
     let mut watch = redis::pipe();
     watch.cmd("WATCH").arg(key).ignore().cmd("GET").arg(key);
+    if token.is_some() {
+        // A new grant changes the lock, too, so the fence needs no WATCH.
+        watch.cmd("GET").arg(keys::sibling(keys::FENCE, key));
+    }
     let mut delete = redis::pipe();
     delete.cmd("DEL").arg(key).cmd("EXEC").ignore_errors();
     for _ in 0..TRIES {
-        let (found,): (Option<Vec<u8>>,) = bounded(limit, watch.query_async(connection)).await?;
-        if found.as_deref() != Some(value.as_bytes()) {
+        let found: Vec<Option<Vec<u8>>> = bounded(limit, watch.query_async(connection)).await?;
+        let text = |at: usize| std::str::from_utf8(found.get(at)?.as_deref()?).ok();
+        let last = text(1).and_then(|last| last.parse().ok()).map(FencingToken::new);
+        if text(0) != Some(value) || last.or(token) != token {
             bounded(limit, redis::cmd("UNWATCH").exec_async(connection)).await?;
             return Ok(0);
         }

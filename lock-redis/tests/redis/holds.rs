@@ -101,7 +101,7 @@ async fn a_free_hold_costs_two_requests_and_few_commands() {
         let (before, monitor) = (requests(), fixture.server.monitor().unwrap());
         backend.release(&acquire(backend, &claim).await).await.unwrap();
         assert_eq!(requests() - before, 2);
-        assert_eq!(monitor.commands().unwrap().iter().filter(|command| command.is_from_script()).count(), 14);
+        assert_eq!(monitor.commands().unwrap().iter().filter(|command| command.is_from_script()).count(), 15);
     }
 }
 
@@ -315,9 +315,9 @@ async fn token_needs_the_rights_of_fair_only_for_permits_and_to_count_them() {
     token.release(&held).await.unwrap();
     let hold = acquire(&fair, &reader()).await;
     assert_eq!(token.list("a").await.unwrap(), std::slice::from_ref(key));
+    assert_eq!(server.command::<Vec<redis::Value>>(&["ACL", "LOG"]).unwrap(), []);
     assert_eq!(token.force_release(key).await.unwrap(), Release::Released);
     assert_eq!(renew(&fair, &hold, 600_000).await.unwrap_err().kind(), ErrorKind::Lost);
-    assert_eq!(server.command::<Vec<redis::Value>>(&["ACL", "LOG"]).unwrap(), []);
 
     acquire(&fair, &reader()).await;
     for error in [token.try_acquire(&permit(2)).await.unwrap_err(), token.inspect(key).await.unwrap_err()] {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lock_core::backend::{Backend, Stop};
+use lock_core::backend::{Backend, Grant, Stop};
 use lock_redis::Fair;
 use lock_redis::lab::{self, HOLD_SCRIPTS, HoldScripts};
 use lock_testkit::RedisServer;
@@ -78,11 +78,18 @@ async fn a_release_ends_no_other_hold() {
     .await;
 }
 
+/// A hold after a forced release that leaves the set behind. It has no token, which would reveal the loss, too.
+async fn hold_without_its_lock(server: &RedisServer, fair: &Fair) -> Grant {
+    let mut grant = acquire(fair, &reader()).await;
+    grant.fencing_token = None;
+    server.command::<()>(&["DEL", LOCK]).unwrap();
+    grant
+}
+
 #[tokio::test]
 async fn a_hold_does_not_return_with_the_next_group() {
-    assert_detects("redis.call('DEL', HOLDS) -- A forced", "-- A forced", async |_, fair| {
-        let forced = acquire(&*fair, &reader()).await;
-        fair.force_release(&forced.claim.key).await.unwrap();
+    assert_detects("redis.call('DEL', HOLDS) -- A forced", "-- A forced", async |server, fair| {
+        let forced = hold_without_its_lock(server, &fair).await;
         acquire(&*fair, &reader()).await;
         renew(&*fair, &forced, 600_000).await.is_err()
     })
@@ -91,9 +98,8 @@ async fn a_hold_does_not_return_with_the_next_group() {
 
 #[tokio::test]
 async fn a_hold_does_not_return_beside_a_writer() {
-    assert_detects("held ~= GROUP or ", "", async |_, fair| {
-        let forced = acquire(&*fair, &reader()).await;
-        fair.force_release(&forced.claim.key).await.unwrap();
+    assert_detects("held ~= GROUP or ", "", async |server, fair| {
+        let forced = hold_without_its_lock(server, &fair).await;
         acquire(&*fair, &writer()).await;
         renew(&*fair, &forced, 600_000).await.is_err()
     })

@@ -92,7 +92,8 @@ impl World {
 
     fn end_lock(&mut self, is_forced: bool) {
         if is_forced {
-            self.run(0, [FAIR_SCRIPTS.force_release; 2], &[]);
+            let seen: Option<String> = self.redis.get(LOCK).unwrap();
+            self.run(0, [FAIR_SCRIPTS.force_release; 2], &[&seen.unwrap_or_default()]);
         } else {
             let () = self.redis.del(LOCK).unwrap();
         }

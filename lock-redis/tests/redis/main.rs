@@ -15,6 +15,7 @@ mod fair_messages;
 mod fair_server;
 mod fencing;
 mod fixture;
+mod force;
 mod holds;
 mod holds_mutants;
 mod holds_random;

@@ -136,12 +136,12 @@ impl WakeUp {
         "1".into()
     }
 
-    /// The forced release of a lock whose value is a text.
-    pub(crate) fn force_release(&self, data: &mut Data) -> String {
+    /// The forced release of a lock whose value is a text. `seen` is the value that it may end.
+    pub(crate) fn force_release(&self, data: &mut Data, seen: Option<&str>) -> String {
         match data.text(LOCK) {
-            Some(_) => self.release(data),
+            held @ Some(_) if held == seen => self.release(data),
             None if data.has(LOCK) => "WRONGTYPE".into(),
-            None => "0".into(),
+            _ => "0".into(),
         }
     }
 }

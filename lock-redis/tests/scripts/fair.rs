@@ -131,6 +131,53 @@ fn requests_in_states_that_chance_seldom_reaches_do_what_the_model_does() {
 }
 
 #[test]
+fn a_request_with_a_token_changes_nothing_if_the_fence_has_another_one() {
+    let mut server = start();
+    for claim in [WRITER, READER] {
+        let held = server.after(&[&wait(claim), &wait(NEXT_WRITER)]);
+        let [mut evicted, mut free] = [held.clone(), held.clone()];
+        evicted.delete(FENCE);
+        free.delete(LOCK);
+        let (renew, release) = (claim.renew(90, false), claim.release("PUBLISH"));
+        for (at, request) in [(4, renew), (release.args.len(), release), (7, claim.force_release("PUBLISH"))] {
+            let with_token = |token: i64| {
+                let mut request = request.clone();
+                request.args.insert(at, token.to_string());
+                request
+            };
+            let stale = server.run(&held, &with_token(held.micros - 1));
+            assert!(stale.answer.starts_with('0') && stale.data == held, "{stale:#?}");
+            for (data, token) in [(&held, held.micros), (&evicted, 7), (&free, 7)] {
+                let (with, without) = (server.run(data, &with_token(token)), server.run(data, &request));
+                assert_eq!((with.answer, with.data), (without.answer, without.data));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_forced_release_ends_the_holds_that_it_names_or_without_rights_the_group() {
+    let mut server = start();
+    let group = server.after(&[&wait(READER), &wait(PERMIT)]);
+    // The lock is handed over, and the set of a former group is left.
+    let mut handed_over = group.clone();
+    handed_over.set(LOCK, &READER.value(), 20);
+    for claim in [READER, PERMIT, ONLY_PERMIT, WRITER] {
+        let (request, model) = (claim.force_release("PUBLISH"), Model { claim, publish: "PUBLISH", refused: &[] });
+        for data in [&group, &handed_over] {
+            server.compare(&mut data.clone(), &request.full(true), |data| model.force_release(data));
+        }
+    }
+    let mut without_key = READER.force_release("PUBLISH");
+    without_key.keys.pop();
+    for (request, removals) in [(without_key, 0), (READER.force_release("PUBLISH").refusing(&["ZREM"]), 1)] {
+        let outcome = server.run(&group, &request);
+        assert!(outcome.answer == "1 0" && !outcome.data.has(LOCK), "{outcome:#?}");
+        assert_eq!(outcome.commands.iter().filter(|command| command.contains("ZREM")).count(), removals);
+    }
+}
+
+#[test]
 fn a_refused_command_is_an_error_and_leaves_no_new_lock() {
     let mut server = start();
     let held = server.after(&[&wait(NEXT_WRITER)]);

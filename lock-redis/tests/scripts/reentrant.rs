@@ -7,7 +7,7 @@ use lock_redis::lab::REENTRANT_SCRIPTS as SCRIPTS;
 use crate::batch;
 use crate::data::{Data, FENCE, LOCK, Value, WakeUp};
 use crate::server::{Request, Server, play};
-use crate::token::{busy, last_token, mint};
+use crate::token::{busy, last_token, mint, random_token};
 
 /// The fields of an owner and of one of its claims.
 type Hold = (&'static str, &'static str);
@@ -63,11 +63,11 @@ fn release(data: &mut Data, (owner, claim): Hold, wake_up: &WakeUp) -> String {
     "1".into()
 }
 
-fn force_release(data: &mut Data, wake_up: &WakeUp) -> String {
+fn force_release(data: &mut Data, (owner, _): Hold, wake_up: &WakeUp) -> String {
     if data.text(LOCK).is_some() || fields(data).contains_key("other") {
         return "WRONGTYPE".into();
     }
-    if data.has(LOCK) { wake_up.release(data) } else { "0".into() }
+    if fields(data).contains_key(owner) { wake_up.release(data) } else { "0".into() }
 }
 
 fn acquisition((owner, claim): Hold, ttl: i64) -> Request {
@@ -82,20 +82,25 @@ fn requests_in_any_order_do_what_the_model_does() {
     play(24, |data, rng, _| {
         let (hold @ (owner, claim), ttl) = (rng.choice(HOLDS).unwrap(), 10 * rng.i64(1..5));
         let wake_up @ WakeUp { channel, command, refused } = &WakeUp::random(rng);
+        let (token, is_stale) = random_token(data, rng);
+        // An interrupted grant is like one of a stranger.
+        let named = if is_stale { ("", "") } else { hold };
         match rng.u8(..17) {
             0..5 => server.compare(data, &acquisition(hold, ttl), |data| acquire(data, hold, ttl)),
             5..8 => {
                 let last = rng.u8(..2);
-                let request = Request::new(SCRIPTS.renew, &[LOCK, FENCE], &[&owner, &claim, &ttl, &(3 * ttl), &last]);
-                server.compare(data, &request.full(rng.bool()), |data| renew(data, hold, ttl, last == 1));
+                let request =
+                    Request::new(SCRIPTS.renew, &[LOCK, FENCE], &[&owner, &claim, &ttl, &(3 * ttl), &last, &token]);
+                server.compare(data, &request.full(rng.bool()), |data| renew(data, named, ttl, last == 1));
             }
             8..11 => {
-                let request = Request::new(SCRIPTS.release, &[LOCK], &[&owner, &claim, channel, command]);
-                server.compare(data, &request.refusing(refused).full(rng.bool()), |data| release(data, hold, wake_up));
+                let request =
+                    Request::new(SCRIPTS.release, &[LOCK, FENCE], &[&owner, &claim, channel, command, &token]);
+                server.compare(data, &request.refusing(refused).full(rng.bool()), |data| release(data, named, wake_up));
             }
             11 => {
-                let request = Request::new(SCRIPTS.force_release, &[LOCK], &[channel, command]);
-                server.compare(data, &request.refusing(refused), |data| force_release(data, wake_up));
+                let request = Request::new(SCRIPTS.force_release, &[LOCK, FENCE], &[channel, command, &owner, &token]);
+                server.compare(data, &request.refusing(refused), |data| force_release(data, named, wake_up));
             }
             _ => data.disturb(rng, &foreign),
         }
@@ -117,7 +122,7 @@ fn a_refused_command_is_an_error_and_changes_no_hold() {
     }
 
     let renew = Request::new(SCRIPTS.renew, &[LOCK, FENCE], &[&owner, &claim, &40, &90, &0]);
-    let force_release = Request::new(SCRIPTS.force_release, &[LOCK], &[&"", &"PUBLISH"]);
+    let force_release = Request::new(SCRIPTS.force_release, &[LOCK], &[&"", &"PUBLISH", &owner]);
     server.assert_fail_if_in_doubt(&first, &[renew, release, force_release]);
 }
 

@@ -1,5 +1,6 @@
 //! The scripts of `Token`, with and without fencing tokens.
 
+use fastrand::Rng;
 use lock_redis::lab::TOKEN_SCRIPTS as SCRIPTS;
 
 use crate::batch;
@@ -10,6 +11,15 @@ const ACQUIRE_UNFENCED: &str = include_str!("../../src/strategy/token/acquire_un
 
 pub(crate) fn last_token(data: &Data) -> Option<i64> {
     data.text(FENCE)?.parse().ok()
+}
+
+/// The token that a request names, and whether the fence shows that its grant was interrupted.
+pub(crate) fn random_token(data: &Data, rng: &mut Rng) -> (String, bool) {
+    match (rng.u8(..4), last_token(data)) {
+        (0, _) => (String::new(), false),
+        (1, Some(last)) => ((last + if rng.bool() { 1 } else { -1 }).to_string(), true),
+        (_, last) => (last.unwrap_or(7).to_string(), false),
+    }
 }
 
 /// Stores the next token: the clock, unless the last token has reached it.
@@ -61,6 +71,7 @@ fn requests_in_any_order_do_what_the_model_does() {
         let (claim, ttl, wake_up) = (["a", "a", "b:label"][rng.usize(..3)], 10 * rng.i64(1..5), WakeUp::random(rng));
         let fence_ttl = (rng.u8(..3) > 0).then_some(3 * ttl);
         let keys: &[_] = if fence_ttl.is_some() { &[LOCK, FENCE] } else { &[LOCK] };
+        let (token, is_stale) = fence_ttl.map(|_| random_token(data, rng)).unwrap_or_default();
         match rng.u8(..16) {
             0..5 => {
                 let script = if fence_ttl.is_some() { SCRIPTS.acquire } else { ACQUIRE_UNFENCED };
@@ -69,18 +80,24 @@ fn requests_in_any_order_do_what_the_model_does() {
             }
             5..7 => {
                 let is_last = rng.bool();
-                let request = Request::new(SCRIPTS.renew, keys, &[&claim, &ttl, &(3 * ttl), &u8::from(is_last)]);
-                server.compare(data, &request.full(rng.bool()), |data| renew(data, claim, ttl, fence_ttl, is_last));
+                let request =
+                    Request::new(SCRIPTS.renew, keys, &[&claim, &ttl, &(3 * ttl), &u8::from(is_last), &token]);
+                server.compare(data, &request.full(rng.bool()), |data| {
+                    if is_stale { "0".into() } else { renew(data, claim, ttl, fence_ttl, is_last) }
+                });
             }
             7..9 => {
-                let request = Request::new(SCRIPTS.release, &[LOCK], &[&claim, &wake_up.channel, &wake_up.command]);
+                let request =
+                    Request::new(SCRIPTS.release, keys, &[&claim, &wake_up.channel, &wake_up.command, &token]);
                 server.compare(data, &request.refusing(wake_up.refused).full(rng.bool()), |data| {
-                    if data.text(LOCK) == Some(claim) { wake_up.release(data) } else { "0".into() }
+                    if data.text(LOCK) == Some(claim) && !is_stale { wake_up.release(data) } else { "0".into() }
                 });
             }
             9 => {
-                let request = Request::new(SCRIPTS.force_release, &[LOCK], &[&wake_up.channel, &wake_up.command]);
-                server.compare(data, &request.refusing(wake_up.refused), |data| wake_up.force_release(data));
+                let (value, seen) = (claim.replace('a', "%61"), (!is_stale).then_some(claim));
+                let request =
+                    Request::new(SCRIPTS.force_release, keys, &[&wake_up.channel, &wake_up.command, &value, &token]);
+                server.compare(data, &request.refusing(wake_up.refused), |data| wake_up.force_release(data, seen));
             }
             _ => data.disturb(rng, &foreign),
         }
@@ -95,7 +112,7 @@ fn a_refused_command_is_an_error_and_leaves_no_new_lock() {
     let requests = [
         Request::new(SCRIPTS.renew, &[LOCK, FENCE], &[&"a", &40, &90, &0]),
         Request::new(SCRIPTS.release, &[LOCK], &[&"a", &"", &"PUBLISH"]),
-        Request::new(SCRIPTS.force_release, &[LOCK], &[&"", &"PUBLISH"]),
+        Request::new(SCRIPTS.force_release, &[LOCK], &[&"", &"PUBLISH", &"a"]),
     ];
     server.assert_fail_if_in_doubt(&acquisition(), &requests);
 }

@@ -7,6 +7,7 @@ mod errors;
 mod extension;
 mod fencing;
 mod fixture;
+mod force;
 mod input;
 mod outages;
 mod release;

@@ -31,10 +31,12 @@ async fn every_operation_ends_although_a_node_is_silent() {
     let refused = fixed_claim("a", NEVER);
     assert!(soon(redlock.try_acquire(&refused)).await.unwrap().is_none());
     soon(redlock.abandon(&refused)).await.unwrap();
-    let (found, keys) = soon(async { tokio::join!(redlock.inspect(&grant.claim.key), redlock.list("")) }).await;
+    let (key, grant) = (&grant.claim.key, acquire(&redlock, &fixed_claim("b", NEVER)).await);
+    let forcing = redlock.force_release(&grant.claim.key);
+    let (found, keys, forced) = soon(async { tokio::join!(redlock.inspect(key), redlock.list("a"), forcing) }).await;
     assert!(found.unwrap().held);
     assert_eq!(keys.unwrap().len(), 1);
-    assert_eq!(soon(redlock.force_release(&grant.claim.key)).await.unwrap(), Release::Released);
+    assert_eq!(forced.unwrap(), Release::Released);
     assert_eq!(soon(redlock.release(&grant)).await.unwrap(), Release::NotHeld);
     soon(redlock.close()).await.unwrap();
 }

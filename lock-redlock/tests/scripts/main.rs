@@ -13,9 +13,9 @@ use server::{Request, Server, play};
 
 const ACQUIRE: &str = include_str!("../../src/acquire.lua");
 const MINT: &str = include_str!("../../src/mint.lua");
-const RENEW: &str = include_str!("../../src/renew.lua");
+const RENEW: &str = concat!(include_str!("../../src/grant.lua"), include_str!("../../src/renew.lua"));
 const RESTORE: &str = include_str!("../../src/restore.lua");
-const RELEASE: &str = include_str!("../../src/release.lua");
+const RELEASE: &str = concat!(include_str!("../../src/grant.lua"), include_str!("../../src/release.lua"));
 const FORCE_RELEASE: &str = include_str!("../../src/force_release.lua");
 const INSPECT: &str = include_str!("../../src/inspect.lua");
 
@@ -44,12 +44,13 @@ impl Model {
         if let Some(holder) = data.text(LOCK).filter(|_| self.vote(data).is_none_or(|round| round > self.round)) {
             return format!("0 {} {waiters} {holder}", data.ttl(LOCK).max(0));
         }
+        let had_vote = data.has(LOCK);
         self.store_vote(data, self.round, self.ttl.max(data.ttl(LOCK)));
         if !self.is_fenced {
             return "1 nil".into();
         }
         let ((last, minter), seconds, micros) = (fence(data), data.micros / 1_000_000, data.micros % 1_000_000);
-        format!("1 {last} {} {seconds} {micros} nil", u8::from(minter == self.claim))
+        format!("1 {last} {} {seconds} {micros} nil", u8::from(had_vote && minter == self.claim))
     }
 
     fn mint(&self, data: &mut Data) -> String {
@@ -61,7 +62,13 @@ impl Model {
     }
 
     fn renew(&self, data: &mut Data, is_last: bool) -> String {
-        let Some(round) = self.vote(data).map(|round| round.max(self.round)) else { return "0".into() };
+        let Some(round) = self.vote(data) else { return "0".into() };
+        if round < self.round {
+            data.delete(LOCK);
+        }
+        if !self.is_of_grant(data) {
+            return "0".into();
+        }
         self.store_vote(data, round, if is_last { 0 } else { data.ttl(LOCK) });
         data.extend(LOCK, self.ttl);
         if self.is_fenced {
@@ -84,6 +91,15 @@ impl Model {
     fn release(&self, data: &mut Data, of_any_round: bool, wake_up: &WakeUp) -> String {
         let is_covered = self.vote(data).is_some_and(|round| of_any_round || round <= self.round);
         if is_covered { wake_up.release(data) } else { "0".into() }
+    }
+
+    fn release_grant(&self, data: &mut Data, wake_up: &WakeUp) -> String {
+        let (counts, answer) = (self.is_of_grant(data), self.release(data, true, wake_up));
+        if counts { answer } else { "0".into() }
+    }
+
+    fn is_of_grant(&self, data: &Data) -> bool {
+        self.vote(data) >= Some(self.round) && !(self.is_fenced && fence(data).0 > self.token)
     }
 
     fn inspect(&self, data: &Data) -> String {
@@ -119,7 +135,7 @@ fn requests_in_any_order_do_what_the_model_does() {
         let (ttl, fence_ttl, is_fenced) = (10 * rng.i64(1..5), 10 * rng.i64(5..9), rng.u8(..3) > 0);
         let (model, wake_up) = (Model { claim, label, round, token, ttl, fence_ttl, is_fenced }, WakeUp::random(rng));
         let keys: &[_] = if is_fenced { &[LOCK, FENCE] } else { &[LOCK] };
-        match rng.u8(..22) {
+        match rng.u8(..24) {
             0..4 => {
                 let (refused, waiters): (&[_], _) = if rng.bool() { (&["PUBSUB"], 0) } else { (&[], 1) };
                 let request = Request::new(ACQUIRE, keys, &[&claim, &round, &ttl, &label, &"released", &"NUMSUB"]);
@@ -131,10 +147,9 @@ fn requests_in_any_order_do_what_the_model_does() {
             }
             7..9 => {
                 let is_last = rng.bool();
-                let request = Request::new(RENEW, keys, &[&claim, &ttl, &fence_ttl, &round, &u8::from(is_last)]);
-                // A vote of a lost round is written again, which needs memory.
-                let is_full = rng.bool() && model.vote(data) >= Some(round);
-                server.compare(data, &request.full(is_full), |data| model.renew(data, is_last));
+                let request =
+                    Request::new(RENEW, keys, &[&claim, &ttl, &fence_ttl, &round, &u8::from(is_last), &token]);
+                server.compare(data, &request.full(rng.bool()), |data| model.renew(data, is_last));
             }
             9..11 => {
                 let request = Request::new(RESTORE, keys, &[&claim, &round, &ttl, &label, &token, &fence_ttl]);
@@ -150,10 +165,18 @@ fn requests_in_any_order_do_what_the_model_does() {
                 server.compare(data, &request, |data| model.release(data, lost.is_empty(), &wake_up));
             }
             14 => {
-                let request = Request::new(FORCE_RELEASE, &[LOCK], &[&wake_up.channel, &wake_up.command]);
-                server.compare(data, &request.refusing(wake_up.refused), |data| wake_up.force_release(data));
+                let seen = data.text(LOCK).filter(|_| rng.u8(..4) > 0).unwrap_or("a").to_owned();
+                let value = seen.replace('a', "%61");
+                let request = Request::new(FORCE_RELEASE, &[LOCK], &[&wake_up.channel, &wake_up.command, &value]);
+                server
+                    .compare(data, &request.refusing(wake_up.refused), |data| wake_up.force_release(data, Some(&seen)));
             }
             15 => server.compare(data, &Request::new(INSPECT, keys, &[]), |data| model.inspect(data)),
+            16..18 => {
+                let WakeUp { channel, command, refused } = &wake_up;
+                let request = Request::new(RELEASE, keys, &[&claim, &"", channel, command, &round, &token]);
+                server.compare(data, &request.refusing(refused), |data| model.release_grant(data, &wake_up));
+            }
             _ => data.disturb(rng, &foreign),
         }
     });
@@ -168,7 +191,7 @@ fn a_refused_command_is_an_error_and_leaves_no_new_vote() {
     let requests = [
         Request::new(RENEW, &[LOCK, FENCE], &[&"a", &40, &90, &1, &0]),
         Request::new(RELEASE, &[LOCK], &[&"a", &""]),
-        Request::new(FORCE_RELEASE, &[LOCK], &[&"", &"PUBLISH"]),
+        Request::new(FORCE_RELEASE, &[LOCK], &[&"", &"PUBLISH", &"a:1"]),
     ];
     server.assert_fail_if_in_doubt(&acquire, &requests);
 }

@@ -60,17 +60,12 @@ impl Floor for OneRedis {
 
     async fn pair(&self, name: &str, value: &str) -> Result<(), Failure> {
         let mut connection = self.connection.clone();
-        let is_granted = if self.has_token {
-            acquire_with_token(&mut connection, name, value).await?
-        } else {
-            set_nx(name, value).query_async::<Option<String>>(&mut connection).await?.is_some()
-        };
-        if !is_granted {
-            return Err("a raw acquire was refused, although no other client uses its key".into());
-        }
+        let refused = "a raw acquire was refused, although no other client uses its key";
         if self.has_token {
-            release_and_publish(&mut connection, name, value).await
+            let token = acquire_with_token(&mut connection, name, value).await?.ok_or(refused)?;
+            release_and_publish(&mut connection, name, value, &token.to_string()).await
         } else {
+            set_nx(name, value).query_async::<Option<String>>(&mut connection).await?.ok_or(refused)?;
             released(compare_and_delete(name, value).query_async(&mut connection).await?)
         }
     }
@@ -124,24 +119,27 @@ pub(super) fn compare_and_delete(name: &str, value: &str) -> Cmd {
     evalsha(&COMPARE_AND_DELETE, &[name], &[value])
 }
 
-/// Acquires with the script of `lock_redis::Token`. Returns whether the lock was free.
+/// Acquires with the script of `lock_redis::Token`. Returns the token if the lock was free.
 pub(super) async fn acquire_with_token(
     connection: &mut ConnectionManager,
     name: &str,
     value: &str,
-) -> Result<bool, Failure> {
+) -> Result<Option<i64>, Failure> {
     let fence = format!("{name}/fence");
     let acquire = evalsha(&TOKEN.0, &[name, &fence], &[value, TTL_MS, DAY_MS]);
-    Ok(acquire.query_async::<i64>(connection).await? > 0)
+    Ok(Some(acquire.query_async::<i64>(connection).await?).filter(|&token| token > 0))
 }
 
-/// Releases with the script of `lock_redis::Token`, which publishes a message on [`released_channel`].
+/// Releases with the script of `lock_redis::Token`, which publishes a message on [`released_channel`]. An empty
+/// `token` is not compared.
 pub(super) async fn release_and_publish(
     connection: &mut ConnectionManager,
     name: &str,
     value: &str,
+    token: &str,
 ) -> Result<(), Failure> {
-    let release = evalsha(&TOKEN.1, &[name], &[value, &released_channel(name), "PUBLISH"]);
+    let release =
+        evalsha(&TOKEN.1, &[name, &format!("{name}/fence")], &[value, &released_channel(name), "PUBLISH", token]);
     released(release.query_async(connection).await?)
 }
 

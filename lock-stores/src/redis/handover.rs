@@ -59,11 +59,11 @@ impl WokenLock {
     /// If a command fails.
     pub async fn acquire(&self) -> Result<(), Failure> {
         let Waker { mut connection, message } = self.waker.clone();
-        if acquire_with_token(&mut connection, &self.name, &self.value).await? {
+        if acquire_with_token(&mut connection, &self.name, &self.value).await?.is_some() {
             return Ok(());
         }
         connection.subscribe(released_channel(&self.name)).await?;
-        while !acquire_with_token(&mut connection, &self.name, &self.value).await? {
+        while acquire_with_token(&mut connection, &self.name, &self.value).await?.is_none() {
             message.notified().await;
         }
         Ok(())
@@ -75,6 +75,6 @@ impl WokenLock {
     ///
     /// If the command fails, or if the lock was lost.
     pub async fn release(&self) -> Result<(), Failure> {
-        release_and_publish(&mut self.waker.connection.clone(), &self.name, &self.value).await
+        release_and_publish(&mut self.waker.connection.clone(), &self.name, &self.value, "").await
     }
 }

@@ -1,5 +1,5 @@
 //! Shared locks and permits. Their *holds* form a *group*, which looks to a writer like one holder: the lock has the
-//! value `~shared`, and ends with the latest hold. A sorted set has the end of each hold. All scripts begin with
+//! value `~shared`, and ends with the latest hold. A sorted set has the end of each hold. All scripts contain
 //! `queue.lua` and `holds/group.lua`.
 //!
 //! 1. **Acquire** (`holds/acquire.lua`): start a group if the lock is free or handed over to the claim. Enter the group
@@ -11,16 +11,16 @@
 
 use futures_util::future::{BoxFuture, join};
 use lock_core::backend::{Claim, Inspection, Renew, Renewal};
-use lock_core::{LockKey, Release, Result};
+use lock_core::{FencingToken, LockKey, Release, Result};
 
 use super::queue::{MORE, Queue, REFUSED, hand_over_failed};
 use super::texts::Texts;
 use crate::connection::{Call, Connection, Script};
 use crate::error::Failure;
 use crate::strategy::entry::{Entries, Found};
-use crate::strategy::{keys, renewal};
+use crate::strategy::{fence, keys, renewal};
 
-/// The scripts for holds, or their texts. A forced release needs none, because the holds end with their lock.
+/// The scripts for holds, or their texts. Their forced release is that of a lock.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
@@ -44,8 +44,18 @@ pub(crate) const SCRIPTS: HoldScripts<&str> = HoldScripts {
         include_str!("holds/group.lua"),
         include_str!("holds/acquire.lua")
     ),
-    renew: concat!(include_str!("queue.lua"), include_str!("holds/group.lua"), include_str!("holds/renew.lua")),
-    release: concat!(include_str!("queue.lua"), include_str!("holds/group.lua"), include_str!("holds/release.lua")),
+    renew: concat!(
+        include_str!("../fence.lua"),
+        include_str!("queue.lua"),
+        include_str!("holds/group.lua"),
+        include_str!("holds/renew.lua")
+    ),
+    release: concat!(
+        include_str!("../fence.lua"),
+        include_str!("queue.lua"),
+        include_str!("holds/group.lua"),
+        include_str!("holds/release.lua")
+    ),
 };
 
 impl Queue {
@@ -67,26 +77,27 @@ impl Queue {
     pub(super) fn release_hold<'a>(
         &'a self,
         claim: &'a Claim,
+        token: Option<FencingToken>,
         operation: &'static str,
     ) -> BoxFuture<'a, Result<Release>> {
         Box::pin(async move {
             let texts = Texts::new(self, claim, operation)?;
-            self.released(self.leave_group(&texts).await, operation, &claim.key)
+            self.released(self.leave_group(&texts, token).await, operation, &claim.key)
         })
     }
 
     /// Removes the claim from the group and from the queue, and admits the waiters that fit. The result is that of
     /// [`free`](Queue::free).
-    pub(super) async fn leave_group(&self, texts: &Texts) -> Result<i64, Failure> {
+    pub(super) async fn leave_group(&self, texts: &Texts, token: Option<FencingToken>) -> Result<i64, Failure> {
         let [lock, fence, order, alive] = texts.keys.each_ref().map(|key| &**key);
         let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
         let (holds, of_token) = (keys::sibling(keys::HOLDS, lock), keys::channel_of(lock));
-        let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &of_token];
+        let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &of_token, &fence::argument(token)];
         let call = Call { keys: &[lock, fence, order, alive, &holds], args };
         let (released, mut left): (i64, i64) = match self.holds.release.run(&self.connection, &call).await {
             // While a cluster moves a slot, it refuses a request if one of its keys does not exist.
             Err(failure) if failure.is_server_code("TRYAGAIN") => {
-                self.holds.release.run(&self.connection, &Call { keys: &[lock, &holds], args }).await?
+                self.holds.release.run(&self.connection, &Call { keys: &[lock, &holds], args: &args[..7] }).await?
             }
             answer => answer?,
         };

@@ -1,4 +1,4 @@
--- The queue of a fair lock. `acquire`, `release`, `force_release` and the scripts for holds begin with this text.
+-- The queue of a fair lock. `acquire`, `release`, `force_release` and the scripts for holds contain this text.
 -- KEYS: lock; fence; queue (each waiter with its ticket); alive (each waiter with the end of its life, in ms of the
 -- server's clock). ARGV: value of the claim; its entry in the queue; ttl of the fence in ms; PUBLISH or SPUBLISH (empty:
 -- the user may not publish); beginning of the waiters' channels; ttl in ms of a lock that is handed over.

@@ -1,5 +1,5 @@
 //! The fair lock: the lock of [`Token`](crate::Token), with a queue of waiters in Redis. Redisson's `RFairLock` has
-//! such a queue, too; here the release also reserves the lock for the next waiter. All scripts begin with `queue.lua`.
+//! such a queue, too; here the release also reserves the lock for the next waiter. All scripts contain `queue.lua`.
 //!
 //! 1. **Acquire** (`acquire.lua`): take the lock if it is free and nobody waits. Otherwise subscribe to the client's
 //!    channel, and then join the queue with a ticket.
@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::OptionFuture;
 use lock_core::backend::wait::{Attempt, WakeSource};
-use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop};
-use lock_core::{Effect, FencingToken, LockKey, Moment, Release, Result};
+use lock_core::backend::{Claim, Grant, Inspection, Renew, Renewal, Stop};
+use lock_core::{Effect, FencingToken, Lease, LockKey, Moment, Owner, Release, Result};
 use redis::RedisError;
 
 use super::holds::HoldScripts;
@@ -28,7 +28,8 @@ use crate::connection::subscriber::Subscriber;
 use crate::connection::{Call, Channel, Connection, Script};
 use crate::error::Failure;
 use crate::strategy::entry::Entries;
-use crate::strategy::{Scripts, answer, keys, renewal};
+use crate::strategy::force::Target;
+use crate::strategy::{Scripts, answer, fence, keys, renewal};
 
 /// The queues that one client uses.
 #[derive(Debug)]
@@ -58,7 +59,7 @@ pub(super) enum Answer {
 }
 
 /// What a script has left to do: nothing, to look at more waiters, to send a message that the server refuses, or to
-/// admit the waiters behind a writer that has given up.
+/// admit waiters to a group.
 const DONE: i64 = 0;
 pub(super) const MORE: i64 = 1;
 pub(super) const REFUSED: i64 = 2;
@@ -86,7 +87,7 @@ impl Queue {
             None => self.poll(claim, &texts, stop, &ticket).await,
         };
         match waited {
-            Ok(None) => self.release(claim, "acquire").await.map(|_| None),
+            Ok(None) => self.release(claim, None, "acquire").await.map(|_| None),
             Ok(granted) => Ok(granted),
             Err(error) => match ticket.into_inner() {
                 0 => Err(error),
@@ -232,22 +233,41 @@ impl Queue {
     }
 
     /// Releases the lock if the claim holds it, and removes the claim from the queue. Hands the lock over if it is free
-    /// then.
-    pub(super) async fn release(&self, claim: &Claim, operation: &'static str) -> Result<Release> {
+    /// then. With a token, it ends only that grant of the claim.
+    pub(super) async fn release(
+        &self,
+        claim: &Claim,
+        token: Option<FencingToken>,
+        operation: &'static str,
+    ) -> Result<Release> {
         if !claim.mode.is_exclusive() {
-            return self.release_hold(claim, operation).await;
+            return self.release_hold(claim, token, operation).await;
         }
         let texts = Texts::new(self, claim, operation)?;
-        let freed = match self.free(&self.scripts.release, &texts).await {
+        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
+        let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &fence::argument(token)];
+        let call = Call { keys: &texts.keys.each_ref().map(|key| &**key), args };
+        let freed = match self.free(&self.scripts.release, &call, &texts).await {
             // While a cluster moves the keys of a lock to another node, it may refuse requests with several of them. The
             // waiters then find the free lock by themselves.
             Err(failure) if failure.is_server_code("TRYAGAIN") => {
-                let call = Call { keys: &[&texts.keys[0]], args: &[&texts.args[0], "", ""] };
-                self.release_alone.run(&self.connection, &call).await
+                fence::release(&self.release_alone, &self.connection, &texts.keys[0], &[value, "", "", args[6]]).await
             }
             freed => freed,
         };
         self.released(freed, operation, &claim.key)
+    }
+
+    /// Reads the lock, ends the grants that it has found, and serves the waiters.
+    pub(super) async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
+        // A claim that does not exist, because the scripts also name the claim that they are for.
+        let nobody = Claim::new(key.clone(), Owner::random(), Lease::default());
+        let texts = Texts::new(self, &nobody, "force_release")?;
+        let target = Target::read(&self.connection, &self.entries, key, seen).await?;
+        let keys: Vec<_> = texts.keys.iter().chain(&target.holds).map(String::as_str).collect();
+        let args: Vec<_> = texts.args.iter().chain(&target.args).map(String::as_str).collect();
+        let freed = self.free(&self.scripts.force_release, &Call { keys: &keys, args: &args }, &texts).await;
+        self.released(freed, "force_release", key)
     }
 
     pub(super) fn released(
@@ -262,17 +282,17 @@ impl Queue {
 
     /// Runs a script that releases the lock. Returns 0 if the lock was not released, 1 if it was, and 2 if also the server
     /// refused the message to the next waiter.
-    pub(super) async fn free(&self, script: &Script, texts: &Texts) -> Result<i64, Failure> {
-        let (keys, args) = (texts.keys.each_ref().map(|key| &**key), texts.args.each_ref().map(|arg| &**arg));
-        let call = Call { keys: &keys, args: &args };
-        let (released, mut left): (i64, i64) = script.run(&self.connection, &call).await?;
+    pub(super) async fn free(&self, script: &Script, call: &Call<'_>, texts: &Texts) -> Result<i64, Failure> {
+        let (released, mut left): (i64, i64) = script.run(&self.connection, call).await?;
         while left == MORE {
             // The claim holds nothing now, so this only hands the lock over.
-            let answer = self.scripts.release.run::<(i64, i64)>(&self.connection, &call).await;
+            let answer = self.scripts.release.run::<(i64, i64)>(&self.connection, call).await;
             left = answer.map_or_else(|failure| hand_over_failed(&failure), |(_, left)| left);
         }
         if left == ADMIT {
-            left = Box::pin(self.leave_group(texts)).await.map_or_else(|failure| hand_over_failed(&failure), |_| DONE);
+            left = Box::pin(self.leave_group(texts, None))
+                .await
+                .map_or_else(|failure| hand_over_failed(&failure), |_| DONE);
         }
         Ok(if released == 1 && left == REFUSED { 2 } else { released })
     }

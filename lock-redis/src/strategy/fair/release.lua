@@ -1,12 +1,13 @@
 
 -- Releases the lock if the claim holds it, removes the claim from the queue, and hands a free lock over. It may run any
 -- number of times, because anybody may hand over a free lock. A full server accepts it.
+-- ARGV also: 7 the token.
 -- Returns two numbers: 1 if the lock was released, else 0; and what is left to do, as `hand_over`, or 3 if the claim
 -- has waited for a group, which may now admit the waiters behind it.
 
 -- For each lock:
 local held = redis.pcall('GET', KEYS[1])
-local released = held == ARGV[1] and 1 or 0
+local released = held == ARGV[1] and not is_interrupted(KEYS[2], ARGV[7]) and 1 or 0
 if released == 1 then
   -- Nothing fails after this, because a repetition could not tell that the lock was released.
   redis.call('DEL', KEYS[1])

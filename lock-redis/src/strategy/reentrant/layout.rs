@@ -64,25 +64,28 @@ pub(super) async fn inspect(connection: &Connection, channel: &Channel, key: &Lo
         (RedisResult<Vec<(String, String)>>, RedisResult<i64>, RedisResult<Option<u64>>, RedisResult<(String, u64)>);
     let found: Result<Found, Failure> = connection.transport().pipeline(pipeline.ignore_errors()).await;
     let (fields, remaining, token, waiters) = found.map_err(|failure| explain_key(&failure, "inspect", key))?;
-    let mut inspection = Inspection::default();
+    let fields = fields.map_err(|error| explain_key(&Failure::from(error).at(&connection.server()), "inspect", key))?;
+    let mut inspection = inspection(fields.into_iter(), token.ok().flatten().map(FencingToken::new));
     // Waiters that poll cannot be counted.
     inspection.waiters = waiters.ok().filter(|_| channel.pushes()).map(|(_, waiters)| waiters);
-    let fields = fields.map_err(|error| explain_key(&Failure::from(error).at(&connection.server()), "inspect", key))?;
-    if fields.is_empty() {
-        return Ok(inspection);
-    }
-    inspection.held = true;
-    inspection.remaining = remaining.ok().and_then(answer::remaining);
+    inspection.remaining = remaining.ok().filter(|_| inspection.held).and_then(answer::remaining);
+    Ok(inspection)
+}
+
+/// What the fields of a lock and the last token say about its holder.
+pub(super) fn inspection(fields: impl Iterator<Item = (String, String)>, token: Option<FencingToken>) -> Inspection {
+    let mut inspection = Inspection::default();
     for (field, value) in fields {
+        inspection.held = true;
         if field.starts_with(CLAIM) {
             inspection.label = Some(value).filter(|label| !label.is_empty());
-            inspection.fencing_token = token.as_ref().ok().copied().flatten().map(FencingToken::new);
+            inspection.fencing_token = token;
         } else {
             inspection.holder = Some(field);
         }
     }
     // Without a claim the holder uses Redisson, and the last fencing token is not its own.
-    Ok(inspection)
+    inspection
 }
 
 /// The held locks that have a fence.

@@ -1,9 +1,9 @@
 -- Ends one hold; the last one releases the lock. The ttl of the remaining holds does not change.
--- KEYS: lock. ARGV: owner, claim, channel (empty: no message), PUBLISH or SPUBLISH.
+-- KEYS: lock; with a token also the fence. ARGV: owner, claim, channel (empty: no message), PUBLISH or SPUBLISH, token.
 -- Returns 1; 2 if the server refused the message; or 0 if the claim holds nothing.
 
 local hold = redis.pcall('HMGET', KEYS[1], ARGV[1], ARGV[2])
-if hold.err or not hold[2] then
+if hold.err or not hold[2] or is_interrupted(KEYS[2], ARGV[5]) then
   -- The claim does not hold the lock here. A replica may lag, so try a write without effect, which a replica refuses.
   local answer = redis.pcall('PEXPIRE', KEYS[1], 'never')
   if string.find(answer.err, 'READONLY') then return answer end

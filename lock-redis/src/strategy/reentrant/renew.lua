@@ -1,10 +1,10 @@
 -- Restarts the ttl of a lock that the claim still holds. Only the last renewal of an owner's only hold shortens
 -- the ttl.
--- KEYS: lock, fence. ARGV: owner, claim, ttl in ms, ttl of the fence in ms, 1 for the last renewal.
+-- KEYS: lock, fence. ARGV: owner, claim, ttl in ms, ttl of the fence in ms, 1 for the last renewal, token.
 -- Returns 1, or 0 if the hold has ended.
 
 local hold = redis.pcall('HMGET', KEYS[1], ARGV[1], ARGV[2])
-if hold.err or not hold[2] then
+if hold.err or not hold[2] or is_interrupted(KEYS[2], ARGV[6]) then
   -- The claim does not hold the lock here. A replica may lag, so try a write without effect, which a replica refuses.
   local answer = redis.pcall('PEXPIRE', KEYS[1], 'never')
   if string.find(answer.err, 'READONLY') then return answer end

@@ -79,11 +79,16 @@ impl Claim<'_> {
     }
 
     pub(super) fn release(self, publish: &str) -> Request {
-        self.request(if self.is_writer() { OF_WRITER.release } else { OF_HOLD.release }, publish, &[&"released"])
+        if self.is_writer() {
+            self.request(OF_WRITER.release, publish, &[])
+        } else {
+            self.request(OF_HOLD.release, publish, &[&"released"])
+        }
     }
 
+    /// The forced release of this claim. Only that of a hold has the key of the holds.
     pub(super) fn force_release(self, publish: &str) -> Request {
-        self.request(OF_WRITER.force_release, publish, &[])
+        self.request(OF_WRITER.force_release, publish, &[&self.value(), &"", &self.value()])
     }
 
     fn request(self, script: &'static str, publish: &str, more: &[&dyn Display]) -> Request {

@@ -160,8 +160,16 @@ impl Model<'_> {
     }
 
     pub(super) fn force_release(&self, data: &mut Data) -> String {
-        if data.text(LOCK).is_none() {
-            return if data.has(LOCK) { "WRONGTYPE" } else { "0 0" }.into();
+        let value = self.claim.value();
+        if data.text(LOCK) == Some(GROUP) && !self.claim.is_writer() {
+            let was_there = score(data, HOLDS, &value).is_some();
+            remove(data, HOLDS, &value);
+            if let Some((end, _)) = sorted(data, HOLDS).pop() {
+                data.set(LOCK, GROUP, end - data.now());
+                return if was_there { "1 3" } else { "0 0" }.into();
+            }
+        } else if data.text(LOCK) != Some(&value) {
+            return if data.has_wrong_type() { "WRONGTYPE" } else { "0 0" }.into();
         }
         data.delete(LOCK);
         format!("1 {}", self.hand_over(data, false).left_to_do())

@@ -18,7 +18,7 @@ use super::net::{Input, Net, Timer};
 use super::node::{Answer, Request};
 use crate::mint;
 use crate::round::{Reply, Verdict};
-use crate::votes::End;
+use crate::votes::{End, Votes};
 
 pub(super) struct Client {
     host: Host,
@@ -217,6 +217,7 @@ impl Client {
     fn hold(&mut self, won_by: u64, token: u64, net: &mut Net) {
         let deadline = self.rounds.deadline_of(won_by, &self.host, net);
         let open = self.rounds.open.get_mut(&won_by).expect("the round is open");
+        *self.restorations.votes(open.claim) = Votes::new(won_by);
         open.has_lease(token, &self.host, net);
         let OpenRound { sent_at, ttl, .. } = *open;
         net.run
@@ -284,14 +285,13 @@ impl Client {
         self.end_claim(open, net);
     }
 
-    /// Records that the lock of this claim is released by force. Returns false if the client does not hold it.
-    pub(super) fn force_release(&mut self, claim: u64, now: Nanos) -> bool {
-        let is_current = claim == self.claim;
-        let Phase::Holding(hold) = &mut self.phase else { return false };
-        if is_current {
+    /// Records that the lock of this claim is released by force. Returns the round that won it, if it is held.
+    pub(super) fn force_release(&mut self, claim: u64, now: Nanos) -> Option<u64> {
+        let Phase::Holding(hold) = &mut self.phase else { return None };
+        (claim == self.claim).then(|| {
             hold.forced.get_or_insert((now, self.rounds.next));
-        }
-        is_current
+            hold.won_by
+        })
     }
 
     /// Releases all votes of the current claim, and continues with a new claim. `round` gets the replies.

@@ -93,14 +93,18 @@ impl Node {
         if self.entry.is_some_and(|held| held.claim != claim) {
             return None;
         }
+        let had_vote = self.entry.is_some();
         match (request, self.entry) {
             (Request::Acquire { round, ttl, .. }, held) if held.is_none_or(|held| held.round <= round) => {
                 let until = held.map_or(Nanos::MIN, |held| held.until).max(now + nanos(ttl));
                 self.entry = Some(Entry { claim, round, until });
             }
             (Request::Renew { round, ttl, .. }, Some(held)) => {
-                let (round, until) = (held.round.max(round), held.until.max(now + nanos(ttl)));
-                self.entry = Some(Entry { claim, round, until });
+                if held.round < round {
+                    self.entry = None;
+                    return None;
+                }
+                self.entry = Some(Entry { until: held.until.max(now + nanos(ttl)), ..held });
             }
             (Request::Release { round, .. }, Some(held)) if round.is_none_or(|round| held.round <= round) => {
                 self.entry = None;
@@ -119,7 +123,7 @@ impl Node {
         }
         let (last, minter) = self.fence;
         let time = ((EPOCH + now) / 1_000).unsigned_abs();
-        let reading = Reading { last, is_own: last > 0 && minter == claim, time };
+        let reading = Reading { last, is_own: had_vote && last > 0 && minter == claim, time };
         Some(Answer { round: self.entry.map_or(0, |entry| entry.round), reading })
     }
 

@@ -13,8 +13,8 @@ pub(super) struct World {
     net: Net,
     nodes: Vec<Node>,
     clients: Vec<Client>,
-    /// The claims whose locks were released by force.
-    forced: Vec<u64>,
+    /// The claims whose locks were released by force, each with the round that won it.
+    forced: Vec<(u64, u64)>,
 }
 
 impl World {
@@ -49,10 +49,12 @@ impl World {
         if is_restoring && self.net.plan.has_forced_releases && self.net.run.rng().u8(..8) == 0 {
             self.force_release(client, request.claim());
         }
-        // A late vote of the acquisition can outlast a forced release, and a node cannot tell a copy from its original.
-        // Without them, only a restoration can revive the lock.
-        let is_excluded =
-            (is_copy || matches!(request, Request::Acquire { .. })) && self.forced.contains(&request.claim());
+        // A late vote of the winning round can outlast a forced release, and a node cannot tell a copy from its
+        // original. Without them, only a restoration or a vote of a lost round could revive the lock.
+        let is_excluded = self.forced.iter().any(|&(claim, won_by)| {
+            claim == request.claim()
+                && if let Request::Acquire { round, .. } = request { round == won_by } else { is_copy }
+        });
         if is_excluded || self.net.run.now() < self.nodes[node].down_until {
             self.net.run.note(|| format!("node {node} does not get {request:?}"));
             return;
@@ -65,15 +67,13 @@ impl World {
 
     /// Deletes the votes of a holder on a bare majority of the nodes.
     fn force_release(&mut self, client: usize, claim: u64) {
-        if !self.clients[client].force_release(claim, self.net.run.now()) {
-            return;
-        }
+        let Some(won_by) = self.clients[client].force_release(claim, self.net.run.now()) else { return };
         let mut nodes: Vec<_> = (0..self.nodes.len()).collect();
         self.net.run.rng().shuffle(&mut nodes);
         nodes.truncate(majority(nodes.len()));
         self.net.run.note(|| format!("claim {claim} is released by force on the nodes {nodes:?}"));
         nodes.into_iter().for_each(|node| self.nodes[node].delete(claim));
-        self.forced.push(claim);
+        self.forced.push((claim, won_by));
     }
 
     fn inject(&mut self, fault: Fault) {

@@ -19,7 +19,7 @@ end
 
 -- Makes the claim the first hold of a group.
 local function start(token)
-  redis.call('DEL', HOLDS) -- A forced release leaves the set behind.
+  redis.call('DEL', HOLDS) -- A forced release may leave the set behind.
   prolong(ARGV[1], now + ARGV[7])
   local is_kept, refusal = pcall(function() redis.call('PEXPIRE', HOLDS, ARGV[7]) end)
   if not is_kept then

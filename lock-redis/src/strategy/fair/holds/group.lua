@@ -1,5 +1,5 @@
 
--- The group of a lock: the readers and permits that hold it together. The scripts for holds begin with `queue.lua` and
+-- The group of a lock: the readers and permits that hold it together. The scripts for holds contain `queue.lua` and
 -- this text. The value of their claim is `<claim>~<size>[:label]`, where the size 0 means a reader.
 -- The last of the KEYS is the set of the holds: the value of each claim, with its last ms by the server's clock.
 

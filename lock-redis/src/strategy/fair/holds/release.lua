@@ -2,10 +2,12 @@
 -- Ends the hold of the claim, removes the claim from the queue, and serves the waiters that fit then. It may run any
 -- number of times. A full server accepts it.
 -- With only two KEYS, the lock and the holds, it does not look at the queue.
--- ARGV also: 7 the channel of `Token`'s waiters. The result is that of `fair/release.lua`.
+-- ARGV also: 7 the channel of `Token`'s waiters; 8 the token. The result is that of `fair/release.lua`.
 
 local held = redis.pcall('GET', KEYS[1])
 if type(held) == 'table' and not string.find(held.err, 'WRONGTYPE') then return held end
+-- For an interrupted grant, the lock has a foreign holder.
+if held and is_interrupted(KEYS[2], ARGV[8]) then held = true end
 local latest = held == GROUP and redis.call('ZREVRANGE', HOLDS, 0, 1) or {}
 local released, now, remaining = 0, nil, nil
 if held == ARGV[1] or (latest[1] == ARGV[1] and not latest[2]) then

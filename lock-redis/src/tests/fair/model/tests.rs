@@ -129,7 +129,8 @@ impl Replay<'_> {
             }
             9 => {
                 let nobody = Entry { claim: 99, ..entry };
-                let found = self.send(Fair::SCRIPTS.force_release, nobody, &[]);
+                let seen = id(self.model.lock.map_or(nobody.claim, |lock| lock.value));
+                let found = self.send(Fair::SCRIPTS.force_release, nobody, &[&seen]);
                 let Freed { released, is_unfinished } = self.model.force_release(now, nobody);
                 ("force".to_owned(), vec![released.into(), is_unfinished.into()], found)
             }

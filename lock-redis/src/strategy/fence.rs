@@ -1,0 +1,30 @@
+//! How a request names one grant of a claim: by its fencing token, which `fence.lua` compares with the last one.
+
+use lock_core::FencingToken;
+
+use crate::connection::{Call, Connection, Script};
+use crate::error::Failure;
+use crate::strategy::keys;
+
+/// The argument for a token. Without one, a request is for every grant of its claim.
+pub(crate) fn argument(token: Option<FencingToken>) -> String {
+    token.map(|token| token.value().to_string()).unwrap_or_default()
+}
+
+/// Runs a release script for the lock `key`. The last of `args` is the [`argument`] for the token.
+pub(crate) async fn release(
+    script: &Script,
+    connection: &Connection,
+    key: &str,
+    args: &[&str],
+) -> Result<i64, Failure> {
+    let (token, others) = args.split_last().expect("the token is an argument");
+    if !token.is_empty() {
+        match script.run(connection, &Call { keys: &[key, &keys::sibling(keys::FENCE, key)], args }).await {
+            // While a cluster moves the keys of a lock, it may refuse requests with several of them.
+            Err(failure) if failure.is_server_code("TRYAGAIN") => {}
+            answer => return answer,
+        }
+    }
+    script.run(connection, &Call { keys: &[key], args: others }).await
+}

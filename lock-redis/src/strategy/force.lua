@@ -1,0 +1,30 @@
+-- Ends the grants that a forced release has read, and returns whether there was one. From `first` on, the ARGV are the
+-- value of the lock (`%XX` is a byte), the last token, and the holds of a group. Without the key of the holds, or the
+-- right to change it, the token stands for the whole group. On a replica, it also returns the error.
+local function end_seen(first, HOLDS)
+  local value = string.gsub(ARGV[first], '%%(%x%x)', function(hex) return string.char(tonumber(hex, 16)) end)
+  -- GET fails for a key of another type, which is not a lock.
+  local held = redis.call('GET', KEYS[1])
+  -- A reader or a permit to which the lock was handed over may have started its group since.
+  local is_group = held == '~shared' and string.find(value, '^%x*~')
+  if (held ~= value and not is_group) or is_interrupted(KEYS[2], ARGV[first + 1]) then
+    -- A replica may lag, so try a write without effect, which a replica refuses.
+    local answer = redis.pcall('PEXPIRE', KEYS[1], 'never')
+    if string.find(answer.err, 'READONLY') then return false, answer end
+    return false
+  end
+  -- No hold is empty, so this removes nothing. After this write a full server accepts the others.
+  if is_group and HOLDS and redis.pcall('ZREM', HOLDS, '') == 0 then
+    local ended = 0
+    for at = first + 2, #ARGV do ended = ended + redis.call('ZREM', HOLDS, ARGV[at]) end
+    -- Holds that have joined since keep the lock until the latest one ends.
+    local ends = redis.call('ZRANGE', HOLDS, -1, -1, 'WITHSCORES')[2]
+    if ends then
+      redis.call('SET', KEYS[1], held, 'PXAT', string.format('%.0f', ends))
+      return ended > 0
+    end
+  end
+  redis.call('DEL', KEYS[1])
+  return true
+end
+

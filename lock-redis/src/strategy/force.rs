@@ -1,0 +1,87 @@
+//! The first step of a forced release: it reads the grants that its script then names. So a request that arrives late
+//! ends no other grant.
+//!
+//! The script runs even if there is nothing to end, because only a write shows that the server is no lagging replica.
+
+use lock_core::backend::Inspection;
+use lock_core::{Effect, FencingToken, LockKey, Owner, Result};
+use redis::{FromRedisValue, RedisResult};
+
+use crate::connection::Connection;
+use crate::error::Failure;
+use crate::strategy::entry::{Entries, Found};
+use crate::strategy::fair::holds;
+use crate::strategy::{fence, keys};
+
+/// What a forced release ends on a lock that is a string key.
+pub(crate) struct Target {
+    /// The keys of the fence and of the holds, if they were read.
+    pub(crate) fence: Option<String>,
+    pub(crate) holds: Option<String>,
+    /// The arguments of `end_seen` in `force.lua`.
+    pub(crate) args: Vec<String>,
+}
+
+impl Target {
+    /// Reads the lock. The target is empty if the lock is free, or lacks the grant of `seen`.
+    pub(crate) async fn read(
+        connection: &Connection,
+        entries: &Entries,
+        key: &LockKey,
+        seen: Option<&Inspection>,
+    ) -> Result<Self> {
+        let explain = |failure| entries.explain(&failure, "force_release", key).with_effect(Effect::None);
+        let lock = entries.key(key, "force_release")?;
+        let (last, value): (_, Option<Vec<u8>>) = read(connection, "GET", &lock).await.map_err(explain)?;
+        let token = last.map(FencingToken::value).filter(|&token| token > 0 && entries.has_fence());
+        let found = Found { value: value.clone(), remaining: None, token }.inspection(None);
+        let Some(value) = value.filter(|_| seen.is_none_or(|seen| found.has_grant_of(seen))) else {
+            // A claim that does not exist.
+            return Ok(Self { fence: None, holds: None, args: vec![format!("{:032x}", Owner::random().bits())] });
+        };
+        let args = vec![escaped(&value), fence::argument(last)];
+        let mut target = Self { fence: last.map(|_| keys::sibling(keys::FENCE, &lock)), holds: None, args };
+        let is_handed_over = found.holders.is_some();
+        if is_handed_over || holds::is_group(&found) {
+            let set = keys::sibling(keys::HOLDS, &lock);
+            let members = connection.transport().command(redis::cmd("ZRANGE").arg(&set).arg(0).arg(-1)).await;
+            if let Some(members) = if_readable::<Vec<String>>(members).map_err(explain)? {
+                // Until the group has started, the set is that of a former one.
+                target.args.extend(if is_handed_over { vec![String::from_utf8_lossy(&value).into()] } else { members });
+                target.holds = Some(set);
+            }
+        }
+        Ok(target)
+    }
+}
+
+/// Reads the last token, and then `lock` with `command`. In this order the token is never that of a later grant. It is
+/// zero if there is none, and `None` if the fence is not readable.
+pub(crate) async fn read<T: FromRedisValue + Send>(
+    connection: &Connection,
+    command: &str,
+    lock: &str,
+) -> Result<(Option<FencingToken>, T), Failure> {
+    let mut pipeline = redis::pipe();
+    pipeline.cmd("GET").arg(keys::sibling(keys::FENCE, lock)).cmd(command).arg(lock);
+    let (last, found): (RedisResult<Option<Vec<u8>>>, RedisResult<T>) =
+        connection.transport().pipeline(pipeline.ignore_errors()).await?;
+    let failure = |error| Failure::from(error).at(&connection.server());
+    let found = found.map_err(failure)?;
+    let last = if_readable(last.map_err(failure))?;
+    let last = last.and_then(|text| text.map_or(Some(0), |text| String::from_utf8_lossy(&text).parse().ok()));
+    Ok((last.map(FencingToken::new), found))
+}
+
+/// A forced release needs rights only on the key of the lock, and works whatever the other keys contain.
+fn if_readable<T>(reply: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match reply {
+        Err(failure) if failure.is_command_missing() || failure.is_server_code("WRONGTYPE") => Ok(None),
+        reply => reply.map(Some),
+    }
+}
+
+/// Arguments are text, but the value of another library may have any bytes.
+fn escaped(value: &[u8]) -> String {
+    value.iter().map(|byte| format!("%{byte:02x}")).collect::<Vec<_>>().concat()
+}
