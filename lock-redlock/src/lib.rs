@@ -35,6 +35,7 @@ mod entry;
 mod error;
 mod fencing;
 mod force;
+mod group;
 #[cfg(feature = "lab")]
 #[doc(hidden)]
 pub mod lab;

@@ -1,8 +1,7 @@
 //! One Redis node, and the requests that it gets.
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join3;
@@ -12,6 +11,7 @@ use tokio::time::timeout;
 
 use crate::entry::{Entry, Names, channel_of};
 use crate::force::Target;
+use crate::group::{Assignment, Group};
 use crate::mint::Reading;
 use crate::reply::{NodeView, Vote, parse_fence, parse_vote, positive};
 use crate::scripts;
@@ -39,26 +39,6 @@ struct Checked {
     renew: Script,
     release: Script,
 }
-
-/// What the nodes of one Redlock share.
-#[derive(Debug, Default)]
-pub(crate) struct Group {
-    /// The prefix of every key.
-    prefix: String,
-    /// The server that each node was last connected to.
-    servers: Mutex<BTreeMap<usize, Server>>,
-}
-
-#[derive(Debug)]
-struct Server {
-    /// The name of the node.
-    name: Arc<str>,
-    identity: Arc<Identity>,
-    seen_at: Moment,
-}
-
-/// How long a server stays assigned to a node that no longer uses it: longer than any round.
-const ASSIGNED_FOR: Duration = Duration::from_secs(60);
 
 enum Source {
     Given(Connection),
@@ -149,7 +129,20 @@ impl Node {
             self.checked.get_or_init(|| checked);
         }
         let identity = connection.identity().await?;
-        let Some(other) = self.group.assign(self, &identity) else { return Ok((connection, identity)) };
+        self.check_alone(connection, &identity).await?;
+        Ok((connection, identity))
+    }
+
+    /// Fails if the server belongs to another node.
+    async fn check_alone(&self, connection: &Connection, identity: &Arc<Identity>) -> Result<()> {
+        let other = match self.group.assign(self.number, &self.name, identity) {
+            Assignment::Own => return Ok(()),
+            Assignment::Taken(other) => other,
+            Assignment::NeedsMark => match Box::pin(self.group.mark(self.number, connection, identity)).await? {
+                Some(other) => other,
+                None => return Ok(()),
+            },
+        };
         connection.reconnect();
         let message =
             format!("{} is the same server as {other}, and each server has one vote; list each server once", self.name);
@@ -198,8 +191,12 @@ impl Node {
     /// another node, which would then have two votes.
     async fn check_same(&self, connection: &Connection, asked: &Arc<Identity>) -> Result<()> {
         let answered = connection.identity().await.map_err(|error| error.with_effect(Effect::Unknown))?;
-        if Arc::ptr_eq(asked, &answered) || asked.is_same_as(&answered) {
+        if Arc::ptr_eq(asked, &answered) {
             return Ok(());
+        }
+        if asked.is_same_as(&answered) {
+            // Without a run id, only the address is known to be the same.
+            return self.check_alone(connection, &answered).await.map_err(|error| error.with_effect(Effect::Unknown));
         }
         let message = format!("the server behind {} changed during the request; try again", self.name);
         Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, "redis", "connect", message))
@@ -395,33 +392,6 @@ impl fmt::Debug for Node {
             (Source::Given(connection), _) | (_, Some(connection)) => connection.fmt(f),
             _ => write!(f, "Node({}, not connected)", self.name),
         }
-    }
-}
-
-impl Group {
-    pub(crate) fn new(prefix: &str) -> Arc<Self> {
-        Arc::new(Self { prefix: prefix.to_owned(), servers: Mutex::default() })
-    }
-
-    /// Records that `node` is connected to this server. If another node already is, returns that node's name instead.
-    fn assign(&self, node: &Node, identity: &Arc<Identity>) -> Option<Arc<str>> {
-        let (mut servers, now) = (self.servers.lock().unwrap_or_else(PoisonError::into_inner), Moment::now());
-        if let Some(known) = servers.get_mut(&node.number)
-            && Arc::ptr_eq(&known.identity, identity)
-        {
-            known.seen_at = now;
-            return None;
-        }
-        servers.remove(&node.number);
-        // An old record may be wrong: the other node's address may have failed, and its server may have moved to this
-        // address.
-        servers.retain(|_, other| now < other.seen_at.saturating_add(ASSIGNED_FOR));
-        if let Some(other) = servers.values().find(|other| other.identity.is_same_as(identity)) {
-            return Some(Arc::clone(&other.name));
-        }
-        let server = Server { name: Arc::clone(&node.name), identity: Arc::clone(identity), seen_at: now };
-        servers.insert(node.number, server);
-        None
     }
 }
 

@@ -13,8 +13,9 @@ use lock_core::{Effect, ErrorKind, Moment, Result};
 use crate::ask::{self, Calls, SharedRound, Tally};
 use crate::entry::Entry;
 use crate::error::explain;
+use crate::group::Group;
 use crate::mint::Reading;
-use crate::node::{Group, Node};
+use crate::node::Node;
 use crate::round::{Round, RoundKind, Verdict, majority};
 use crate::stragglers::Stragglers;
 

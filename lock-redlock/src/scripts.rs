@@ -12,3 +12,4 @@ pub(crate) static RESTORE: LazyLock<Script> = LazyLock::new(|| Script::new(inclu
 pub(crate) static RELEASE: LazyLock<Script> = LazyLock::new(|| Script::new(RELEASE_TEXT));
 pub(crate) static INSPECT: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("inspect.lua")));
 pub(crate) static FORCE_RELEASE: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("force_release.lua")));
+pub(crate) static MARK: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("mark.lua")));

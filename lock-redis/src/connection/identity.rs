@@ -34,6 +34,12 @@ impl Identity {
         Self { run_id: None, addresses: masters.collect() }
     }
 
+    /// Whether the server has reported its run id. Without one, a server with two addresses looks like two servers.
+    #[must_use]
+    pub fn has_run_id(&self) -> bool {
+        self.run_id.is_some()
+    }
+
     /// Whether both are the same server. It compares run ids, or addresses if one of them has no run id.
     #[must_use]
     pub fn is_same_as(&self, other: &Self) -> bool {

@@ -37,6 +37,32 @@ async fn without_info_servers_are_compared_by_address() {
     assert!(error.to_string().contains("each server has one vote"), "{error}");
 }
 
+#[tokio::test]
+async fn without_info_a_server_with_two_addresses_has_one_vote() {
+    let nodes = [0; 2].map(|_| RedisServer::builder().config("rename-command", "INFO \"\"").start().unwrap());
+    let address = Proxy::start(nodes[0].addr()).unwrap();
+    let urls = [nodes[0].url(), format!("redis://{}", address.addr())];
+    let is_refusal = |error: lock_core::Error| error.to_string().contains("each server has one vote");
+    assert!(is_refusal(connect(&urls).await.unwrap_err()));
+
+    address.set_server(nodes[1].addr());
+    let redlock = connect(&urls).await.unwrap();
+    assert_eq!(redlock.list("").await.unwrap(), []);
+    address.set_server(nodes[0].addr());
+    address.cut_connections();
+    let claim = fixed_claim("a", NEVER);
+    eventually("the second address has no vote", async || is_refusal(redlock.try_acquire(&claim).await.unwrap_err()))
+        .await;
+}
+
+#[tokio::test]
+async fn without_info_rights_on_the_keys_of_the_locks_suffice() {
+    let server = RedisServer::builder().config("user", "app on >secret ~job &* +@all -info").start().unwrap();
+    let urls = [format!("redis://app:secret@{}", server.addr())];
+    let redlock = Redlock::connect_with(urls, options(NEVER).with_prefix("")).await.unwrap();
+    assert!(redlock.try_acquire(&fixed_claim("job", NEVER)).await.unwrap().is_some());
+}
+
 /// One of the two users of this server may not run INFO.
 #[tokio::test]
 async fn servers_are_compared_by_address_if_only_one_run_id_is_known() {

@@ -17,6 +17,7 @@ const RENEW: &str = concat!(include_str!("../../src/grant.lua"), include_str!(".
 const RESTORE: &str = include_str!("../../src/restore.lua");
 const RELEASE: &str = concat!(include_str!("../../src/grant.lua"), include_str!("../../src/release.lua"));
 const FORCE_RELEASE: &str = include_str!("../../src/force_release.lua");
+const MARK: &str = include_str!("../../src/mark.lua");
 const INSPECT: &str = include_str!("../../src/inspect.lua");
 
 /// The last token, and the claim that has stored it.
@@ -200,4 +201,16 @@ fn a_refused_command_is_an_error_and_leaves_no_new_vote() {
 fn a_vote_without_fencing_needs_no_right_to_the_clock() {
     let acquire = Request::new(ACQUIRE, &[LOCK], &[&"a", &1, &30, &"", &"released", &"NUMSUB"]);
     assert_eq!(Server::start().run(&Data::new(), &acquire.refusing(&["TIME"])).answer, "1 nil");
+}
+
+#[test]
+fn only_the_node_that_has_marked_a_server_renews_its_mark() {
+    let (mut server, mut data) = (Server::start(), Data::new());
+    for (node, ttl) in [(1, 30), (2, 20), (1, 30)] {
+        server.compare(&mut data, &Request::new(MARK, &["mark"], &[&node, &30]), |data| {
+            data.set("mark", "1", ttl);
+            "1".into()
+        });
+        data.pass(10);
+    }
 }
