@@ -92,7 +92,8 @@ impl Algorithm {
                 };
                 grant.map(|grant| {
                     let (entry, token, ttl) = (Arc::clone(entry), grant.fencing_token, ttl.clone());
-                    restoration = Some(Restoration::new(nodes, limit, WonLease { won, entry, token, ttl, sent_at }));
+                    let lease = WonLease { won, entry, token, ttl, sent_at, is_last: false };
+                    restoration = Some(Restoration::new(nodes, limit, lease));
                     Outcome::Granted(grant)
                 })
             }

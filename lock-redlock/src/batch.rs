@@ -105,8 +105,15 @@ impl Batch {
     }
 
     fn lease(&self, item: usize, sent_at: Moment) -> Option<WonLease> {
-        let (VoteRenewal { entry, grant, ttl, .. }, won) = (&self.requests[item], &self.won[item]);
-        Some(WonLease { won: won.clone()?, entry: Arc::clone(entry), token: grant.token, ttl: ttl.clone(), sent_at })
+        let (VoteRenewal { entry, grant, ttl, last }, won) = (&self.requests[item], &self.won[item]);
+        Some(WonLease {
+            won: won.clone()?,
+            entry: Arc::clone(entry),
+            token: grant.token,
+            ttl: ttl.clone(),
+            sent_at,
+            is_last: *last,
+        })
     }
 }
 

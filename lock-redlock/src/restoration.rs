@@ -45,9 +45,9 @@ impl Restoration {
     /// A vote that crosses a release is undone when its request has ended. If the network delays it for longer than the
     /// request limit, or if it crosses a delayed release, it stays for at most one ttl.
     pub(crate) async fn restore(&self, node: usize) {
-        let WonLease { won, entry, token, ttl, sent_at } = &self.lease;
+        let WonLease { won, entry, token, ttl, sent_at, is_last } = &self.lease;
         let number = self.nodes.next_round();
-        if !self.is_valid() || !won.votes().begin_restoration(number) {
+        if !self.is_valid() || !won.votes().begin_restoration(number, *is_last) {
             return;
         }
         // The vote ends with the others.

@@ -23,7 +23,7 @@ pub(crate) struct Votes {
 /// Why a grant gets no more votes. A later variant replaces an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum End {
-    /// The holder has sent its last renewal, and relies on the votes that it has.
+    /// The holder has sent its last renewal. Only that renewal still restores votes.
     LastRenewal,
     Released,
     /// So many nodes lack a vote that counts that the claim has no majority.
@@ -42,11 +42,13 @@ impl Votes {
     }
 
     /// Records that a vote with the number `round` is about to be restored. Returns false if the grant has ended.
-    pub(crate) fn begin_restoration(&mut self, round: u64) -> bool {
-        if self.end.is_none() {
+    /// `is_last`: the vote ends with the last renewal, and not with an earlier lease, which may be longer.
+    pub(crate) fn begin_restoration(&mut self, round: u64, is_last: bool) -> bool {
+        let may_restore = self.end.is_none_or(|end| end == End::LastRenewal && is_last);
+        if may_restore {
             self.first_restored = Some(self.first_restored.map_or(round, |first| first.min(round)));
         }
-        self.end.is_none()
+        may_restore
     }
 
     /// Records the verdict of the check of a restored vote. It must be reached within the lease that the vote is for,
@@ -85,7 +87,7 @@ mod tests {
     fn a_check_confirms_one_round_on_one_node() {
         let mut votes = Votes::new(6);
         assert!(!votes.counts(0, 5));
-        assert!(votes.begin_restoration(8) && votes.begin_restoration(7));
+        assert!(votes.begin_restoration(8, false) && votes.begin_restoration(7, false));
         votes.checked(2, 8, Verdict::Failed);
         assert!(votes.counts(0, 6) && !votes.counts(2, 7) && !votes.counts(2, 8));
         votes.checked(2, 8, Verdict::Won);
@@ -96,18 +98,18 @@ mod tests {
     #[test]
     fn a_loss_is_final() {
         let mut votes = Votes::default();
-        assert!(votes.begin_restoration(7));
+        assert!(votes.begin_restoration(7, false));
         votes.checked(2, 7, Verdict::Refused);
         votes.checked(2, 7, Verdict::Won);
         votes.end(End::LastRenewal);
         assert!(!votes.counts(0, 6) && !votes.counts(2, 7));
-        assert!(votes.needs_undo() && !votes.begin_restoration(8));
+        assert!(votes.needs_undo() && !votes.begin_restoration(8, true));
     }
 
     #[test]
-    fn the_last_renewal_ends_the_restorations_and_keeps_the_votes() {
+    fn the_last_renewal_ends_earlier_restorations_and_keeps_the_votes() {
         let mut votes = Votes::default();
         votes.end(End::LastRenewal);
-        assert!(!votes.begin_restoration(7) && !votes.needs_undo() && votes.counts(0, 6));
+        assert!(!votes.begin_restoration(7, false) && !votes.needs_undo() && votes.counts(0, 6));
     }
 }

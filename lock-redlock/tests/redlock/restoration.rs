@@ -127,10 +127,11 @@ async fn a_vote_that_is_restored_after_the_release_is_undone() {
 }
 
 #[tokio::test]
-async fn a_delayed_release_restores_no_vote() {
+async fn a_delayed_release_restores_a_vote_for_its_delay() {
     let fixture = Fixture::new(3);
     let (redlock, grant) = without_one_vote(&fixture).await;
-    soon(redlock.renew(&[Renew::last(&grant, TTL)])).await.remove(0).unwrap();
+    soon(redlock.renew(&[Renew::last(&grant, TTL / 2)])).await.remove(0).unwrap();
     soon(redlock.close()).await.unwrap();
-    assert_eq!(fixture.holding("a"), 2);
+    assert_eq!(fixture.holding("a"), 3);
+    assert!(millis(fixture.nodes[2].command(&["PTTL", "hasp:a"]).unwrap()) <= TTL / 2);
 }

@@ -43,7 +43,7 @@ impl Restorations {
     pub(super) fn restore(&mut self, restoration: Restoration, number: u64, host: &Host, net: &mut Net) {
         let Restoration { claim, node, token, sent_at, ttl } = restoration;
         let now = host.now(net);
-        if !is_valid(restoration, now) || !self.votes(claim).begin_restoration(number) {
+        if !is_valid(restoration, now) || !self.votes(claim).begin_restoration(number, false) {
             return;
         }
         let ttl = sent_at.saturating_add(ttl).saturating_duration_since(now);
