@@ -94,12 +94,13 @@ fn requests_in_states_that_chance_seldom_reaches_do_what_the_model_does() {
         &[READER, polling, PERMIT, unreachable],
         &[READER, NEXT_WRITER, ONLY_PERMIT, unreachable, polling, PERMIT, WRITER],
     ];
-    let events: [fn(&mut Data); 9] = [
+    let events: [fn(&mut Data); 10] = [
         |_| {},
         |data| data.pass(25),
         |data| data.pass(data.ttl(LOCK)),
         |data| data.delete(LOCK),
         |data| data.delete(HOLDS),
+        |data| data.set(LOCK, &READER.value(), 20),
         |data| data.keys.get_mut(LOCK).unwrap().0 = Value::hash(&[("other", "1")]),
         |data| data.keys.retain(|key, _| key != ALIVE && key != FENCE),
         // Keys do not expire while a script runs, so it can find a group whose last hold has just ended.
@@ -126,6 +127,8 @@ fn requests_in_states_that_chance_seldom_reaches_do_what_the_model_does() {
                 let (request, model) = (claim.release(publish).refusing(refused), Model { claim, publish, refused });
                 server.compare(&mut data.clone(), &request, |data| model.release(data, true));
             }
+            let model = Model { publish: "", ..model };
+            server.compare(&mut data, &claim.force_release(""), |data| model.force_release(data));
         }
     }
 }

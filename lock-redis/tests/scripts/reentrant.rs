@@ -127,6 +127,14 @@ fn a_refused_command_is_an_error_and_changes_no_hold() {
 }
 
 #[test]
+fn a_forced_release_refuses_a_hash_that_is_no_lock() {
+    let (mut data, (owner, _)) = (Data::new(), HOLDS[0]);
+    data.keys.insert(LOCK.into(), (Value::hash(&[(owner, "1"), ("other", "1")]), data.now()));
+    let request = Request::new(SCRIPTS.force_release, &[LOCK], &[&"", &"PUBLISH", &owner]);
+    Server::start().compare(&mut data, &request, |_| "WRONGTYPE".into());
+}
+
+#[test]
 fn a_free_lock_costs_six_commands_and_a_batch_reads_the_clock_once() {
     assert_eq!(batch::commands_for_two_locks(&acquisition(HOLDS[0], 30)), 2 * 6 + 1);
 }

@@ -129,7 +129,7 @@ fn requests_in_any_order_do_what_the_model_does() {
     let mut server = Server::start();
     server.subscribe("SUBSCRIBE", "released");
     let foreign = [Value::Text("other".into()), Value::hash(&[("other", "1")])];
-    play(30, |data, rng, _| {
+    play(50, |data, rng, _| {
         // One claim begins with the other, and the rounds have another order as texts.
         let ((claim, label), round) = (if rng.bool() { ("a", ":host:1") } else { ("ab", "") }, rng.i64(9..12));
         let token = fence(data).0.max(1 << 52) + rng.i64(-1..=1);
