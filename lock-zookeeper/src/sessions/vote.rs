@@ -89,8 +89,8 @@ impl<'a> Vote<'a> {
         Ok(vote)
     }
 
-    /// Whether the session may be used. Without a majority, no server may dissent, and the ensemble must be the one that
-    /// is `known` from earlier sessions.
+    /// Whether the session may be used. Without a majority, no server may dissent, and the ensemble must be the one
+    /// that is `known` from earlier sessions.
     pub(super) fn accepts(&self, known: &HashSet<Sign>) -> bool {
         self.has_majority || (self.dissenting.is_empty() && (known.is_empty() || !known.is_disjoint(&self.signs)))
     }
