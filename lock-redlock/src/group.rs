@@ -1,7 +1,7 @@
 //! Gives each server at most one vote, however many addresses lead to it.
 //!
-//! Servers are compared by their run ids. If one of them reports none, each node also marks its server with a key, which
-//! a second node on that server finds.
+//! Servers are compared by their run ids. If one of them reports none, each node also marks its server with a key,
+//! which a second node on that server finds.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

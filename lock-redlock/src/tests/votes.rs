@@ -42,7 +42,9 @@ proptest! {
         for (round, step) in (2..).zip(steps) {
             match step {
                 Step::Lose(node) => nodes[node.index(count)] = None,
-                Step::Send(node) => sent.extend(votes.begin_restoration(round, false).then(|| (node.index(count), round))),
+                Step::Send(node) => {
+                    sent.extend(votes.begin_restoration(round, false).then(|| (node.index(count), round)));
+                }
                 Step::Arrive(request) if !sent.is_empty() => {
                     let (node, round) = sent.remove(request.index(sent.len()));
                     restored.push((node, *nodes[node].get_or_insert(round)));

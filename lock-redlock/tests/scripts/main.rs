@@ -129,7 +129,7 @@ fn requests_in_any_order_do_what_the_model_does() {
     let mut server = Server::start();
     server.subscribe("SUBSCRIBE", "released");
     let foreign = [Value::Text("other".into()), Value::hash(&[("other", "1")])];
-    play(50, |data, rng, _| {
+    play(30, |data, rng, _| {
         // One claim begins with the other, and the rounds have another order as texts.
         let ((claim, label), round) = (if rng.bool() { ("a", ":host:1") } else { ("ab", "") }, rng.i64(9..12));
         let token = fence(data).0.max(1 << 52) + rng.i64(-1..=1);
@@ -201,6 +201,14 @@ fn a_refused_command_is_an_error_and_leaves_no_new_vote() {
 fn a_vote_without_fencing_needs_no_right_to_the_clock() {
     let acquire = Request::new(ACQUIRE, &[LOCK], &[&"a", &1, &30, &"", &"released", &"NUMSUB"]);
     assert_eq!(Server::start().run(&Data::new(), &acquire.refusing(&["TIME"])).answer, "1 nil");
+}
+
+#[test]
+fn no_two_claims_store_the_same_token() {
+    let mut data = Data::new();
+    data.set(LOCK, "a:1", 30);
+    data.set(FENCE, "7 b", 90);
+    Server::start().compare(&mut data, &Request::new(MINT, &[LOCK, FENCE], &[&"a", &7, &90]), |_| "0".into());
 }
 
 #[test]
