@@ -82,7 +82,7 @@ use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Resu
 ///
 /// **The driver runs every call to its end.** It drops the future of a call only together with its runtime.
 ///
-/// **Errors follow the rule of [`Effect`](crate::Effect):** `None` only if the request cannot have been applied.
+/// **Errors follow the rule of [`Effect`]:** `None` only if the request cannot have been applied.
 ///
 /// Each line under `# Contract` is a trial of the conformance suite in `lock-testkit`. Lines that need a store that is
 /// down have a test in the backend's crate instead.
