@@ -74,7 +74,7 @@ const NEVER_STOPS: Mutant = Mutant {
 };
 
 async fn never_stops(endpoint: &Endpoint) -> Result<SharedBackend> {
-    let scripts = REENTRANT.with_renew("or not hold[2] then", "or not hold[1] then");
+    let scripts = REENTRANT.with_renew("not hold[2] or is_interrupted(KEYS[2], ARGV[6])", "not hold[1]");
     Ok(with_flaw(scripts.backend(endpoint).await?, NeverStops))
 }
 

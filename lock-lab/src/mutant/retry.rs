@@ -61,7 +61,7 @@ const DECREMENTS_TWICE: Mutant = Mutant {
     name: "mutant-reentrant-releases-repeats",
     summary: "like redis-reentrant, but every run of the release counts, even for the same claim",
     kind: Kind::Reentrant,
-    connect: |endpoint| REENTRANT.with_release("or not hold[2] then", "or not hold[1] then").backend(endpoint).boxed(),
+    connect: |endpoint| REENTRANT.with_release("or not hold[2] or", "or not hold[1] or").backend(endpoint).boxed(),
     flaw: "a retry after a lost reply also ends the hold of another claim",
     detected_by: &["S23"],
 };
