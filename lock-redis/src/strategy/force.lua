@@ -15,13 +15,17 @@ local function end_seen(first, HOLDS)
   end
   -- No hold is empty, so this removes nothing. After this write a full server accepts the others.
   if is_group and HOLDS and redis.pcall('ZREM', HOLDS, '') == 0 then
-    local ended = 0
-    for at = first + 2, #ARGV do ended = ended + redis.call('ZREM', HOLDS, ARGV[at]) end
+    local ended = {}
+    for at = first + 2, #ARGV do
+      if redis.call('ZREM', HOLDS, ARGV[at]) == 1 then ended[#ended + 1] = ARGV[at] end
+    end
     -- Holds that have joined since keep the lock until the latest one ends.
-    local ends = redis.call('ZRANGE', HOLDS, -1, -1, 'WITHSCORES')[2]
-    if ends then
+    local ends = tonumber(redis.call('ZRANGE', HOLDS, -1, -1, 'WITHSCORES')[2] or 0)
+    if ends > 0 then
+      -- They also keep the token, so only a mark shows that a hold was interrupted.
+      for _, hold in ipairs(ended) do redis.call('ZADD', HOLDS, -1, '~forced:' .. hold) end
       redis.call('SET', KEYS[1], held, 'PXAT', string.format('%.0f', ends))
-      return ended > 0
+      return #ended > 0
     end
   end
   redis.call('DEL', KEYS[1])

@@ -45,7 +45,8 @@ impl Target {
         if is_handed_over || holds::is_group(&found) {
             let set = keys::sibling(keys::HOLDS, &lock);
             let members = connection.transport().command(redis::cmd("ZRANGE").arg(&set).arg(0).arg(-1)).await;
-            if let Some(members) = if_readable::<Vec<String>>(members).map_err(explain)? {
+            if let Some(mut members) = if_readable::<Vec<String>>(members).map_err(explain)? {
+                members.retain(|member| !member.starts_with("~forced:"));
                 // Until the group has started, the set is that of a former one.
                 target.args.extend(if is_handed_over { vec![String::from_utf8_lossy(&value).into()] } else { members });
                 target.holds = Some(set);

@@ -95,6 +95,28 @@ async fn a_grant_stays_lost_if_a_late_request_of_its_claim_takes_the_lock_again(
 }
 
 #[tokio::test]
+async fn a_forced_hold_stays_lost_in_a_group_that_lives_on() {
+    let fixture = Fixture::new();
+    let operators = variants(&fixture.proxy_url()).await;
+    let all = variants(&fixture.server.url()).await.into_iter().zip(operators);
+    for ((backend, mode), (operator, _)) in all.filter(|((_, mode), _)| !mode.is_exclusive()) {
+        println!("{} {mode}", backend.name());
+        let forced = acquire(&*backend, &claim(mode)).await;
+        force_late(&fixture, &*operator, acquire(&*backend, &claim(mode))).await;
+        // Neither a second forced release nor a renewal removes the mark.
+        let (_, joined) = force_late(&fixture, &*operator, acquire(&*backend, &claim(mode))).await;
+        assert!(is_held(&*backend, &joined).await);
+        assert_eq!(backend.inspect(&key()).await.unwrap().holders, Some(1));
+
+        acquire(&*backend, &forced.claim).await;
+        assert!(!is_held(&*backend, &forced).await);
+        assert_eq!(backend.release(&forced).await.unwrap(), Release::NotHeld);
+        assert_eq!(backend.release(&joined).await.unwrap(), Release::Released);
+        assert_eq!(fixture.server.command::<Vec<String>>(&["KEYS", "*holds*"]).unwrap(), [""; 0]);
+    }
+}
+
+#[tokio::test]
 async fn rights_on_the_lock_suffice_to_end_a_group_or_a_value_that_is_no_text() {
     let (server, url) = server_for("~hasp:* +@connection +info +eval +evalsha +get +set +del +pttl +pexpire");
     let connection = Connection::connect_with(&url, long_limit()).await.unwrap();

@@ -165,10 +165,14 @@ fn a_forced_release_ends_the_holds_that_it_names_or_without_rights_the_group() {
     // The lock is handed over, and the set of a former group is left.
     let mut handed_over = group.clone();
     handed_over.set(LOCK, &READER.value(), 20);
+    let marked = server.run(&group, &READER.force_release("PUBLISH")).data;
+    let revived = server.run(&marked, &wait(READER)).data;
     for claim in [READER, PERMIT, ONLY_PERMIT, WRITER] {
         let (request, model) = (claim.force_release("PUBLISH"), Model { claim, publish: "PUBLISH", refused: &[] });
-        for data in [&group, &handed_over] {
+        for data in [&group, &handed_over, &marked, &revived] {
             server.compare(&mut data.clone(), &request.full(true), |data| model.force_release(data));
+            server.compare(&mut data.clone(), &claim.renew(90, false), |data| model.renew(data, 90, false));
+            server.compare(&mut data.clone(), &claim.release("PUBLISH"), |data| model.release(data, true));
         }
     }
     let mut without_key = READER.force_release("PUBLISH");

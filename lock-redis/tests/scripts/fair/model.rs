@@ -97,7 +97,7 @@ impl Model<'_> {
         if claim.is_writer() {
             return token::renew(data, &claim.value(), ttl, Some(claim.fence_ttl()), is_last);
         }
-        if !has_hold(data, claim) {
+        if !has_grant(data, claim) {
             return "0".into();
         }
         if is_last {
@@ -131,7 +131,7 @@ impl Model<'_> {
         let value = self.claim.value();
         let was_latest = sorted(data, HOLDS).last().is_some_and(|(_, latest)| *latest == value);
         let was_alone = has_group(data) && was_latest && sorted(data, HOLDS).len() == 1;
-        let was_held = was_alone || data.text(LOCK) == Some(&value) || has_hold(data, self.claim);
+        let was_held = was_alone || data.text(LOCK) == Some(&value) || has_grant(data, self.claim);
         if has_group(data) {
             remove(data, HOLDS, &value);
             settle(data);
@@ -164,7 +164,8 @@ impl Model<'_> {
         if data.text(LOCK) == Some(GROUP) && !self.claim.is_writer() {
             let was_there = score(data, HOLDS, &value).is_some();
             remove(data, HOLDS, &value);
-            if let Some((end, _)) = sorted(data, HOLDS).pop() {
+            if let Some((end, _)) = sorted(data, HOLDS).pop().filter(|(end, _)| *end > 0) {
+                scores(data, HOLDS).extend(was_there.then(|| (format!("~forced:{value}"), -1)));
                 data.set(LOCK, GROUP, end - data.now());
                 return if was_there { "1 3" } else { "0 0" }.into();
             }
@@ -332,6 +333,10 @@ fn has_hold(data: &Data, claim: Claim<'_>) -> bool {
     has_group(data) && score(data, HOLDS, &claim.value()) >= Some(data.now())
 }
 
+fn has_grant(data: &Data, claim: Claim<'_>) -> bool {
+    has_hold(data, claim) && score(data, HOLDS, &format!("~forced:{}", claim.value())).is_none()
+}
+
 /// Their ends, in order.
 fn live_holds(data: &Data) -> Vec<i64> {
     sorted(data, HOLDS).into_iter().map(|(end, _)| end).filter(|end| *end >= data.now()).collect()
@@ -357,7 +362,7 @@ fn settle(data: &mut Data) {
     };
     data.set(LOCK, GROUP, end - now);
     data.expire(HOLDS, end - now + 1);
-    for (_, hold) in sorted(data, HOLDS).iter().take(LIMIT).filter(|(end, _)| *end < now) {
+    for (_, hold) in sorted(data, HOLDS).iter().filter(|(end, _)| (0..now).contains(end)).take(LIMIT) {
         remove(data, HOLDS, hold);
     }
 }

@@ -12,6 +12,12 @@ local function is_live(now)
   return tonumber(redis.call('ZSCORE', HOLDS, ARGV[1]) or 0) >= now
 end
 
+-- Whether a forced release has ended the claim's hold in this group. A late acquiring request may have added it again.
+-- The score of the mark is negative, so it counts as no hold, and stays until the group ends.
+local function is_forced()
+  return redis.call('ZSCORE', HOLDS, '~forced:' .. ARGV[1])
+end
+
 -- Whether the live holds admit the claim with this value. A writer has no size.
 local function fits(value, now)
   local size = tonumber(string.match(value, '^%x+~(%d+)'))
@@ -38,7 +44,7 @@ local function settle(now)
   end
   redis.call('PEXPIRE', HOLDS, text(ends - now + 1))
   redis.call('SET', KEYS[1], GROUP, 'PXAT', text(ends))
-  local ended = redis.call('ZRANGEBYSCORE', HOLDS, '-inf', '(' .. text(now), 'LIMIT', 0, LIMIT)
+  local ended = redis.call('ZRANGEBYSCORE', HOLDS, 0, '(' .. text(now), 'LIMIT', 0, LIMIT)
   if #ended > 0 then redis.call('ZREM', HOLDS, unpack(ended)) end
   return ends - now
 end

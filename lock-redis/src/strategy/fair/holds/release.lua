@@ -16,7 +16,7 @@ if held == ARGV[1] or (latest[1] == ARGV[1] and not latest[2]) then
   released, held = 1, false
 elseif latest[1] then
   now = math.floor(clock() / 1000)
-  released = is_live(now) and 1 or 0
+  released = is_live(now) and not is_forced() and 1 or 0
   redis.call('ZREM', HOLDS, ARGV[1])
   remaining = settle(now)
   held = remaining and held

@@ -4,7 +4,7 @@
 
 local now = math.floor(clock() / 1000)
 local held = redis.pcall('GET', KEYS[1])
-if held ~= GROUP or not is_live(now) or is_interrupted(KEYS[2], ARGV[5]) then
+if held ~= GROUP or not is_live(now) or is_forced() or is_interrupted(KEYS[2], ARGV[5]) then
   -- The claim has no hold here. A replica may lag, so try a write without effect, which a replica refuses.
   local answer = redis.pcall('PEXPIRE', KEYS[1], 'never')
   if string.find(answer.err, 'READONLY') then return answer end
