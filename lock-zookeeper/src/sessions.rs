@@ -130,8 +130,7 @@ impl Sessions {
         if let Some(used) = self.lock().enter(purpose, known) {
             return Ok(used);
         }
-        let (client, made) = self.join_ensemble(options).await?;
-        let session = Session::start(client, made, options.request_limit, Arc::clone(&self.dialer));
+        let session = self.join_ensemble(options).await?;
         tracing::debug!(?session, "a session was created");
         let used = session.enter(purpose);
         // The new session if it is needed only for this request, or else the previous one, which carries too much for
@@ -159,16 +158,18 @@ impl Sessions {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Creates a session that the [vote] of the servers accepts. Also returns when it was requested.
-    async fn join_ensemble(&self, options: &ZooKeeperOptions) -> Result<(Client, Moment), Failure> {
+    /// Creates a session that the [vote] of the servers accepts.
+    async fn join_ensemble(&self, options: &ZooKeeperOptions) -> Result<Arc<Session>, Failure> {
         let mut refused = Vec::new();
         loop {
             let made = Moment::now();
             let client = self.connect(&refused, options.connect_limit).await?;
+            let watcher = client.state_watcher();
+            let start = |client| Session::start(client, watcher, made, options, Arc::clone(&self.dialer));
             if !self.servers().are_several() {
-                return Ok((client, made));
+                return Ok(start(client));
             }
-            let vote = match Vote::take(&self.dialer, options, &client).await {
+            let vote = match Vote::take(&self.dialer, options, &client, true).await {
                 Ok(vote) if !vote.agreeing.is_empty() => vote,
                 other => {
                     tracing::debug!(error = ?other.err(), "no server has confirmed a new session; creating another");
@@ -183,7 +184,7 @@ impl Sessions {
                     tracing::warn!(%server, "a server belongs to another ZooKeeper ensemble and is refused");
                 }
                 known.extend(vote.signs);
-                return Ok((client, made));
+                return Ok(start(client));
             }
             refused.extend(&vote.agreeing);
             if vote.dissenting.is_empty() || refused.len() * 2 >= self.servers().all.len() {

@@ -160,6 +160,17 @@ impl ZooKeeperEnsemble {
         self.await_service(member)
     }
 
+    /// Restarts a member as a standalone server with its data, as after a mistake in its configuration. It never joins
+    /// the others again.
+    ///
+    /// # Errors
+    ///
+    /// If the member does not start, with the end of its log.
+    pub fn restart_standalone(&self, member: usize) -> io::Result<()> {
+        self.member(member).forget_peers()?;
+        self.restart(member)
+    }
+
     /// Kills a member and removes its data. After that, [`restart`](ZooKeeperEnsemble::restart) starts it empty.
     ///
     /// # Errors

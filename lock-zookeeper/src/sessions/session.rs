@@ -1,21 +1,26 @@
+mod call;
+mod tasks;
+
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use lock_core::Moment;
 use lock_core::backend::wait::{PROOF_INTERVAL, Signal};
 use lock_core::backend::{LossSignal, timeout};
 use tokio::sync::{OwnedSemaphorePermit, watch};
-use tokio::time::{MissedTickBehavior, interval};
-use zookeeper_client::{CheckWriteError, Client, Error as ClientError, SessionState, StateWatcher};
+use zookeeper_client::{Client, Error as ClientError, SessionState, StateWatcher};
 
+pub(crate) use self::call::Call;
+use self::tasks::{forward_states, monitor};
 use super::dialer::Dialer;
 use super::load::{NODE_BYTES, PathBudget, WAIT_BYTES};
 use super::proof::Proofs;
-use crate::error::{Failure, ends_session, is_answer, is_server_fault};
+use super::vote::Approval;
+use crate::ZooKeeperOptions;
+use crate::error::Failure;
 
 /// One session. The server decides when it ends, and an ended session is never used again.
 pub(crate) struct Session {
@@ -46,6 +51,7 @@ pub(crate) struct Session {
 struct Usage {
     /// None once the session has ended: the client library ends a session when the last handle to it is dropped.
     client: Option<Arc<Client>>,
+    approval: Approval,
     uses: usize,
     retired: bool,
 }
@@ -121,20 +127,26 @@ impl Drop for SessionUse {
 }
 
 impl Session {
-    /// Starts the session of a client that began to connect at `made`.
-    pub(super) fn start(client: Client, made: Moment, request_limit: Duration, dialer: Arc<Dialer>) -> Arc<Self> {
+    /// Starts the session of a client that began to connect at `made`. The watcher is older than the servers' vote.
+    pub(super) fn start(
+        client: Client,
+        watcher: StateWatcher,
+        made: Moment,
+        options: &ZooKeeperOptions,
+        dialer: Arc<Dialer>,
+    ) -> Arc<Self> {
         let timeout = client.session_timeout();
-        let watcher = client.state_watcher();
+        let approval = Approval::new(&dialer, &watcher);
         let (changes, states) = watch::channel(client.state());
         let session = Arc::new(Self {
             id: client.session_id().0,
             chroot: client.path().len(),
             nodes: PathBudget::new(NODE_BYTES),
             waits: PathBudget::new(WAIT_BYTES),
-            usage: Mutex::new(Usage { client: Some(Arc::new(client)), uses: 0, retired: false }),
+            usage: Mutex::new(Usage { client: Some(Arc::new(client)), approval, uses: 0, retired: false }),
             dialer,
             timeout,
-            request_limit,
+            request_limit: options.request_limit,
             proofs: Mutex::new(Proofs::new(timeout, made)),
             signal: Signal::new(),
             lists_nodes: AtomicBool::new(true),
@@ -144,7 +156,7 @@ impl Session {
             over: AtomicBool::new(false),
             loss: LossSignal::new(),
         });
-        tokio::spawn(forward_states(Arc::downgrade(&session), watcher, changes));
+        tokio::spawn(forward_states(Arc::downgrade(&session), watcher, changes, options.clone()));
         tokio::spawn(monitor(Arc::downgrade(&session), states, session.heartbeat_interval()));
         session
     }
@@ -214,18 +226,22 @@ impl Session {
 
     /// Waits for the connection and begins a call. Without a connection, the client library would queue requests
     /// without a bound and send them later, even if their futures were dropped. So this sends no request until there is
-    /// one.
+    /// one, and the servers have approved it.
     pub(crate) async fn call(&self) -> Result<Call<'_>, Failure> {
         let until = Moment::now().saturating_add(self.request_limit);
         let mut states = self.states.clone();
-        let client = loop {
+        let (client, approval) = loop {
             // Before the check, so that no later change is missed.
             states.mark_unchanged();
-            let client = self.usage().client.clone().ok_or(ClientError::ClientClosed)?;
+            let (client, approval) = {
+                let usage = self.usage();
+                (usage.client.clone().ok_or(ClientError::ClientClosed)?, usage.approval.clone())
+            };
             match client.state() {
-                SessionState::SyncConnected | SessionState::ConnectedReadOnly => break client,
+                SessionState::SyncConnected if approval.check().is_ok() => break (client, approval),
+                SessionState::ConnectedReadOnly => break (client, approval),
                 SessionState::Expired if !self.may_resume() => return Err(self.note_end(ClientError::SessionExpired)),
-                SessionState::Disconnected | SessionState::Expired => {
+                SessionState::SyncConnected | SessionState::Disconnected | SessionState::Expired => {
                     match timeout(until.remaining(), states.changed()).await {
                         Ok(Ok(())) => {}
                         Ok(Err(_runtime_has_ended)) => return Err(self.note_end(ClientError::ClientClosed)),
@@ -236,7 +252,7 @@ impl Session {
                 SessionState::Closed => return Err(self.note_end(ClientError::ClientClosed)),
             }
         };
-        Ok(Call { session: self, client, sent_at: Moment::now(), until })
+        Ok(Call { session: self, client, approval, sent_at: Moment::now(), until })
     }
 
     /// Adds a use, unless the session has ended or carries too much.
@@ -341,162 +357,4 @@ impl fmt::Debug for Session {
             .field("over", &self.is_over())
             .finish_non_exhaustive()
     }
-}
-
-/// Requests that are sent together on an open connection, with one limit for all.
-///
-/// The client library sends each request when its method is called, and not when its future is polled. So the order of
-/// the calls is the order of the requests.
-pub(crate) struct Call<'a> {
-    session: &'a Session,
-    client: Arc<Client>,
-    /// Just before the first request was sent.
-    pub(crate) sent_at: Moment,
-    until: Moment,
-}
-
-impl Call<'_> {
-    pub(crate) const fn session(&self) -> &Session {
-        self.session
-    }
-
-    pub(crate) fn client(&self) -> &Client {
-        &self.client
-    }
-
-    /// Waits for one reply.
-    pub(crate) async fn reply<T>(&self, reply: impl Future<Output = Result<T, ClientError>>) -> Result<T, Failure> {
-        self.check(self.replies(reply).await?)
-    }
-
-    /// Waits for several joined replies. Pass each one to [`check`](Call::check).
-    pub(crate) fn replies<T>(&self, replies: impl Future<Output = T>) -> impl Future<Output = Result<T, Failure>> {
-        let limit = self.session.request_limit;
-        // The future of an `async fn` would be twice as large.
-        timeout(self.until.remaining(), replies).map(move |replies| replies.map_err(|_elapsed| Failure::Limit(limit)))
-    }
-
-    /// Sends a write that changes nothing. Its answer proves the session (see [`Proofs`]), and later reads see
-    /// everything that a majority had agreed on.
-    pub(crate) fn confirm(&self) -> impl Future<Output = Result<(), ClientError>> {
-        let committed = self.client.new_check_writer("/", None).expect("the root is a valid path").commit();
-        async move {
-            match committed.await {
-                // A refused transaction goes through a majority too, and the leader checks the session first.
-                Ok(_) | Err(CheckWriteError::CheckFailed { source: ClientError::NoAuth | ClientError::NoNode }) => {
-                    self.session.note_write(self.sent_at);
-                    Ok(())
-                }
-                Err(error) => Err(error.into()),
-            }
-        }
-    }
-
-    /// The children of a node, read after a [write](Self::confirm); none if there is no such node.
-    pub(crate) async fn confirmed_children(&self, path: &str) -> Result<Option<Vec<String>>, Failure> {
-        self.children_after(self.confirm(), path).await
-    }
-
-    /// The children of a node, read after a `sync`; none if there is no such node. This needs no write, but a leader
-    /// that was replaced gives an old answer.
-    pub(crate) async fn children(&self, path: &str) -> Result<Option<Vec<String>>, Failure> {
-        self.children_after(self.client.sync(path), path).await
-    }
-
-    async fn children_after(
-        &self,
-        sent: impl Future<Output = Result<(), ClientError>>,
-        path: &str,
-    ) -> Result<Option<Vec<String>>, Failure> {
-        let listed = self.client.list_children(path);
-        let (answer, listed) = self.replies(async { tokio::join!(sent, listed) }).await?;
-        self.check(answer)?;
-        self.check_children(listed)
-    }
-
-    /// The children of a node as the session's server knows them; none if there is no such node.
-    pub(crate) async fn known_children(&self, path: &str) -> Result<Option<Vec<String>>, Failure> {
-        self.check_children(self.replies(self.client.list_children(path)).await?)
-    }
-
-    fn check_children(&self, listed: Result<Vec<String>, ClientError>) -> Result<Option<Vec<String>>, Failure> {
-        match self.check(listed) {
-            Err(Failure::Client(ClientError::NoNode)) => Ok(None),
-            listed => listed.map(Some),
-        }
-    }
-
-    /// Notes what a reply shows about the session.
-    pub(crate) fn check<T>(&self, reply: Result<T, ClientError>) -> Result<T, Failure> {
-        match reply {
-            Ok(value) => {
-                self.session.note_answer(self.sent_at);
-                Ok(value)
-            }
-            Err(error) if is_answer(&error) => {
-                self.session.note_answer(self.sent_at);
-                Err(error.into())
-            }
-            Err(ClientError::SessionExpired) if self.session.may_resume() => Err(ClientError::ConnectionLoss.into()),
-            Err(error) if ends_session(&error) => Err(self.session.note_end(error)),
-            Err(error) => {
-                if is_server_fault(&error) {
-                    self.session.note_fault();
-                }
-                Err(error.into())
-            }
-        }
-    }
-}
-
-/// Forwards the states of a client. The client's own watcher does not work with many waiters: if more than 32 wait for
-/// a change and one of them is dropped, it writes to freed memory (asyncs-sync 0.4.0).
-async fn forward_states(session: Weak<Session>, mut watcher: StateWatcher, states: watch::Sender<SessionState>) {
-    loop {
-        let mut state = watcher.changed().await;
-        if state == SessionState::Expired
-            && let Some(session) = session.upgrade()
-            && let Some(resumed) = session.resume().await
-        {
-            watcher = resumed;
-            state = watcher.state();
-        }
-        if states.send(state).is_err() || state.is_terminated() {
-            return;
-        }
-    }
-}
-
-/// Monitors a session for as long as it is referenced: notes its end, and sends heartbeats, because a later request
-/// proves less after a silence (see [`Proofs`]). The client's own pings would be enough, but the client does not report
-/// them.
-async fn monitor(session: Weak<Session>, mut states: watch::Receiver<SessionState>, every: Duration) {
-    let mut heartbeats = interval(every.max(Duration::from_millis(1)));
-    heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            _ended_with_the_last_state = states.changed() => {}
-            _ = heartbeats.tick() => {}
-        }
-        let state = *states.borrow_and_update();
-        let Some(session) = session.upgrade() else { return };
-        *session.last_run.lock().unwrap_or_else(PoisonError::into_inner) = Moment::now();
-        match state {
-            SessionState::SyncConnected | SessionState::ConnectedReadOnly => {
-                if let Err(failure) = heartbeat(&session).await {
-                    tracing::debug!(?session, error = ?failure, "a session's heartbeat was not answered");
-                }
-            }
-            SessionState::Disconnected => {}
-            SessionState::Expired => return drop(session.note_end(ClientError::SessionExpired)),
-            SessionState::AuthFailed => return drop(session.note_end(ClientError::AuthFailed)),
-            SessionState::Closed => return drop(session.note_end(ClientError::ClientClosed)),
-        }
-    }
-}
-
-async fn heartbeat(session: &Session) -> Result<(), Failure> {
-    let call = session.call().await?;
-    // Not a write, so that an idle session costs the servers no disk.
-    call.reply(call.client().sync("/")).await
 }

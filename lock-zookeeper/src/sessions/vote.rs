@@ -1,9 +1,11 @@
-//! Checks that a new session belongs to the ensemble of most servers. In another ensemble, every lock would be free.
+//! Checks that a session belongs to the ensemble of most servers. In another ensemble, every lock would be free.
 //!
 //! An ensemble has no id. So the session creates a *marker*, an ephemeral node with a random name, and each server is
-//! asked for it in a short session of its own.
+//! asked for it in a short session of its own. The vote is repeated for each new connection, because a member that is
+//! restarted outside its ensemble still knows the sessions.
 
 use std::collections::HashSet;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
@@ -11,7 +13,7 @@ use futures_util::{FutureExt, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::{ClaimId, timeout};
 use tokio::net::TcpStream;
-use zookeeper_client::{Acls, Client, CreateMode, Error as ClientError};
+use zookeeper_client::{Acls, Client, CreateMode, Error as ClientError, SessionState, StateWatcher};
 
 use super::dialer::Dialer;
 use crate::error::{Failure, is_answer, refuses_nodes};
@@ -44,11 +46,13 @@ pub(super) enum Sign {
 type Origin = Option<(i64, i64)>;
 
 impl<'a> Vote<'a> {
-    /// Asks all servers at once, until more than half of them agree. The caller limits the wait for the first answer.
+    /// Asks all servers at once, until more than half of them agree. For a new session, the caller limits the wait for
+    /// the first answer.
     pub(super) async fn take(
         dialer: &'a Dialer,
         options: &ZooKeeperOptions,
         client: &Client,
+        is_new: bool,
     ) -> Result<Self, ClientError> {
         let marker = mark(client, options).await?;
         // A user that may not create the marker compares the prefix.
@@ -58,7 +62,8 @@ impl<'a> Vote<'a> {
         for server in &dialer.servers.all {
             pending.push(ask(dialer, server, node).map(move |answer| (server, answer)));
         }
-        let (mut vote, mut end) = (Self::default(), None);
+        let end_from_now = || Moment::now().saturating_add(options.request_limit.min(options.connect_limit / 4));
+        let (mut vote, mut end) = (Self::default(), (!is_new).then(end_from_now));
         while !vote.has_majority
             && let Ok(Some((server, answer))) =
                 timeout(end.map_or(Duration::MAX, |end: Moment| end.remaining()), pending.next()).await
@@ -76,9 +81,7 @@ impl<'a> Vote<'a> {
                     continue;
                 }
             }
-            end.get_or_insert_with(|| {
-                Moment::now().saturating_add(options.request_limit.min(options.connect_limit / 4))
-            });
+            end.get_or_insert_with(end_from_now);
         }
         drop(pending);
         if marker.is_some()
@@ -89,7 +92,24 @@ impl<'a> Vote<'a> {
         Ok(vote)
     }
 
-    /// Whether the session may be used. Without a majority, no server may dissent, and the ensemble must be the one
+    /// Votes on a session that has reconnected. Only dissent counts against it, so that its locks survive if the servers
+    /// accept no further connection.
+    pub(super) async fn repeat(
+        dialer: &'a Dialer,
+        options: &ZooKeeperOptions,
+        client: &Client,
+    ) -> Result<Verdict, ClientError> {
+        let vote = Self::take(dialer, options, client, false).await?;
+        Ok(if vote.has_majority || vote.dissenting.is_empty() {
+            Verdict::Accepted
+        } else if vote.dissenting.len() > dialer.servers.all.len() / 2 {
+            Verdict::Outvoted
+        } else {
+            Verdict::Undecided
+        })
+    }
+
+    /// Whether a new session may be used. Without a majority, no server may dissent, and the ensemble must be the one
     /// that is `known` from earlier sessions.
     pub(super) fn accepts(&self, known: &HashSet<Sign>) -> bool {
         self.has_majority || (self.dissenting.is_empty() && (known.is_empty() || !known.is_disjoint(&self.signs)))
@@ -104,6 +124,37 @@ impl<'a> Vote<'a> {
         } else {
             format!("the ensemble of {agreeing} is not that of {dissenting}, and none has a majority of the servers")
         })
+    }
+}
+
+/// The result of a repeated vote.
+#[derive(Debug)]
+pub(super) enum Verdict {
+    Accepted,
+    Outvoted,
+    Undecided,
+}
+
+/// A vote that has accepted one connection. With a single server there are no votes, and it covers all connections.
+#[derive(Clone)]
+pub(super) struct Approval(Option<Arc<Mutex<StateWatcher>>>);
+
+impl Approval {
+    /// The approval lasts until `connection` has a change to report.
+    pub(super) fn new(dialer: &Dialer, connection: &StateWatcher) -> Self {
+        Self(dialer.servers.are_several().then(|| Arc::new(Mutex::new(connection.clone()))))
+    }
+
+    /// Fails if the connection has ended. A reply then counts as lost, because the client library may have sent its
+    /// request on the next connection.
+    pub(super) fn check(&self) -> Result<(), ClientError> {
+        let Some(connection) = &self.0 else { return Ok(()) };
+        // One thread at a time, because the client's watcher does not work with many waiters.
+        let connection = connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_open = connection.peek_state() == SessionState::SyncConnected
+            && connection.clone().changed().now_or_never().is_none();
+        drop(connection);
+        if is_open { Ok(()) } else { Err(ClientError::ConnectionLoss) }
     }
 }
 

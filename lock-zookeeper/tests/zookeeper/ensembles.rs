@@ -7,12 +7,12 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use lock_core::ErrorKind;
 use lock_core::backend::{Backend, Renew};
-use lock_testkit::fault::Proxy;
+use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, eventually, soon};
 use lock_zookeeper::ZooKeeper;
 use zookeeper_client::{Acls, CreateMode};
 
-use crate::fixture::{Fixture, claim, connector, nodes, open, patient};
+use crate::fixture::{Fixture, builder, claim, connector, nodes, open, patient};
 use crate::old_server::OLD_SERVER;
 
 /// The client library chooses a server at random. One of this many clients is all but certain to choose the wrong one.
@@ -130,4 +130,38 @@ async fn a_session_that_no_server_knows_is_lost() {
     }
     addresses.proxies.iter().for_each(Proxy::cut_connections);
     soon(grant.loss.as_ref().unwrap().fired()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_restarted_standalone_grants_and_renews_nothing() {
+    let ensemble = builder(3).config("syncLimit", "1000").start().unwrap();
+    let leader = ensemble.leader().unwrap();
+    let members = [1, 2, 0].map(|offset| (leader + offset) % 3);
+    let proxies = members.map(|member| Proxy::start_zookeeper(ensemble.addr(member)).unwrap());
+    let client = open(&proxies.each_ref().map(|proxy| proxy.addr().to_string()).join(","), patient()).await;
+    let grant = acquire(&client, &claim("a")).await;
+    for proxy in &proxies {
+        proxy.refuse_connections();
+        proxy.cut_connections();
+    }
+    // A server accepts only a client that has seen nothing newer than its own data.
+    let admin = connector().connect(&ensemble.addr(members[0]).to_string()).await.unwrap();
+    admin.sync("/").await.unwrap();
+    drop(admin);
+    ensemble.restart_standalone(members[0]).unwrap();
+    let rival = open(&ensemble.addr(leader).to_string(), patient()).await;
+    let _held = acquire(&rival, &claim("b")).await;
+
+    let reconnection = proxies[0].when(Request::command("connect")).hold_reply();
+    proxies[0].accept_connections().unwrap();
+    soon(reconnection.seen()).await;
+    proxies[1..].iter().for_each(|proxy| proxy.accept_connections().unwrap());
+    reconnection.release();
+
+    let (second, batch) = (claim("b"), [Renew::new(&grant, grant.ttl)]);
+    let (tried, renewed) = tokio::join!(client.try_acquire(&second), client.renew(&batch));
+    assert!(!matches!(tried, Ok(Some(_))), "two holders");
+    assert!(renewed[0].is_err());
+    soon(grant.loss.as_ref().unwrap().fired()).await;
+    assert!(client.try_acquire(&claim("b")).await.unwrap().is_none(), "a new session uses the ensemble");
 }

@@ -137,6 +137,12 @@ impl Member {
         Ok(())
     }
 
+    pub(super) fn forget_peers(&self) -> io::Result<()> {
+        let path = config_path(&self.folder);
+        let config = fs::read_to_string(&path)?;
+        fs::write(path, config.split_inclusive('\n').filter(|line| !line.starts_with("server.")).collect::<String>())
+    }
+
     pub(super) fn wipe(&self) -> io::Result<()> {
         self.process.kill()?;
         fs::remove_dir_all(data_path(&self.folder))?;
