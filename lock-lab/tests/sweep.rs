@@ -78,6 +78,16 @@ async fn a_refusal_without_a_script_is_not_reached() {
     }
 }
 
+/// A server that lacks the script of a batch is tested for shards again, with more requests than the whole plot has.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cases_come_from_a_server_that_has_its_scripts() {
+    let _alone = ALONE.lock().await;
+    let mut sweep = Sweep::new();
+    (sweep.plot, sweep.disturbances) = (Some("batch".to_owned()), &["cut"]);
+    let report = sweep.run(start("redis-token", "direct").await.1).await.unwrap();
+    assert!(report.failures.is_empty() && report.runs[0] > report.unreached, "{report:?}");
+}
+
 /// The clients of the second sweep send only the digest.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_is_refused_in_a_script_that_an_earlier_sweep_has_loaded() {

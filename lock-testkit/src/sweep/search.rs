@@ -96,6 +96,16 @@ impl Sweep {
         let runner = Runner::start(target).await?;
         plots.retain(|plot| runner.lacks_for(plot).is_none());
         let mut search = Search { sweep: self, runner: &runner, report: Report::default(), next: Vec::new() };
+        if !self.is_aimed {
+            // A plot's first run loads scripts and creates paths. No later run would reach the cases of those requests.
+            for (outcome, repeated) in try_join_all(plots.iter().map(|plot| record(&runner, plot))).await? {
+                search.report.repeated += repeated;
+                if !outcome.violations.is_empty() {
+                    plots.retain(|plot| *plot != outcome.case.plot);
+                    search.add(outcome);
+                }
+            }
+        }
         for (outcome, repeated) in try_join_all(plots.into_iter().map(|plot| record(&runner, plot))).await? {
             search.report.repeated += repeated;
             search.add(outcome);
