@@ -17,6 +17,7 @@ pub struct Error(Arc<Inner>);
 struct Inner {
     kind: ErrorKind,
     effect: Effect,
+    is_temporary: bool,
     backend: Box<str>,
     operation: &'static str,
     key: Option<LockKey>,
@@ -35,8 +36,9 @@ impl Error {
         operation: &'static str,
         message: impl Into<String>,
     ) -> Self {
-        let message = message.into().into_boxed_str();
-        Self(Arc::new(Inner { kind, effect, backend: backend.into(), operation, key: None, message, source: None }))
+        let (backend, message) = (backend.into(), message.into().into_boxed_str());
+        let is_temporary = kind == ErrorKind::Unavailable;
+        Self(Arc::new(Inner { kind, effect, is_temporary, backend, operation, key: None, message, source: None }))
     }
 
     /// Adds the key that the error is about.
@@ -64,6 +66,21 @@ impl Error {
     pub fn with_effect(mut self, effect: Effect) -> Self {
         Arc::make_mut(&mut self.0).effect = effect;
         self
+    }
+
+    /// Marks a refusal whose cause is a passing state of the store, such as a full memory.
+    #[must_use]
+    pub fn temporary(mut self) -> Self {
+        Arc::make_mut(&mut self.0).is_temporary = true;
+        self
+    }
+
+    /// Returns whether the cause is a state of the store that can pass without a change to the client: every
+    /// [`Unavailable`](ErrorKind::Unavailable), and a refusal by a store that is full.
+    /// [`Lock::elect`](crate::Lock::elect) waits these out.
+    #[must_use]
+    pub fn is_temporary(&self) -> bool {
+        self.0.is_temporary
     }
 
     /// Returns the kind of failure.
@@ -169,7 +186,8 @@ pub enum ErrorKind {
     /// for now, such as with HTTP 503, and try again later.
     Unavailable,
     /// The store refuses the request: wrong credentials, a missing permission, or a limit of the store. A retry does
-    /// not help; alert an operator. The message names what is missing.
+    /// not help, unless the error [is temporary](Error::is_temporary); alert an operator. The message names what is
+    /// missing.
     Rejected,
     /// An argument or option is invalid: a bug in the program or its configuration. The message names the valid range.
     /// If the key comes from a user, refuse the user's request.
