@@ -20,38 +20,27 @@
 //! ```
 //!
 //! One background thread has the connections and renews the leases, however long your thread is busy. The methods are
-//! those of the async types, which describe their errors. Three things differ:
+//! those of the async types, which describe their errors. Four things differ:
 //!
 //! - **Nothing can cancel your work.** Call [`LockGuard::check`] before each effect that the lock guards.
 //! - **Dropping the last handle blocks for up to a second**, and releases what is left. Locks and guards are handles
 //!   too. So a return from `main` needs no [`Locks::shutdown`], but `process::exit` and a `static` do.
 //! - Sets, elections and `once` are only async.
+//! - **A child of `fork` must connect again**, because it lacks the thread. There, the calls of inherited handles fail
+//!   with `Unsupported`, inherited guards hold nothing, and dropping them leaves the parent's locks alone.
 //!
 //! Inside an async runtime, a call blocks its thread but does not panic. While the store answers within 200 µs, the
 //! calling thread yields instead of sleeping, so it uses the processor for that time.
 
-use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
-use std::{fmt, io, thread};
+mod background;
 
-use futures_util::FutureExt;
-use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use std::sync::Arc;
+use std::time::Duration;
 
+use self::background::Background;
 use crate::backend::{Backend, Grant, Inspection};
 use crate::driver::Worker;
-use crate::{
-    Effect, Error, ErrorKind, FencingToken, Lease, LockKey, LossReason, Mode, Moment, Options, Owner, Release, Result,
-    Watch,
-};
-
-/// How long dropping the last handle waits for the store.
-const DROP_LIMIT: Duration = Duration::from_secs(1);
-
-/// If a store answers within this time, waking the caller would be much of a call's cost, so it stays awake instead.
-const QUICK: Duration = Duration::from_micros(200);
+use crate::{FencingToken, Lease, LockKey, LossReason, Mode, Moment, Options, Owner, Release, Result, Watch};
 
 /// The locks in one store, like [`crate::Locks`]. Cheap to clone; all clones share one background thread.
 #[derive(Clone, Debug)]
@@ -76,19 +65,7 @@ impl Locks {
     ///
     /// As for [`connect`](Locks::connect).
     pub fn connect_with<B: Backend>(backend: impl Future<Output = Result<B>> + Send, options: Options) -> Result<Self> {
-        let refused = |error: io::Error| {
-            let message =
-                format!("cannot start a thread for the locks: {error}; check the limits of threads and files");
-            Error::new(ErrorKind::Unavailable, Effect::None, "lock-core", "connect", message).with_source(error)
-        };
-        let (runtime, stop) = start().map_err(refused)?;
-        // A scoped thread lets the constructor borrow, also if the caller is inside another runtime.
-        let backend = thread::scope(|scope| {
-            let connecting = thread::Builder::new().spawn_scoped(scope, || runtime.block_on(backend));
-            connecting.map_err(refused)?.join().unwrap_or_else(|panic| resume_unwind(panic))
-        })?;
-        let locks = Some(crate::Locks::with_options(backend, options.with_keeper_on(runtime.clone())));
-        Ok(Self { background: Arc::new(Background { locks, runtime, was_quick: AtomicBool::new(false), _stop: stop }) })
+        Ok(Self { background: Arc::new(Background::connect(backend, options)?) })
     }
 
     /// Like [`crate::Locks::lock`].
@@ -277,19 +254,19 @@ impl LockGuard {
     /// Returns the instant until which the holder may act. Renewals and extensions move it.
     #[must_use]
     pub fn deadline(&self) -> Moment {
-        self.guard.deadline()
+        if self.background.is_inherited() { Moment::now() } else { self.guard.deadline() }
     }
 
     /// Returns how long the holder may still act if no further renewal succeeds; zero once the lock is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.guard.remaining()
+        if self.background.is_inherited() { Duration::ZERO } else { self.guard.remaining() }
     }
 
     /// Returns whether the lock is held now, without I/O.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.guard.is_held()
+        !self.background.is_inherited() && self.guard.is_held()
     }
 
     /// Fails if the lock is lost, without I/O. Call it with `?` before each effect that the lock guards.
@@ -298,6 +275,7 @@ impl LockGuard {
     ///
     /// As for [`crate::LockGuard::check`].
     pub fn check(&self) -> Result<()> {
+        self.background.check_process()?;
         self.guard.check()
     }
 
@@ -311,7 +289,7 @@ impl LockGuard {
     #[must_use]
     pub fn lost(&self) -> LossReason {
         let watch = self.watch();
-        self.background.wait(async move { watch.lost().await })
+        self.background.wait(async move { Ok(watch.lost().await) }).unwrap_or(LossReason::NotHeld)
     }
 
     /// Waits for at most `limit` until the lock is lost; returns `None` if it is still held. Use it instead of `sleep`
@@ -319,7 +297,8 @@ impl LockGuard {
     #[must_use]
     pub fn lost_within(&self, limit: Duration) -> Option<LossReason> {
         let watch = self.watch();
-        self.background.wait(async move { tokio::time::timeout(limit, watch.lost()).await.ok() })
+        let lost = self.background.wait(async move { Ok(tokio::time::timeout(limit, watch.lost()).await.ok()) });
+        lost.unwrap_or(Some(LossReason::NotHeld))
     }
 
     /// Replaces the lease by one that ends `ttl` from now.
@@ -339,6 +318,7 @@ impl LockGuard {
     ///
     /// As for [`crate::LockGuard::run`], but only when `body` has ended.
     pub fn run<T>(self, body: impl FnOnce(&Self) -> T) -> Result<T> {
+        self.background.check_process()?;
         self.guard.begin_work();
         self.check()?;
         let value = body(&self);
@@ -363,76 +343,22 @@ impl LockGuard {
         self.end(|guard| guard.release_after(delay))
     }
 
-    fn end<F>(self, call: impl FnOnce(crate::LockGuard) -> F) -> F::Output
+    fn end<F, T: Send + 'static>(self, call: impl FnOnce(crate::LockGuard) -> F) -> Result<T>
     where
-        F: Future<Output: Send> + Send + 'static,
+        F: Future<Output = Result<T>> + Send + 'static,
     {
-        self.background.wait(call(Arc::into_inner(self.guard).expect("a call drops its clone before it returns")))
+        self.background.check_process()?;
+        let (guard, background) = (Arc::clone(&self.guard), Arc::clone(&self.background));
+        drop(self);
+        background.wait(call(Arc::into_inner(guard).expect("a call drops its clone before it returns")))
     }
 }
 
-/// The thread with the runtime. It ends when this is dropped.
-struct Background {
-    /// `None` only during the drop.
-    locks: Option<crate::Locks>,
-    runtime: Handle,
-    /// Whether the last call took less than [`QUICK`].
-    was_quick: AtomicBool,
-    _stop: oneshot::Sender<()>,
-}
-
-impl Background {
-    fn locks(&self) -> &crate::Locks {
-        self.locks.as_ref().expect("only the drop takes the locks")
-    }
-
-    /// Runs `call` on the thread, and blocks until it has ended. A channel of tokio would panic inside a runtime.
-    fn wait<T: Send + 'static>(&self, call: impl Future<Output = T> + Send + 'static) -> T {
-        let (sender, receiver) = mpsc::sync_channel(1);
-        self.runtime.spawn(async move {
-            let answer = AssertUnwindSafe(call).catch_unwind().await;
-            sender.send(answer).is_ok()
-        });
-        let (start, mut answer) = (Instant::now(), None);
-        while answer.is_none() && self.was_quick.load(Ordering::Relaxed) && start.elapsed() < QUICK {
-            thread::yield_now();
-            answer = receiver.try_recv().ok();
-        }
-        let answer = answer.unwrap_or_else(|| receiver.recv().expect("the runtime lives as long as `self`"));
-        self.was_quick.store(start.elapsed() < QUICK, Ordering::Relaxed);
-        answer.unwrap_or_else(|panic| resume_unwind(panic))
-    }
-}
-
-impl Drop for Background {
+impl Drop for LockGuard {
     fn drop(&mut self) {
-        // The backend ends on its runtime, too. A panic here could abort a thread that is unwinding.
-        let Some(locks) = self.locks.take() else { return };
-        let shutdown = AssertUnwindSafe(async move { locks.shutdown_within(DROP_LIMIT).await }).catch_unwind();
-        if let Ok(Err(error)) = self.wait(shutdown) {
-            tracing::warn!(kind = ?error.kind(), "not all locks were released at the end; they expire in the store");
+        // The lock belongs to the parent.
+        if self.background.is_inherited() {
+            std::mem::forget(Arc::clone(&self.guard));
         }
     }
-}
-
-impl fmt::Debug for Background {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.locks().fmt(f)
-    }
-}
-
-/// Starts a thread that drives a new runtime until the returned sender is dropped.
-fn start() -> io::Result<(Handle, oneshot::Sender<()>)> {
-    let ((stop, stopped), (sender, started)) = (oneshot::channel(), mpsc::sync_channel(1));
-    // The runtime is built on its own thread, because dropping one inside another panics.
-    thread::Builder::new().name("hasp-locks".to_owned()).spawn(move || {
-        match Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => {
-                drop(sender.send(Ok(runtime.handle().clone())));
-                let _sender_dropped = runtime.block_on(stopped);
-            }
-            Err(error) => drop(sender.send(Err(error))),
-        }
-    })?;
-    Ok((started.recv().map_err(io::Error::other)??, stop))
 }

@@ -168,3 +168,24 @@ async fn inside_a_runtime_it_blocks_but_does_not_panic() {
     drop(lock);
     assert_eq!(store.calls("close").len(), 1);
 }
+
+#[test]
+fn a_forked_child_gets_a_final_error_and_holds_nothing() {
+    let store = Store::new();
+    let locks = locks(&store);
+    let (lock, guard) = (locks.lock("free").unwrap(), locks.lock("k").unwrap().acquire().unwrap());
+    let fork::Fork::Parent(child) = fork::fork().unwrap() else {
+        let is_refused = |error: Option<Error>| {
+            error.is_some_and(|error| error.kind() == ErrorKind::Unsupported && error.to_string().contains("`fork`"))
+        };
+        let is_right = !guard.is_held()
+            && (guard.remaining(), guard.lost()) == (Duration::ZERO, LossReason::NotHeld)
+            && [lock.acquire().err(), guard.check().err(), guard.release().err(), locks.shutdown().err()]
+                .into_iter()
+                .all(is_refused);
+        drop((lock, locks));
+        std::process::exit((!is_right).into());
+    };
+    assert_eq!(fork::waitpid(child).unwrap(), 0);
+    assert_eq!(guard.release().unwrap(), Release::Released);
+}

@@ -1,0 +1,124 @@
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+use std::{fmt, io, process, thread};
+
+use futures_util::FutureExt;
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+use crate::backend::Backend;
+use crate::{Effect, Error, ErrorKind, Options, Result};
+
+/// How long dropping the last handle waits for the store.
+const DROP_LIMIT: Duration = Duration::from_secs(1);
+
+/// If a store answers within this time, waking the caller would be much of a call's cost, so it stays awake instead.
+const QUICK: Duration = Duration::from_micros(200);
+
+/// The thread with the runtime. It ends when this is dropped.
+pub(super) struct Background {
+    /// `None` only during the drop.
+    locks: Option<crate::Locks>,
+    runtime: Handle,
+    /// The process that has the thread.
+    process: u32,
+    /// Whether the last call took less than [`QUICK`].
+    was_quick: AtomicBool,
+    stop: Option<oneshot::Sender<()>>,
+}
+
+impl Background {
+    /// Starts the thread, and runs the constructor of a backend on its runtime.
+    pub(super) fn connect<B: Backend>(
+        backend: impl Future<Output = Result<B>> + Send,
+        options: Options,
+    ) -> Result<Self> {
+        let refused = |error: io::Error| {
+            let message =
+                format!("cannot start a thread for the locks: {error}; check the limits of threads and files");
+            Error::new(ErrorKind::Unavailable, Effect::None, "lock-core", "connect", message).with_source(error)
+        };
+        let (runtime, stop) = start().map_err(refused)?;
+        // A scoped thread lets the constructor borrow, also if the caller is inside another runtime.
+        let backend = thread::scope(|scope| {
+            let connecting = thread::Builder::new().spawn_scoped(scope, || runtime.block_on(backend));
+            connecting.map_err(refused)?.join().unwrap_or_else(|panic| resume_unwind(panic))
+        })?;
+        let locks = Some(crate::Locks::with_options(backend, options.with_keeper_on(runtime.clone())));
+        Ok(Self { locks, runtime, process: process::id(), was_quick: AtomicBool::new(false), stop: Some(stop) })
+    }
+
+    /// Whether this is a copy in a child of `fork`. Any of its mutexes may be locked for ever there.
+    pub(super) fn is_inherited(&self) -> bool {
+        self.process != process::id()
+    }
+
+    pub(super) fn check_process(&self) -> Result<()> {
+        if !self.is_inherited() {
+            return Ok(());
+        }
+        let message = "these locks were connected before `fork`, and belong to the parent; connect again in the child";
+        Err(Error::new(ErrorKind::Unsupported, Effect::None, "lock-core", "blocking call", message))
+    }
+
+    pub(super) fn locks(&self) -> &crate::Locks {
+        self.locks.as_ref().expect("only the drop takes the locks")
+    }
+
+    /// Runs `call` on the thread, and blocks until it has ended. A channel of tokio would panic inside a runtime.
+    pub(super) fn wait<T: Send + 'static>(&self, call: impl Future<Output = Result<T>> + Send + 'static) -> Result<T> {
+        self.check_process()?;
+        let (sender, receiver) = mpsc::sync_channel(1);
+        self.runtime.spawn(async move {
+            let answer = AssertUnwindSafe(call).catch_unwind().await;
+            sender.send(answer).is_ok()
+        });
+        let (start, mut answer) = (Instant::now(), None);
+        while answer.is_none() && self.was_quick.load(Ordering::Relaxed) && start.elapsed() < QUICK {
+            thread::yield_now();
+            answer = receiver.try_recv().ok();
+        }
+        let answer = answer.unwrap_or_else(|| receiver.recv().expect("the runtime lives as long as `self`"));
+        self.was_quick.store(start.elapsed() < QUICK, Ordering::Relaxed);
+        answer.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+}
+
+impl Drop for Background {
+    fn drop(&mut self) {
+        if self.is_inherited() {
+            // Their end would close connections that the parent still uses.
+            return std::mem::forget((self.locks.take(), self.stop.take()));
+        }
+        // The backend ends on its runtime, too. A panic here could abort a thread that is unwinding.
+        let Some(locks) = self.locks.take() else { return };
+        let shutdown = AssertUnwindSafe(async move { locks.shutdown_within(DROP_LIMIT).await }).catch_unwind();
+        if let Err(error) = self.wait(shutdown.map(|ended| ended.unwrap_or(Ok(())))) {
+            tracing::warn!(kind = ?error.kind(), "not all locks were released at the end; they expire in the store");
+        }
+    }
+}
+
+impl fmt::Debug for Background {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.locks().fmt(f)
+    }
+}
+
+/// Starts a thread that drives a new runtime until the returned sender is dropped.
+fn start() -> io::Result<(Handle, oneshot::Sender<()>)> {
+    let ((stop, stopped), (sender, started)) = (oneshot::channel(), mpsc::sync_channel(1));
+    // The runtime is built on its own thread, because dropping one inside another panics.
+    thread::Builder::new().name("hasp-locks".to_owned()).spawn(move || {
+        match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                drop(sender.send(Ok(runtime.handle().clone())));
+                let _sender_dropped = runtime.block_on(stopped);
+            }
+            Err(error) => drop(sender.send(Err(error))),
+        }
+    })?;
+    Ok((started.recv().map_err(io::Error::other)??, stop))
+}
