@@ -1,6 +1,6 @@
 //! The part of a lock that does not depend on its store. Its files follow the life of a lock:
 //!
-//! 1. `acquire`: a task waits for its turn in the local `queue`, then asks the store, within its `limits`.
+//! 1. `acquire`: a task waits for its `turn` in the local `queue`, then asks the store, within its `limits`.
 //! 2. `held_lease`: the grant becomes a lease. Its rules are in `lease_state`, and `schedule` says when it is due.
 //! 3. `keeper`: one task renews all leases and ends them on time. `supervision` makes sure that this task runs.
 //! 4. `release`: the holder ends the lease. What no caller waits for is `pending`, and the keeper sends it.
@@ -27,9 +27,11 @@ mod pending;
 mod queue;
 mod release;
 mod report;
+mod retries;
 mod schedule;
 mod shutdown;
 pub(crate) mod supervision;
+mod turn;
 mod worker;
 
 use std::collections::VecDeque;
@@ -50,6 +52,7 @@ use self::pending::{OrphanFuture, OrphanedCall, PendingRelease, PendingReleases}
 use self::queue::LocalQueue;
 pub(crate) use self::release::{release_lease, release_lease_after};
 use self::report::Reporter;
+pub(crate) use self::retries::Retries;
 use self::schedule::Schedule;
 use self::shutdown::Closing;
 pub(crate) use self::shutdown::Shutdown;

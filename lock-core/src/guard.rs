@@ -137,17 +137,7 @@ impl LockGuard {
         let (driver, watch) = (&self.handle.driver, self.watched());
         lease::check_ttl(ttl, driver.guarantees().min_ttl, driver.backend.name(), "extend")
             .map_err(|error| error.with_key(self.key()))?;
-        let extended = watch.held.extend(ttl).map_err(|reason| watch.lost_error("extend", reason))?;
-        driver.reschedule(&watch.held);
-        let Extended::Requested(answer) = extended else { return Ok(()) };
-        // The store may have applied the extension.
-        let lost = |reason| watch.lost_error("extend", reason).with_effect(Effect::Unknown);
-        tokio::select! {
-            biased;
-            Ok(answer) = answer => answer.map_err(|failed| failed.unwrap_or_else(lost)),
-            reason = self.lost() => Err(lost(reason)),
-            never = driver.supervisor().supervise(Some(LATE)) => match never {},
-        }
+        watch.extend(driver, ttl).await
     }
 
     /// Runs `body` under the lock, then releases the lock. If the lock is lost, `body` is dropped at its next `await`.
@@ -251,8 +241,11 @@ impl LockGuard {
     ///
     /// If the future is dropped, only the result is lost: the keeper continues with the release.
     pub async fn release(mut self) -> Result<Release> {
+        let driver = &self.handle.driver;
         match self.watch.take() {
-            Some(Watch { held, .. }) => driver::release_lease(&self.handle.driver, held, None).await,
+            Some(Watch { held, .. }) => {
+                driver::release_lease(driver, held, None, driver.options.unavailable_after).await
+            }
             None => Ok(Release::NotHeld),
         }
     }
@@ -303,13 +296,19 @@ impl LockGuard {
     /// # Ok(())
     /// # }
     /// ```
-    pub async fn release_after(mut self, delay: Duration) -> Result<Release> {
+    pub async fn release_after(self, delay: Duration) -> Result<Release> {
+        let patience = self.handle.driver.options.unavailable_after;
+        self.release_patiently_after(delay, patience).await
+    }
+
+    /// Like [`release_after`](Self::release_after), but retries for `patience`.
+    pub(crate) async fn release_patiently_after(mut self, delay: Duration, patience: Duration) -> Result<Release> {
         let driver = &self.handle.driver;
         lease::check_ttl(delay, Duration::ZERO, driver.backend.name(), "release_after")
             .map_err(|error| error.with_key(self.key()))?;
         let guarantees = driver.guarantees();
         match self.watch.take() {
-            Some(Watch { held, .. }) => driver::release_lease_after(driver, held, delay, guarantees).await,
+            Some(Watch { held, .. }) => driver::release_lease_after(driver, held, delay, guarantees, patience).await,
             None => Ok(Release::NotHeld),
         }
     }
@@ -370,7 +369,7 @@ impl fmt::Debug for LockGuard {
 #[derive(Clone)]
 pub struct Watch {
     driver: Weak<Driver>,
-    held: Arc<HeldLease>,
+    pub(crate) held: Arc<HeldLease>,
 }
 
 impl Watch {
@@ -430,6 +429,21 @@ impl Watch {
     #[must_use]
     pub fn renewal_error(&self) -> Option<Error> {
         self.held.renewal_error().filter(|_| matches!(self.held.loss(), None | Some(LossReason::Released)))
+    }
+
+    /// [`LockGuard::extend`] with a valid `ttl`.
+    pub(crate) async fn extend(&self, driver: &Arc<Driver>, ttl: Duration) -> Result<()> {
+        let extended = self.held.extend(ttl).map_err(|reason| self.lost_error("extend", reason))?;
+        driver.reschedule(&self.held);
+        let Extended::Requested(answer) = extended else { return Ok(()) };
+        // The store may have applied the extension.
+        let lost = |reason| self.lost_error("extend", reason).with_effect(Effect::Unknown);
+        tokio::select! {
+            biased;
+            Ok(answer) = answer => answer.map_err(|failed| failed.unwrap_or_else(lost)),
+            reason = self.lost() => Err(lost(reason)),
+            never = driver.supervisor().supervise(Some(LATE)) => match never {},
+        }
     }
 
     fn check_in(&self, operation: &'static str) -> Result<()> {

@@ -142,7 +142,7 @@ impl Lock {
     /// Acquires the lock, and waits until it is free.
     ///
     /// Tasks of this process that want the same key wait in a local queue, first come, first served. Only the first of
-    /// them contends at the store, but up to 100 [readers](Lock::shared) wait there together.
+    /// them contends at the store, but [readers](Lock::shared) and permits that fit do so together.
     ///
     /// # Errors
     ///
@@ -212,7 +212,12 @@ impl Lock {
     ///
     /// Cancel safe: a grant that is still on its way is released.
     pub async fn try_acquire(&self) -> Result<Option<LockGuard>> {
-        let held = Acquisition::try_acquire(&self.handle.driver, &self.request()).await?;
+        self.try_patiently(Duration::ZERO).await
+    }
+
+    /// Like [`try_acquire`](Lock::try_acquire), but retries for `patience` until the store answers.
+    async fn try_patiently(&self, patience: Duration) -> Result<Option<LockGuard>> {
+        let held = Acquisition::try_acquire(&self.handle.driver, &self.request(), patience).await?;
         Ok(held.map(|held| LockGuard::new(&self.handle, held)))
     }
 
@@ -258,9 +263,9 @@ impl Lock {
     /// Runs `body` whenever this process is the leader, and returns its value when it ends by itself.
     ///
     /// Every candidate calls it with the same key. If the leader loses the lock, `body` is dropped at its next `await`.
-    /// After a pause of about a second, the process stands again with a new clone of `body`. It waits out an outage of
-    /// any length, and logs it once. The leader resigns when `body` returns or the future is dropped. If that
-    /// release shows that the lock was lost before, it stands again instead.
+    /// After a pause of about a second, the process stands again with a new clone of `body`. It waits out an outage or
+    /// a full store for any length of time, and logs it once. The leader resigns when `body` returns or the future is
+    /// dropped. If that release shows that the lock was lost before, it stands again instead.
     ///
     /// To stop a candidate, drop this future or call [`Locks::shutdown`](crate::Locks::shutdown). The lock is released
     /// when `body` has stopped.
@@ -272,7 +277,8 @@ impl Lock {
     /// # Errors
     ///
     /// `ShutDown` after [`Locks::shutdown`](crate::Locks::shutdown). `Rejected`, `InvalidInput`, `Unsupported` and
-    /// `Backend` end the election too, and are also logged. It never returns `Lost`, `Unavailable` or `TimedOut`.
+    /// `Backend` end the election too, and are also logged. It never returns `Lost`, `TimedOut` or an error that [is
+    /// temporary](crate::Error::is_temporary).
     ///
     /// # Panics
     ///

@@ -26,12 +26,13 @@ pub struct Options {
     /// The lease of locks that do not set their own. Default: renewed, 30 s.
     pub lease: Lease,
     /// How long `acquire` and `release` retry while the store cannot be reached, before they fail. Default: 5 s.
-    /// Counted once per key, not per waiter.
+    /// It counts from the start of the outage or of the call, whichever is later, also behind other tasks.
     pub unavailable_after: Duration,
     /// The maximum time that a lock is held, counted from its grant. Default: no limit. Minimum:
     /// [`MIN_MAX_HOLD`](Self::MIN_MAX_HOLD). After this time the lock is lost with
     /// [`LossReason::MaxHold`](crate::LossReason::MaxHold) and released, so that a hung holder does not keep it for
     /// ever. It does not limit the delay of [`LockGuard::release_after`](crate::LockGuard::release_after).
+    /// For a [set](crate::LockSet) it counts from the end of the wait.
     pub max_hold: Option<Duration>,
     /// How long the body of a [`run`](crate::LockGuard::run) may take to stop after a shutdown or `max_hold`. Default:
     /// 10 s. For this time a renewed lease is still renewed, and a shutdown waits. Afterwards the lease runs out.

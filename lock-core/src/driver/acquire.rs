@@ -1,18 +1,19 @@
 //! Acquiring: the turn in the local queue, the calls of the backend, and the retries during an outage.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use tokio::task::coop::consume_budget;
 use tracing::Instrument;
 
 use super::backoff::Backoff;
-use super::limits::{LimitCause, Limits, timed_out};
+use super::limits::{Limits, timed_out};
 use super::pending::{OrphanedCall, PendingRelease};
-use super::queue::{Ahead, Outage, QueueEntry, Waiter};
+use super::queue::{Delay, Outage, QueueEntry};
 use super::report::Reporter;
-use super::{BoxFuture, Driver, HeldLease, InFlight, LATE, supervision};
+use super::turn::{try_for_turn, wait_for_turn};
+use super::{BoxFuture, Driver, HeldLease, InFlight, LATE, Retries};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Result, lease, options};
@@ -67,14 +68,14 @@ impl<'a> Acquisition<'a> {
         // Without this, a loop of attempts that need no I/O would never yield its thread.
         consume_budget().await;
         if within.is_some_and(|within| within.is_zero()) {
-            let held = Self::try_once(driver, request, "acquire").await?;
+            let held = Self::try_once(driver, request, "acquire", Duration::ZERO).await?;
             return held.ok_or_else(|| timed_out(driver, request.key, Duration::ZERO));
         }
         let in_flight = InFlight::begin(driver, "acquire")?;
         check(driver, request, "acquire")?;
-        let limits = Limits::new(driver, within);
+        let mut limits = Limits::new(driver, within);
         let entry = match request.owner {
-            None => wait_for_turn(driver, request.key, limits).await?,
+            None => wait_for_turn(driver, request.key, request.mode, &mut limits).await?,
             // Two tasks of one owner would wait for each other.
             Some(_) => driver.queue.bypass(request.key),
         };
@@ -83,13 +84,15 @@ impl<'a> Acquisition<'a> {
         held.map_err(|error| acquisition.with_effect(error))
     }
 
-    /// Tries once. Needs no request if a holder in this process excludes the claim.
+    /// Gets one answer, and retries for `patience` until then. Needs no request if a holder in this process excludes the
+    /// claim.
     pub(crate) async fn try_acquire(
         driver: &'a Arc<Driver>,
         request: &LockRequest<'_>,
+        patience: Duration,
     ) -> Result<Option<Arc<HeldLease>>> {
         let report = driver.report.acquisition(request.key);
-        let held = Self::try_once(driver, request, "try_acquire").instrument(report.span()).await;
+        let held = Self::try_once(driver, request, "try_acquire", patience).instrument(report.span()).await;
         report.end(held.as_ref().map(|held| held.as_ref().map(|held| &held.grant)));
         held
     }
@@ -98,6 +101,7 @@ impl<'a> Acquisition<'a> {
         driver: &'a Arc<Driver>,
         request: &LockRequest<'_>,
         operation: &'static str,
+        patience: Duration,
     ) -> Result<Option<Arc<HeldLease>>> {
         consume_budget().await;
         let in_flight = InFlight::begin(driver, operation)?;
@@ -109,12 +113,13 @@ impl<'a> Acquisition<'a> {
         };
         let Some(entry) = entry else { return Ok(None) };
         let mut acquisition = Self::new(driver, in_flight, request, entry);
-        let (backend, claim) = (Arc::clone(&driver.backend), acquisition.claim.clone());
-        let call = async move { backend.try_acquire(&claim).await };
-        match acquisition.run(Box::pin(call)).await? {
-            Some(grant) => acquisition.accept_grant(grant).map(Some).map_err(|error| acquisition.with_effect(error)),
-            None => Ok(None),
-        }
+        let answer = match patience {
+            Duration::ZERO => acquisition.ask().await,
+            // In a box, because the future of every acquisition would have room for it.
+            _ => Box::pin(acquisition.ask_patiently(patience)).await,
+        };
+        let held = answer.and_then(|grant| grant.map(|grant| acquisition.accept_grant(grant)).transpose());
+        held.map_err(|error| acquisition.with_effect(error))
     }
 
     fn new(driver: &'a Arc<Driver>, in_flight: InFlight<'a>, request: &LockRequest<'_>, entry: QueueEntry) -> Self {
@@ -131,7 +136,7 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    async fn wait(&mut self, limits: Limits) -> Result<Arc<HeldLease>> {
+    async fn wait(&mut self, mut limits: Limits) -> Result<Arc<HeldLease>> {
         let mut backoff = Backoff::of_outage();
         // The first call may take as long as the backend allows, even in an outage that other tasks have already seen,
         // because the store may be back.
@@ -151,6 +156,7 @@ impl<'a> Acquisition<'a> {
             if error.kind() != ErrorKind::Unavailable || self.call.is_some() {
                 return Err(error);
             }
+            limits.arrived.get_or_insert(since);
             call_limits = limits;
             // A call that waited for its turn had an answer from the store, so the outage starts now.
             let since = if self.stop.is_waiting() {
@@ -160,19 +166,12 @@ impl<'a> Acquisition<'a> {
                 since
             };
             self.stop = Stop::new();
-            let outage = self.entry().note_failure(since, &error);
-            let pause = Moment::now().saturating_add(backoff.pause());
+            let outage = self.entry_mut().note_failure(since, &error);
             // In a box, because outages are rare.
-            let is_over = Box::pin(async {
-                tokio::select! {
-                    biased;
-                    () = self.driver.closing.raised() => false,
-                    () = limits.reached(Some(&outage)) => true,
-                    () = sleep_until(pause) => false,
-                }
-            });
-            if is_over.await {
-                return Err(limits.error(self.driver, &self.claim.key, LimitCause::Outage(&outage)));
+            if !Box::pin(pause(self.driver, &outage, limits, &mut backoff)).await
+                && let Some(cause) = limits.cause(self.entry().outage(), Delay::Outage(outage))
+            {
+                return Err(limits.error(self.driver, &self.claim.key, &cause));
             }
         }
     }
@@ -181,9 +180,8 @@ impl<'a> Acquisition<'a> {
     async fn wait_once(&mut self, limits: Limits) -> Result<Grant> {
         let (backend, claim, stop) = (Arc::clone(&self.driver.backend), self.claim.clone(), self.stop.clone());
         self.call = Some(Box::pin(async move { backend.acquire(&claim, &stop).await }));
-        let driver = self.driver;
+        let (driver, mut waiting) = (self.driver, false);
         loop {
-            let waiting = self.stop.is_waiting();
             let outage = if limits.are_set() && !waiting { self.entry().outage() } else { None };
             let call = self.call.as_mut().expect("the call is removed only after it has ended");
             tokio::select! {
@@ -195,14 +193,14 @@ impl<'a> Acquisition<'a> {
                 event = Event::next(driver, &self.stop, waiting, limits, outage.as_ref()) => match event {
                     Event::Waiting => {
                         driver.report.waiting(&self.claim.key, "another client");
-                        let entry = self.entry.as_mut().expect("the entry is kept until the lease takes it");
-                        entry.note_waiting(&self.stop, self.claim.mode);
+                        let stop = self.stop.clone();
+                        self.entry_mut().note_waiting(&stop);
+                        waiting = true;
                     }
                     Event::Closing => return Err(driver.closed_error("acquire")),
                     Event::LimitReached => {
-                        let outage = self.entry().outage();
-                        if let Some(cause) = limits.cause(outage.as_ref(), waiting || self.entry().is_contended()) {
-                            return Err(limits.error(driver, &self.claim.key, cause));
+                        if let Some(cause) = limits.cause(self.entry().outage(), self.entry().delay()) {
+                            return Err(limits.error(driver, &self.claim.key, &cause));
                         }
                     }
                 },
@@ -238,13 +236,30 @@ impl<'a> Acquisition<'a> {
     }
 
     /// Runs a call that does not wait to its end.
-    async fn run(&mut self, call: BoxFuture<Result<Option<Grant>>>) -> Result<Option<Grant>> {
-        let answer = self.call.insert(call).await;
+    async fn ask(&mut self) -> Result<Option<Grant>> {
+        let (backend, claim) = (Arc::clone(&self.driver.backend), self.claim.clone());
+        let answer = self.call.insert(Box::pin(async move { backend.try_acquire(&claim).await })).await;
         self.call = None;
-        if let Err(error) = &answer {
-            self.note_failure(error);
+        match &answer {
+            Ok(Some(_)) => {}
+            Ok(None) => self.entry().note_answer(),
+            Err(error) => self.note_failure(error),
         }
         answer
+    }
+
+    /// Repeats that call with the same claim, which finds its own grant after a lost reply.
+    async fn ask_patiently(&mut self, patience: Duration) -> Result<Option<Grant>> {
+        let mut retries = Retries::new(self.driver, patience);
+        loop {
+            match self.ask().await {
+                // Other strategies would take their own entry for that of another client.
+                Err(error) if !self.uncertain || self.driver.guarantees().idempotent_acquire => {
+                    retries.pause(error).await?;
+                }
+                answer => return answer,
+            }
+        }
     }
 
     /// Turns a grant into a held lease. Fails if the deadline has already passed (which is retried), or if these locks
@@ -288,6 +303,23 @@ impl<'a> Acquisition<'a> {
 
     fn entry(&self) -> &QueueEntry {
         self.entry.as_ref().expect("the entry is kept until the lease takes it")
+    }
+
+    fn entry_mut(&mut self) -> &mut QueueEntry {
+        self.entry.as_mut().expect("the entry is kept until the lease takes it")
+    }
+}
+
+/// Waits between two attempts. Returns false if a limit is reached first.
+async fn pause(driver: &Driver, outage: &Outage, limits: Limits, backoff: &mut Backoff) -> bool {
+    let next = backoff.next_before(limits.end(Some(outage)).unwrap_or(Moment::NEVER));
+    let hurried = join(outage.retry.notified(), tokio::time::sleep(Backoff::HURRIED));
+    tokio::select! {
+        biased;
+        () = driver.closing.raised() => true,
+        () = limits.reached(Some(outage)) => false,
+        () = sleep_until(next) => true,
+        _ = hurried => true,
     }
 }
 
@@ -389,64 +421,4 @@ fn not_reentrant(driver: &Driver, operation: &'static str) -> Error {
     let message = "this strategy is not re-entrant, so it does not accept an owner; remove `with_owner` or use a \
                    re-entrant strategy";
     driver.error(ErrorKind::Unsupported, operation, message)
-}
-
-/// Returns a queue entry for one attempt, unless a holder in this process excludes it.
-fn try_for_turn(driver: &Driver, key: &LockKey, mode: Mode) -> Option<QueueEntry> {
-    driver
-        .queue
-        .try_join(key, mode)
-        .or_else(|holders| {
-            // The keeper may be late to notice that a lease is lost.
-            let lost = holders.iter().filter(|held| driver.finish_if_lost(held)).count();
-            if lost > 0 { driver.queue.try_join(key, mode) } else { Err(holders) }
-        })
-        .ok()
-}
-
-async fn wait_for_turn(driver: &Arc<Driver>, key: &LockKey, limits: Limits) -> Result<QueueEntry> {
-    match driver.queue.join(key) {
-        Ok(entry) => Ok(entry),
-        // In a box, because the future of every acquisition would have room for it.
-        Err(waiter) => Box::pin(wait_behind(driver, key, limits, waiter)).await,
-    }
-}
-
-/// Waits behind other tasks of this process.
-async fn wait_behind(driver: &Arc<Driver>, key: &LockKey, limits: Limits, mut waiter: Waiter) -> Result<QueueEntry> {
-    driver.supervisor().ensure_keeper();
-    driver.report.waiting(key, "this process");
-    loop {
-        driver.check_open("acquire")?;
-        let outage = waiter.outage();
-        // The limit comes first. Otherwise a waiter whose turn comes at the end of an outage would start a new retry
-        // limit.
-        tokio::select! {
-            biased;
-            () = limits.reached(outage.as_ref()) => {
-                if let Some(cause) = limits.cause(waiter.outage().as_ref(), waiter.is_contended()) {
-                    // This waiter has not sent any request.
-                    return Err(limits.error(driver, key, cause).with_effect(Effect::None));
-                }
-            }
-            () = waiter.woken() => {}
-            never = supervise_ahead(driver, waiter.ahead()) => match never {},
-        }
-        if let Some(entry) = waiter.take_entry() {
-            return Ok(entry);
-        }
-    }
-}
-
-/// The first waiter makes sure that whatever is ahead of it ends: a lost lease must leave the queue, and a keeper must
-/// send the pending releases.
-async fn supervise_ahead(driver: &Arc<Driver>, ahead: Ahead) -> Infallible {
-    let held = match ahead {
-        Ahead::Waiters => std::future::pending().await,
-        Ahead::Contender => return driver.supervisor().supervise(Some(LATE)).await,
-        Ahead::Holder(held) => held,
-    };
-    supervision::lost(&Arc::downgrade(driver), &held).await;
-    driver.finish_if_lost(&held);
-    driver.supervisor().supervise(Some(LATE)).await
 }

@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use crate::Moment;
+
 /// Growing pauses between attempts: each is twice as long as the one before, up to a limit, with a jitter of a quarter
 /// either way.
 #[derive(Clone, Copy, Debug)]
@@ -9,6 +11,9 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
+    /// No reason to hurry shortens a pause below this.
+    pub(crate) const HURRIED: Duration = Duration::from_millis(40);
+
     /// For acquiring and releasing while the store cannot be reached.
     pub(crate) const fn of_outage() -> Self {
         Self { next: Duration::from_millis(50), longest: Duration::from_secs(1) }
@@ -34,6 +39,16 @@ impl Backoff {
         let pause = self.next;
         self.next = (pause * 2).min(self.longest);
         pause.mul_f64(0.75 + fastrand::f64() / 2.0).max(Duration::from_millis(1))
+    }
+
+    /// Returns when to try again. The pauses shrink towards `end`, so that an outage that is over by then is survived.
+    pub(crate) fn next_before(&mut self, end: Moment) -> Moment {
+        Moment::now().saturating_add(self.pause()).min(Self::halfway_to(end))
+    }
+
+    /// Returns the latest moment for the next attempt of a call that gives up at `end`.
+    pub(crate) fn halfway_to(end: Moment) -> Moment {
+        Moment::now().saturating_add((end.remaining() / 2).max(Self::HURRIED))
     }
 }
 

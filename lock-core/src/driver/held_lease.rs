@@ -34,8 +34,8 @@ struct HeldState {
     lease: LeaseState,
     /// The local queue, until the next task may contend. The lease must leave it.
     queue: Option<Arc<LocalQueue>>,
-    /// Whether the entry in the queue has the turn.
-    has_turn: bool,
+    /// Whether the entry in the queue had a turn.
+    had_turn: bool,
     /// Until the lease has ended.
     counted: Option<Gauged>,
     /// When the lease has ended.
@@ -66,12 +66,10 @@ impl HeldLease {
         uncertain: bool,
         report: &Arc<Reporter>,
     ) -> Arc<Self> {
-        let (queue, had_turn) = entry.into_parts();
-        let has_turn = had_turn && grant.claim.mode.is_exclusive();
         let state = HeldState {
             lease: LeaseState::new(&grant, max_hold, uncertain),
-            queue: Some(Arc::clone(&queue)),
-            has_turn,
+            queue: Some(Arc::clone(&entry.queue)),
+            had_turn: entry.has_turn(),
             counted: Some(report.held()),
             ended_at: None,
             group: None,
@@ -79,7 +77,7 @@ impl HeldLease {
         };
         let report = Arc::downgrade(report);
         let held = Arc::new(Self { id, grant, granted_at, state: Mutex::new(state), changed: Notify::new(), report });
-        queue.hold(&held, had_turn && !has_turn);
+        entry.hold(&held);
         held
     }
 
@@ -141,6 +139,16 @@ impl HeldLease {
     /// Renews the lease from now on, and ends it at `until`.
     pub(crate) fn keep(&self, until: Option<Moment>) {
         self.with(|state, _| state.lease.keep(until));
+    }
+
+    /// Lets `max_hold` count from now, unless the lease has ended.
+    pub(crate) fn restart_max_hold(&self, max_hold: Duration) {
+        self.with(|state, now| state.lease.move_end(now.checked_add(max_hold)));
+    }
+
+    /// What is left of the lease, without the limit of `max_hold`.
+    pub(crate) fn margin(&self) -> Duration {
+        self.state().lease.margin(Moment::now()).0
     }
 
     /// Whether the lease is finished: it was released, or its loss was handled.
@@ -346,8 +354,8 @@ impl HeldLease {
 
     fn leave(&self, queue: Option<Arc<LocalQueue>>) {
         if let Some(queue) = queue {
-            let has_turn = self.state().has_turn;
-            queue.leave(&self.grant.claim.key, has_turn, Some(self));
+            let had_turn = self.state().had_turn;
+            queue.leave(self, had_turn);
         }
     }
 

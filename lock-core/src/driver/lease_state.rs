@@ -240,6 +240,13 @@ impl LeaseState {
         (self.ends_at, self.ends_by) = (until, LossReason::Released);
     }
 
+    /// Moves the end that `max_hold` has set, unless the lease has ended.
+    pub(crate) fn move_end(&mut self, ends_at: Option<Moment>) {
+        if self.phase == Phase::Held {
+            self.ends_at = ends_at;
+        }
+    }
+
     /// Brings the next renewal forward by a random time. So leases that were granted or answered together, for example
     /// after an outage, are not renewed together from then on.
     pub(crate) fn spread(&mut self, now: Moment) {

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::Driver;
-use super::queue::Outage;
+use super::queue::{Delay, Outage};
 use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, LockKey, Moment};
 
@@ -12,17 +12,8 @@ pub(super) struct Limits {
     pub(super) own: Option<(Moment, Duration)>,
     /// How long an outage is retried. Only set if the caller has not set a limit.
     pub(super) outage_limit: Option<Duration>,
-}
-
-/// What a waiter knows about the store when it reaches a limit.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum LimitCause<'a> {
-    /// Another client holds the lock.
-    Contended,
-    /// The store has not answered yet.
-    Unanswered,
-    /// The store cannot be reached.
-    Outage(&'a Outage),
+    /// When the task began to wait. An earlier part of an outage does not count against it.
+    pub(super) arrived: Option<Moment>,
 }
 
 impl Limits {
@@ -31,6 +22,7 @@ impl Limits {
             // A limit beyond the clock's range means no limit.
             own: within.and_then(|within| Some((Moment::now().checked_add(within)?, within))),
             outage_limit: within.is_none().then_some(driver.options.unavailable_after),
+            arrived: None,
         }
     }
 
@@ -38,9 +30,17 @@ impl Limits {
         self.own.is_some() || self.outage_limit.is_some()
     }
 
+    /// Returns when the task gives up, unless the `outage` ends before.
+    pub(super) fn end(self, outage: Option<&Outage>) -> Option<Moment> {
+        match self.own {
+            Some((end, _)) => Some(end),
+            None => self.arrived.max(Some(outage?.since))?.checked_add(self.outage_limit?),
+        }
+    }
+
     /// Waits until a limit is reached.
     pub(super) async fn reached(self, outage: Option<&Outage>) {
-        match self.own.map(|(moment, _)| moment).or_else(|| self.end_of(outage?)) {
+        match self.end(outage) {
             Some(moment) => sleep_until(moment).await,
             None => std::future::pending().await,
         }
@@ -48,35 +48,30 @@ impl Limits {
 
     /// Returns why the wait ends after [`reached`](Self::reached), given what is known by now. It is `None` if the
     /// caller has no limit of its own, and the store has answered meanwhile.
-    pub(super) fn cause(self, outage: Option<&Outage>, is_contended: bool) -> Option<LimitCause<'_>> {
-        if self.own.is_none() {
-            return outage
-                .filter(|outage| self.end_of(outage).is_some_and(|end| end <= Moment::now()))
-                .map(LimitCause::Outage);
+    pub(super) fn cause(self, outage: Option<Outage>, delay: Delay) -> Option<Delay> {
+        if self.own.is_some() {
+            return Some(delay);
         }
-        Some(match outage {
-            _ if is_contended => LimitCause::Contended,
-            Some(outage) => LimitCause::Outage(outage),
-            None => LimitCause::Unanswered,
-        })
-    }
-
-    fn end_of(self, outage: &Outage) -> Option<Moment> {
-        outage.since.checked_add(self.outage_limit?)
+        outage.filter(|outage| self.end(Some(outage)).is_some_and(|end| end <= Moment::now())).map(Delay::Outage)
     }
 
     /// Returns the error for a reached limit: contention or failure.
-    pub(super) fn error(self, driver: &Driver, key: &LockKey, cause: LimitCause<'_>) -> Error {
+    pub(super) fn error(self, driver: &Driver, key: &LockKey, cause: &Delay) -> Error {
         let limit = self.own.map_or(driver.options.unavailable_after, |(_, within)| within);
         let error = |kind, message: String| driver.error(kind, "acquire", message).with_key(key);
         match cause {
-            LimitCause::Contended => timed_out(driver, key, limit),
-            LimitCause::Unanswered => {
+            Delay::Contended => timed_out(driver, key, limit),
+            Delay::Queued => {
+                let message =
+                    format!("the store was still admitting other tasks of this process after {limit:?}; wait longer");
+                error(ErrorKind::TimedOut, message)
+            }
+            Delay::Unanswered => {
                 let message =
                     format!("the store did not answer within {limit:?}; check that it is up, or use a longer limit");
                 error(ErrorKind::Unavailable, message).with_effect(Effect::Unknown)
             }
-            LimitCause::Outage(Outage { last_error, .. }) => {
+            Delay::Outage(Outage { last_error, .. }) => {
                 let message = format!("still failing after {limit:?}: {}", last_error.message());
                 error(ErrorKind::Unavailable, message).with_effect(last_error.effect()).with_source_of(last_error)
             }

@@ -17,12 +17,13 @@ pub(crate) async fn release_lease(
     driver: &Arc<Driver>,
     held: Arc<HeldLease>,
     planned_end: Option<PlannedEnd>,
+    patience: Duration,
 ) -> Result<Release> {
     let _blocks_shutdown = InFlight::of(driver);
     let was_held = driver.end_hold(&held, planned_end);
     held.mark_release_pending();
     let mut release = ReleaseCall { driver, held: &held, call: None, is_over: false };
-    let answer = release.run(was_held).await;
+    let answer = release.run(was_held, patience).await;
     release.is_over = true;
     let answer = if planned_end.is_some() && !was_held { answer.map(|_| Release::NotHeld) } else { answer };
     if let Some(pending) = PendingRelease::after_release(&held, &answer) {
@@ -43,14 +44,14 @@ struct ReleaseCall<'a> {
 }
 
 impl ReleaseCall<'_> {
-    /// Sends the release until the store answers. While the store is unavailable, it retries for `unavailable_after`,
+    /// Sends the release until the store answers. While the store is unavailable, it retries for `patience`,
     /// but not beyond the deadline. There is always at least one retry, because a process that was paused for longer
     /// than its lease finds its connections dead.
     ///
     /// If a reply was lost and the retry finds before the deadline that the lock is not held, then the first request
     /// was applied, unless the lock was already lost before. With a planned end, this is so if the retry finds it after
     /// that end.
-    async fn run(&mut self, was_held: bool) -> Result<Release> {
+    async fn run(&mut self, was_held: bool, patience: Duration) -> Result<Release> {
         let (deadline, planned_end) = (self.held.deadline(), self.held.planned_end());
         let is_expected = |now| planned_end.map_or(now < deadline, |end| end.at <= now);
         let mut backoff = Backoff::of_outage();
@@ -68,9 +69,8 @@ impl ReleaseCall<'_> {
             may_be_done |= error.effect() == Effect::Unknown;
             let now = Moment::now();
             let is_first = give_up_at.is_none();
-            let retry_limit = self.driver.options.unavailable_after;
-            let give_up_at = *give_up_at.get_or_insert_with(|| now.saturating_add(retry_limit).min(deadline));
-            let next = now.saturating_add(backoff.pause());
+            let give_up_at = *give_up_at.get_or_insert_with(|| now.saturating_add(patience).min(deadline));
+            let next = backoff.next_before(give_up_at);
             if error.kind() != ErrorKind::Unavailable || !is_first && give_up_at <= next {
                 let effect = if may_be_done { Effect::Unknown } else { Effect::None };
                 return Err(error.with_effect(effect));
@@ -153,12 +153,13 @@ pub(crate) async fn release_lease_after(
     held: Arc<HeldLease>,
     delay: Duration,
     guarantees: Guarantees,
+    patience: Duration,
 ) -> Result<Release> {
     let (at, min_ttl) = (Moment::now().saturating_add(delay), guarantees.min_ttl);
     if delay.is_zero() {
-        release_lease(driver, held, None).await
+        release_lease(driver, held, None, patience).await
     } else if guarantees.outlives_client && delay >= min_ttl {
-        release_lease(driver, held, Some(PlannedEnd { at, min_ttl })).await
+        release_lease(driver, held, Some(PlannedEnd { at, min_ttl }), patience).await
     } else {
         keep_until(driver, held, at).await
     }
@@ -181,7 +182,7 @@ async fn keep_until(driver: &Arc<Driver>, held: Arc<HeldLease>, end: Moment) -> 
         let message = "the lock was released before its delay had passed, because this `Locks` was shut down";
         return Err(driver.error(ErrorKind::ShutDown, "release_after", message).with_key(&held.grant.claim.key));
     }
-    let answer = release_lease(driver, held, None).await;
+    let answer = release_lease(driver, held, None, driver.options.unavailable_after).await;
     if lost.is_some() { answer.map(|_| Release::NotHeld) } else { answer }
 }
 

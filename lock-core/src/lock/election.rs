@@ -35,19 +35,19 @@ where
     }
 }
 
-/// Waits for the lock, through any number of outages.
+/// Waits for the lock, through any number of outages and of refusals that can pass.
 async fn stand(lock: &Lock) -> Result<LockGuard> {
     let report = &lock.handle.driver.report;
     loop {
         match lock.acquire().await {
-            Err(error) if error.kind() == ErrorKind::Unavailable => report.election_interrupted(&lock.key, &error),
+            Err(error) if error.is_temporary() => report.election_interrupted(&lock.key, &error),
             guard => return guard,
         }
         // Unlike `acquire`, a limit also shows when the store answers that another candidate leads.
         let guard = loop {
             pause().await;
             match lock.acquire_within(OUTAGE_ROUND).await {
-                Err(error) if error.kind() == ErrorKind::Unavailable => {}
+                Err(error) if error.is_temporary() => {}
                 Err(error) if error.kind() == ErrorKind::TimedOut => break None,
                 guard => break Some(guard?),
             }

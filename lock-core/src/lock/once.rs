@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Lock;
-use crate::clock::sleep_until;
-use crate::driver::{Backoff, Driver};
+use crate::driver::{Driver, Retries};
 use crate::{Effect, Error, ErrorKind, Lease, LockGuard, LockKey, Moment, Release, Result};
 
 /// Stands between the key and the id. A bare `#` would make the run 42 of `issue` the lock `issue#42`. No id contains
@@ -101,9 +100,10 @@ impl Once {
     /// Runs `body` under the lock, unless the run is recorded, and writes the record if `body` returns `Ok`. For a job
     /// that must happen and may be repeated, such as rebuilding an index.
     ///
-    /// The other machines wait for the lock, so one of them takes over after a failure or a crash. If the record cannot
-    /// be written, the result is still [`Run::Done`]: a warning is logged, and the job may run again. Calls
-    /// with the same [owner](Lock::with_owner) do not wait for each other.
+    /// The other machines wait for the lock, so one of them takes over after a failure or a crash. The record is
+    /// retried for as long as the lease of the lock lasts. If it cannot be written, the result is still [`Run::Done`]:
+    /// a warning is logged, and the job may run again. Calls with the same [owner](Lock::with_owner) do not wait for
+    /// each other.
     ///
     /// # Errors
     ///
@@ -144,7 +144,7 @@ impl Once {
         // Work that has outlived its lock may have been refused by a fence. A later loss does not undo a success.
         guard.check()?;
         if matches!(run, Run::Done(_))
-            && let Err(error) = self.record().await
+            && let Err(error) = self.record_within(guard.remaining()).await
         {
             self.driver().report.run_unrecorded(&self.job.key, &error);
         }
@@ -168,46 +168,64 @@ impl Once {
     ///
     /// Cancel safe: it changes nothing.
     pub async fn is_recorded(&self) -> Result<bool> {
-        self.read(&mut Retries::new(self.driver())).await
+        self.read(self.driver().options.unavailable_after).await
     }
 
     /// Writes the record. Returns true for only one caller while the record lasts, and false for the others.
     ///
     /// # Errors
     ///
-    /// As for [`is_recorded`](Once::is_recorded) and [`Lock::try_acquire`]; `Lost` if the record was not confirmed in
+    /// As for [`is_recorded`](Once::is_recorded) and [`Lock::acquire`]; `Lost` if the record was not confirmed in
     /// time. After an error the run may be recorded.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, the run may be recorded.
     pub async fn record(&self) -> Result<bool> {
-        let (end, mut retries) = (Moment::now().saturating_add(self.keep), Retries::new(self.driver()));
+        self.record_within(Duration::ZERO).await
+    }
+
+    /// Like [`record`](Once::record), but retries for `limit` if that is longer than
+    /// [`Options::unavailable_after`](crate::Options::unavailable_after). After a job, pass the
+    /// [`remaining`](LockGuard::remaining) time of its lock, because no other machine starts the job until then.
+    ///
+    /// # Errors
+    ///
+    /// As for [`record`](Once::record).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`record`](Once::record).
+    pub async fn record_within(&self, limit: Duration) -> Result<bool> {
+        let start = Moment::now();
+        let patience = || start.saturating_add(limit).remaining().max(self.driver().options.unavailable_after);
+        let mut ties = None;
         let guard = loop {
-            if self.read(&mut retries).await? {
+            if self.read(patience()).await? {
                 return Ok(false);
             }
             // It never waits, because it would then get the lock when the record ends.
-            let error = match self.record.try_acquire().await {
-                Ok(Some(guard)) => break guard,
-                // Either another client was faster, or several have split the votes of a majority.
-                Ok(None) if self.read(&mut retries).await? => return Ok(false),
-                Ok(None) => self.error(ErrorKind::Unavailable, "the record is neither free nor written; try again"),
-                // Another attempt could mistake this one for a record, and the run would be missed without an error.
-                Err(error) if error.effect() == Effect::Unknown => return Err(error),
-                Err(error) => error,
-            };
-            retries.pause(error).await?;
+            if let Some(guard) = self.record.try_patiently(patience()).await? {
+                break guard;
+            }
+            // Either another client was faster, or several have split the votes of a majority.
+            if self.read(patience()).await? {
+                return Ok(false);
+            }
+            let tie = self.error(ErrorKind::Unavailable, "the record is neither free nor written; try again");
+            ties.get_or_insert_with(|| Retries::new(self.driver(), patience())).pause(tie).await?;
         };
+        let answer = guard.release_patiently_after(self.keep, patience()).await?;
         // After `keep`, the record of a client that began at the same time may have come and gone.
-        if guard.release_after(self.keep).await? == Release::Released && Moment::now() < end {
+        if answer == Release::Released && Moment::now() < start.saturating_add(self.keep) {
             return Ok(true);
         }
         let message = "the record of the run was not confirmed in time; check the store, or keep records for longer";
         Err(self.error(ErrorKind::Lost, message).with_effect(Effect::Unknown))
     }
 
-    async fn read(&self, retries: &mut Retries) -> Result<bool> {
+    async fn read(&self, patience: Duration) -> Result<bool> {
+        let mut retries = Retries::new(self.driver(), patience);
         let found = loop {
             self.driver().check_open("once")?;
             match self.driver().backend.inspect(&self.record.key).await {
@@ -239,27 +257,5 @@ impl Once {
 
     fn error(&self, kind: ErrorKind, message: impl Into<String>) -> Error {
         self.driver().error(kind, "once", message).with_key(&self.job.key)
-    }
-}
-
-/// Repeats requests during an outage, for as long as `acquire` does.
-struct Retries {
-    backoff: Backoff,
-    end: Moment,
-}
-
-impl Retries {
-    fn new(driver: &Driver) -> Self {
-        Self { backoff: Backoff::of_outage(), end: Moment::now().saturating_add(driver.options.unavailable_after) }
-    }
-
-    /// Waits for the next attempt, or returns `error` if there is none.
-    async fn pause(&mut self, error: Error) -> Result<()> {
-        let next = Moment::now().saturating_add(self.backoff.pause());
-        if error.kind() != ErrorKind::Unavailable || self.end < next {
-            return Err(error);
-        }
-        sleep_until(next).await;
-        Ok(())
     }
 }

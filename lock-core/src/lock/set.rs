@@ -1,7 +1,9 @@
 //! Several locks at once. All clients acquire them in the order of their keys, so they never wait in a circle.
 
+mod reserve;
+
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -19,8 +21,9 @@ use crate::{Error, ErrorKind, LockGuard, LossReason, Moment, Release, Result, Wa
 /// in whatever order their callers name the keys. A caller that already holds another lock can still deadlock, and
 /// should use [`acquire_within`](LockSet::acquire_within).
 ///
-/// While a set waits for one lock, it holds those before it. Each lease counts from its own grant, so a wait uses up a
-/// fixed lease and [`max_hold`](crate::Options::max_hold). If it has used more than half of one, the set starts again.
+/// While a set waits for one lock, it holds those before it. The wait uses up neither a fixed lease nor
+/// [`max_hold`](crate::Options::max_hold): the set extends them meanwhile, and both start again when it has all locks.
+/// If the store refuses that last extension, or the limit ends first, more than half of each fixed lease is left.
 #[derive(Clone, Debug)]
 #[must_use = "this does not acquire the locks; call `acquire`, `acquire_within`, `try_acquire` or `run`"]
 pub struct LockSet {
@@ -131,22 +134,9 @@ impl LockSet {
     async fn wait(&self, limit: Option<Limit>) -> Result<LockSetGuard> {
         let mut backoff = Backoff::of_outage();
         loop {
-            let first_grant = &OnceLock::new();
-            let next = |lock| async move {
-                let guard = match limit {
-                    Some(limit) => self.acquire_by(lock, limit).await?,
-                    None => lock.acquire().await?,
-                };
-                first_grant.get_or_init(Moment::now);
-                Ok(Some(guard))
-            };
-            match self.acquire_each(next).await {
-                // The work would be cut short by the time that the set has waited.
-                Ok(Some(held)) if first_grant.get().is_some_and(|at| self.is_half_used(*at)) => {
-                    let _lost = held.finish().await;
-                }
+            match self.wait_once(limit).await {
                 Err(error) if error.kind() == ErrorKind::Lost => {}
-                held => return Ok(held?.expect("a wait ends with a guard or an error")),
+                held => return held,
             }
             // The next attempt does not wait. If it loses a lock too, contention is not the cause, and
             // the set would start again for ever.
@@ -166,13 +156,16 @@ impl LockSet {
         }
     }
 
-    /// Whether a lock that was granted at `first_grant` may have less than half of its fixed lease or `max_hold` left.
-    fn is_half_used(&self, first_grant: Moment) -> bool {
-        let waited = Moment::now().saturating_duration_since(first_grant);
-        self.locks[..self.locks.len() - 1].iter().any(|lock| {
-            let fixed = Some(lock.lease.ttl()).filter(|_| !lock.lease.is_renewed());
-            fixed.into_iter().chain(lock.handle.driver.options.max_hold).any(|most| waited > most / 2)
-        })
+    async fn wait_once(&self, limit: Option<Limit>) -> Result<LockSetGuard> {
+        let next = |lock| async move {
+            match limit {
+                Some(limit) => self.acquire_by(lock, limit).await.map(Some),
+                None => lock.acquire().await.map(Some),
+            }
+        };
+        let held = self.acquire_each(next).await?.expect("a wait ends with a guard or an error");
+        let left = limit.map(|limit| limit.end.remaining());
+        reserve::restart(&self.locks[0].handle.driver, &held.guards, left).await.map(|()| held)
     }
 
     /// Acquires one lock within what is left of the limit.
@@ -209,10 +202,10 @@ impl LockSet {
             let next = acquire(lock);
             tokio::select! {
                 biased;
-                Some(_) = losses.next() => break,
+                Some(()) = losses.next() => break,
                 guard = next => match guard {
                     Ok(Some(guard)) => {
-                        losses.push(loss(guard.watch()));
+                        losses.push(reserve::keep(&lock.handle.driver, guard.watch()));
                         held.guards.push(guard);
                     }
                     other => {

@@ -20,7 +20,7 @@ fn candidate(store: &Store) -> Lock {
 
 /// `elect` stands with a body that returns at once.
 pub(super) async fn long_outage(elect: impl AsyncFn(&Lock) -> Result<()>) {
-    for step in [Step::Refused, Step::RequestLost(ms(700)), Step::ReplyLost(ms(700))] {
+    for step in [Step::Refused, Step::Full, Step::RequestLost(ms(700)), Step::ReplyLost(ms(700))] {
         let store = Store::new();
         store.always_all(step);
         let (lock, outage, start) = (candidate(&store), TTL * 3_600, Moment::now());
@@ -46,8 +46,8 @@ async fn each_outage_of_a_standby_is_logged_once_and_without_its_key() {
     let _logging = log.start();
     let lock = locks_with(&store, Options::new().with_hashed_keys(true)).lock("secret").unwrap();
     let outages = async {
-        for _ in 0..2 {
-            store.always_all(Step::Refused);
+        for step in [Step::Refused, Step::Full] {
+            store.always_all(step);
             // This wakes the standby.
             store.clear("secret");
             store.seize("secret", TTL * 9_999);

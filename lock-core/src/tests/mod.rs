@@ -8,6 +8,7 @@ mod delayed_release;
 mod election;
 mod grace;
 mod granted_ttl;
+mod groups;
 mod keeper;
 mod lazy;
 mod lease;

@@ -205,11 +205,37 @@ async fn at_least_once_skips_only_after_a_success() {
 
 #[tokio::test(start_paused = true)]
 async fn a_short_outage_costs_no_run() {
-    let store = Store::new();
-    for operation in ["inspect", "try_acquire", "last_renewal"] {
-        store.script(operation, [Step::Refused; 2]);
+    for step in [Step::Refused, Step::RequestLost(ms(50)), Step::ReplyLost(ms(50))] {
+        let store = Store::new();
+        for operation in ["inspect", "try_acquire", "last_renewal"] {
+            store.script(operation, [step; 2]);
+        }
+        assert_eq!(once(&job(&store)).at_most_once(async || ()).await.unwrap(), Run::Done(()));
+        pass(KEEP - TTL).await;
+        assert!(store.holds(RECORD), "{step:?}");
     }
-    assert_eq!(once(&job(&store)).at_most_once(async || ()).await.unwrap(), Run::Done(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_strategy_that_cannot_find_its_own_record_reports_a_lost_reply() {
+    let store = Store::new().with_guarantees(|store| store.idempotent_acquire = false);
+    store.script("try_acquire", [Step::Refused, Step::ReplyLost(ms(50))]);
+    assert_eq!(once(&job(&store)).record().await.unwrap_err().effect(), crate::Effect::Unknown);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_success_is_recorded_after_any_outage_that_its_lease_survives() {
+    let outages = ["inspect", "try_acquire", "last_renewal"].map(|operation| (operation, Step::RequestLost(TTL)));
+    for (operation, step) in outages.into_iter().chain([("try_acquire", Step::Full)]) {
+        let store = Store::new();
+        let once = once(&job(&store).with_lease(Lease::default()));
+        let run = once.at_least_once(async |_| {
+            store.script(operation, [step; 12]);
+            Ok::<_, ()>(())
+        });
+        assert_eq!(run.await.unwrap(), Run::Done(()));
+        assert!(store.remaining(RECORD) > Some(KEEP / 2), "{operation} {step:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -295,3 +295,52 @@ async fn the_pauses_between_failed_renewals_grow_and_start_again_after_an_answer
     assert!(pauses[0] < ms(70) && pauses[3] >= ms(300) && pauses[5] < ms(70), "{pauses:?}");
     assert!(guard.is_held());
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_outage_that_ends_just_before_the_patience_fails_no_call() {
+    // The pauses between the attempts are random.
+    for _ in 0..20 {
+        let store = Store::new();
+        let locks = Locks::new(store.clone());
+        let [held, patient, limited] = ["a", "b", "c"].map(|key| locks.lock(key).unwrap());
+        let guard = held.acquire().await.unwrap();
+        store.always_all(Step::Refused);
+        let repair = async {
+            pass(ms(4_950)).await;
+            store.always_all(Step::Answer);
+            Ok(())
+        };
+        drop(tokio::try_join!(guard.release(), patient.acquire(), limited.acquire_within(TTL * 5), repair).unwrap());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_does_not_fail_for_the_part_of_an_outage_before_it() {
+    for (rest, limit) in [(ms(0), Some(ms(50))), (ms(200), Some(ms(300))), (ms(4_900), None)] {
+        let store = Store::new();
+        store.always_all(Step::Refused);
+        let lock = locks(&store).lock("k").unwrap();
+        let first = lock.clone();
+        let first = tokio::spawn(async move { first.acquire_within(TTL * 99).await.map(drop) });
+        pass(TTL * 20).await;
+        let repair = async {
+            pass(rest).await;
+            store.always_all(Step::Answer);
+        };
+        let call =
+            async { if let Some(limit) = limit { lock.acquire_within(limit).await } else { lock.acquire().await } };
+        drop(tokio::join!(biased; repair, call).1.unwrap());
+        first.await.unwrap().unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_limit_behind_a_task_whose_wait_has_failed_names_the_outage() {
+    let store = Store::new();
+    let lock = locks(&store).lock("k").unwrap();
+    store.seize("k", TTL);
+    store.script("acquire", [Step::Answer]);
+    store.always("acquire", Step::Refused);
+    let (_first, second) = tokio::join!(biased; lock.acquire(), lock.acquire_within(TTL * 3));
+    assert_eq!(second.unwrap_err().kind(), ErrorKind::Unavailable);
+}

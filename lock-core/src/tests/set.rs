@@ -225,20 +225,58 @@ async fn a_fixed_lease_outwaits_a_holder_but_not_a_store_that_is_too_slow_for_it
 
     store.always("acquire", Step::Slow(ms(20), ms(20)));
     store.always("try_acquire", Step::Slow(ms(20), ms(20)));
+    store.always("renew", Step::Slow(ms(50), ms(50)));
     let error = timeout(TTL * 9, set.acquire()).await.expect("it does not start again for ever").unwrap_err();
     assert!(error.kind() == ErrorKind::Lost && error.to_string().contains("longer lease"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_leaves_at_least_half_of_a_fixed_lease_and_of_max_hold() {
-    let lease = |lease| Options::new().with_lease(lease);
-    for options in [lease(Lease::fixed(TTL)), lease(Lease::renewed(TTL * 9)).with_max_hold(TTL)] {
-        for wait in [100, 450, 550, 950, 1_900] {
+async fn a_wait_uses_up_neither_a_fixed_lease_nor_max_hold_and_keeps_its_place() {
+    for options in limited_holds() {
+        for wait in [100, 450, 950, 19_000] {
             let store = Store::new();
             store.seize("b", ms(wait));
+            store.script("renew", [Step::Refused; 2]);
             let held = set(&Locks::with_options(store.clone(), options.clone()), &["a", "b"]).acquire().await.unwrap();
-            assert!(held.guards().iter().all(|guard| guard.remaining() > ms(480)), "{wait}: {held:?}");
-            assert_eq!(store.calls("try_acquire").is_empty(), wait < 500);
+            assert!(held.guards().iter().all(|guard| guard.remaining() > ms(970)), "{wait}: {held:?}");
+            assert!(store.calls("release").is_empty() && store.calls("try_acquire").is_empty());
+            pass(TTL + ms(1)).await;
+            assert!(store.is_empty(), "the work has no more than its time");
+        }
+    }
+}
+
+fn limited_holds() -> [Options; 2] {
+    [
+        Options::new().with_lease(Lease::fixed(TTL)),
+        Options::new().with_lease(Lease::renewed(TTL * 9)).with_max_hold(TTL),
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_whose_caller_hangs_during_the_wait_still_loses_its_locks() {
+    for options in limited_holds() {
+        let store = Store::new();
+        store.seize("b", TTL * 99);
+        let set = set(&Locks::with_options(store.clone(), options), &["a", "b"]);
+        let mut wait = set.acquire().boxed();
+        timeout(TTL * 5, &mut wait).await.unwrap_err();
+        assert_eq!(keys_of(&store, "acquire"), ["a", "b"]);
+        pass(TTL + ms(1)).await;
+        assert!(!store.holds("a"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_set_whose_leases_cannot_be_extended_needs_more_than_half_of_them() {
+    for (step, kind) in [(Step::Rejected, ErrorKind::Rejected), (Step::RequestLost(TTL), ErrorKind::Unavailable)] {
+        for (wait, error) in [(300, None), (600, Some(kind))] {
+            let store = Store::new();
+            store.seize("b", ms(wait));
+            store.always("renew", step);
+            let locks = Locks::with_options(store.clone(), Options::new().with_lease(Lease::fixed(TTL)));
+            let held = set(&locks, &["a", "b"]).acquire_within(ms(wait + 50)).await;
+            assert_eq!(held.err().map(|error| error.kind()), error, "{step:?} after {wait} ms");
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::backend::{
     Backend, Claim, ClaimId, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, LossSignal, NodeFailure,
     OwnerCheck, Renew, Renewal, Stop, Undone, WakeUp, async_trait,
 };
-use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Owner, Release, Result};
+use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Moment, Owner, Release, Result};
 
 /// A scripted store in memory: each call takes the next step of the script for its operation. Without a step it answers
 /// at once.
@@ -40,11 +40,13 @@ struct StoreState {
     /// Whether a call of `guarantees` panics.
     guarantees_panic: bool,
     signal: Option<LossSignal>,
+    has_modes: bool,
 }
 
 #[derive(Debug)]
 struct Entry {
-    owner: Owner,
+    /// `None` for a group.
+    owner: Option<Owner>,
     claims: Vec<ClaimId>,
     until: Moment,
     token: u64,
@@ -68,6 +70,8 @@ pub(super) enum Step {
     AnswerWithTtl(Duration),
     /// Refused with an error that is not retried.
     Rejected,
+    /// Refused for a cause that can pass.
+    Full,
     Panic,
 }
 
@@ -118,12 +122,18 @@ impl Store {
             in_flight: HashMap::new(),
             guarantees_panic: false,
             signal: None,
+            has_modes: false,
         };
         Self(Arc::new(Inner { state: Mutex::new(state), changed: Notify::new() }))
     }
 
     pub(super) fn with_guarantees(self, change: impl FnOnce(&mut Guarantees)) -> Self {
         change(&mut self.state().guarantees);
+        self
+    }
+
+    pub(super) fn with_modes(self) -> Self {
+        self.state().has_modes = true;
         self
     }
 
@@ -199,7 +209,7 @@ impl Store {
         let mut state = self.state();
         state.token += 1;
         let (until, token) = (Moment::now().saturating_add(ttl), state.token);
-        let entry = Entry { owner: Owner::random(), claims: vec![ClaimId::random()], until, token };
+        let entry = Entry { owner: Some(Owner::random()), claims: vec![ClaimId::random()], until, token };
         state.entries.insert(LockKey::new(key).unwrap(), entry);
     }
 
@@ -262,6 +272,7 @@ impl Store {
                 return failed(ErrorKind::Unavailable, Effect::Unknown);
             }
             Step::Rejected => return failed(ErrorKind::Rejected, Effect::None),
+            Step::Full => return failed(ErrorKind::Rejected, Effect::None).map_err(Error::temporary),
             Step::Panic => panic!("panic of the script"),
         };
         if !before.is_zero() {
@@ -303,14 +314,15 @@ impl StoreState {
         self.expire(&claim.key);
         let ttl = self.ttl_override.unwrap_or_else(|| claim.lease.ttl());
         let until = Moment::now().saturating_add(ttl);
-        let next = self.token + 1;
+        let (next, owner) = (self.token + 1, claim.mode.is_exclusive().then_some(claim.owner));
         let entry = self.entries.entry(claim.key.clone()).or_insert_with(|| Entry {
-            owner: claim.owner,
+            owner,
             claims: Vec::new(),
             until,
             token: next,
         });
-        if entry.owner != claim.owner {
+        let is_full = matches!(claim.mode, Mode::Permit { of } if entry.claims.len() >= of.get().into());
+        if entry.owner != owner || is_full {
             return None;
         }
         self.token = self.token.max(entry.token);
@@ -397,6 +409,10 @@ impl Backend for Store {
         };
         assert!(!panics, "the script does not allow a call of `guarantees`");
         guarantees
+    }
+
+    fn supports(&self, mode: Mode) -> bool {
+        mode.is_exclusive() || self.state().has_modes
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

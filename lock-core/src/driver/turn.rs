@@ -1,0 +1,88 @@
+//! Getting a turn in the local queue.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use super::limits::Limits;
+use super::queue::{Ahead, Outage, QueueEntry, Waiter};
+use super::{Backoff, Driver, LATE, supervision};
+use crate::clock::sleep_until;
+use crate::{Effect, LockKey, Mode, Moment, Result};
+
+/// Returns a queue entry for one attempt, unless a holder in this process excludes it.
+pub(super) fn try_for_turn(driver: &Driver, key: &LockKey, mode: Mode) -> Option<QueueEntry> {
+    driver
+        .queue
+        .try_join(key, mode)
+        .or_else(|holders| {
+            // The keeper may be late to notice that a lease is lost.
+            let lost = holders.iter().filter(|held| driver.finish_if_lost(held)).count();
+            if lost > 0 { driver.queue.try_join(key, mode) } else { Err(holders) }
+        })
+        .ok()
+}
+
+pub(super) async fn wait_for_turn(
+    driver: &Arc<Driver>,
+    key: &LockKey,
+    mode: Mode,
+    limits: &mut Limits,
+) -> Result<QueueEntry> {
+    match driver.queue.join(key, mode) {
+        Ok(entry) => Ok(entry),
+        Err(waiter) => {
+            limits.arrived = Some(Moment::now());
+            // In a box, because the future of every acquisition would have room for it.
+            Box::pin(wait_behind(driver, key, *limits, waiter)).await
+        }
+    }
+}
+
+/// Waits behind other tasks of this process.
+async fn wait_behind(driver: &Arc<Driver>, key: &LockKey, limits: Limits, mut waiter: Waiter) -> Result<QueueEntry> {
+    driver.supervisor().ensure_keeper();
+    driver.report.waiting(key, "this process");
+    loop {
+        driver.check_open("acquire")?;
+        let outage = waiter.outage();
+        // The limit comes first. Otherwise a waiter whose turn comes at the end of an outage would start a new retry
+        // limit.
+        tokio::select! {
+            biased;
+            () = limits.reached(outage.as_ref()) => {
+                if let Some(cause) = limits.cause(waiter.outage(), waiter.delay()) {
+                    // This waiter has not sent any request.
+                    return Err(limits.error(driver, key, &cause).with_effect(Effect::None));
+                }
+            }
+            () = waiter.woken() => {}
+            never = hurry_ahead(outage.as_ref(), limits) => match never {},
+            never = supervise_ahead(driver, waiter.ahead()) => match never {},
+        }
+        if let Some(entry) = waiter.take_entry() {
+            return Ok(entry);
+        }
+    }
+}
+
+/// Makes the task ahead try again before this one gives up, because the store may be back.
+async fn hurry_ahead(outage: Option<&Outage>, limits: Limits) -> Infallible {
+    let Some((outage, end)) = outage.zip(limits.end(outage)) else { return std::future::pending().await };
+    loop {
+        outage.retry.notify_one();
+        sleep_until(Backoff::halfway_to(end)).await;
+    }
+}
+
+/// The first waiter makes sure that whatever is ahead of it ends: a lost lease must leave the queue, and a keeper must
+/// send the pending releases.
+async fn supervise_ahead(driver: &Arc<Driver>, ahead: Ahead) -> Infallible {
+    let held = match ahead {
+        Ahead::Waiters => std::future::pending().await,
+        Ahead::Contender => return driver.supervisor().supervise(Some(LATE)).await,
+        Ahead::Holder(held) => held,
+    };
+    supervision::lost(&Arc::downgrade(driver), &held).await;
+    driver.finish_if_lost(&held);
+    driver.supervisor().supervise(Some(LATE)).await
+}

@@ -1,0 +1,93 @@
+//! Keeps the wait of a set from using up a fixed lease or `max_hold`, which are meant for the work.
+//!
+//! The future of the set starts both again and again. The keeper does not, so the locks of a caller that hangs still end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::{join, try_join_all};
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{sleep, timeout};
+
+use crate::driver::{Driver, Retries};
+use crate::lease::drift;
+use crate::{ErrorKind, LockGuard, Result, Watch};
+
+/// Keeps a lock while the set waits for another one. Ends only if the lock is lost.
+pub(super) async fn keep(driver: &Arc<Driver>, lock: Watch) {
+    let max_hold = async {
+        while let Some(max_hold) = driver.options.max_hold {
+            sleep(max_hold / 3).await;
+            restart_max_hold(driver, &lock);
+        }
+    };
+    let lease = async {
+        while let Some(ttl) = fixed_ttl(&lock) {
+            // Less is left after each failure, so the attempts come closer together.
+            sleep((lock.held.margin() / 3).max(Duration::from_millis(1))).await;
+            let _logged_by_the_keeper = lock.extend(driver, ttl).await;
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        biased;
+        _ = lock.lost() => {}
+        _ = join(max_hold, lease) => {}
+    }
+}
+
+/// Gives the locks of a complete set their whole time again. `limit` is what is left of the caller's limit.
+pub(super) async fn restart(driver: &Arc<Driver>, guards: &[LockGuard], limit: Option<Duration>) -> Result<()> {
+    let locks: Vec<_> = guards.iter().map(LockGuard::watch).collect();
+    let mut kept: FuturesUnordered<_> = locks.iter().map(|lock| keep(driver, lock.clone())).collect();
+    let extensions = restart_leases(driver, &locks, limit.unwrap_or(driver.options.unavailable_after));
+    let extended = tokio::select! {
+        biased;
+        extended = timeout(limit.unwrap_or(Duration::MAX), extensions) => extended.ok(),
+        _lost = kept.next() => None,
+    };
+    for lock in &locks {
+        restart_max_hold(driver, lock);
+        lock.check()?;
+    }
+    // If the limit has ended first, or the store refuses, most of a lease is better than an error.
+    if locks.iter().all(|lock| fixed_ttl(lock).is_none_or(|ttl| lock.held.margin() > ttl / 2)) {
+        return Ok(());
+    }
+    extended.unwrap_or_else(|| {
+        let message = "the store did not extend the fixed leases of the set within the limit; check that it is up";
+        Err(driver.error(ErrorKind::Unavailable, "acquire", message).with_key(guards[0].key()))
+    })
+}
+
+async fn restart_leases(driver: &Arc<Driver>, locks: &[Watch], patience: Duration) -> Result<()> {
+    let mut retries = Retries::new(driver, patience);
+    // The last lock was granted just now.
+    let mut aged = &locks[..locks.len() - 1];
+    while let Err(error) = try_join_all(aged.iter().map(|lock| restart_lease(driver, lock))).await {
+        retries.pause(error).await?;
+        aged = locks;
+    }
+    Ok(())
+}
+
+async fn restart_lease(driver: &Arc<Driver>, lock: &Watch) -> Result<()> {
+    match fixed_ttl(lock) {
+        // Every lease lacks the drift, and as much again is not worth a request.
+        Some(ttl) if lock.held.margin() + drift(ttl) * 2 < ttl => lock.extend(driver, ttl).await,
+        _ => Ok(()),
+    }
+}
+
+fn restart_max_hold(driver: &Driver, lock: &Watch) {
+    if let Some(max_hold) = driver.options.max_hold {
+        lock.held.restart_max_hold(max_hold);
+        driver.reschedule(&lock.held);
+    }
+}
+
+fn fixed_ttl(lock: &Watch) -> Option<Duration> {
+    let lease = lock.held.grant.claim.lease;
+    (!lease.is_renewed()).then_some(lease.ttl())
+}
