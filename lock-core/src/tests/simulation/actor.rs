@@ -1,6 +1,6 @@
 //! One process: the real `Locks` on a runtime with its own clock, and users that acquire and hold the lock.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -12,9 +12,11 @@ use tokio::time::{Instant, advance, sleep, sleep_until, timeout};
 
 use super::Flaw;
 use super::backend::{Message, Outbox, SimulatedBackend};
+use super::hold_log::HoldLog;
 use super::plan::Plan;
+use super::progress::{Caller, Outcomes};
 use crate::clock::suspend;
-use crate::{Lease, LockGuard, Locks, Moment, Options};
+use crate::{Lease, LockGuard, Locks, Options};
 
 /// All its events happen at whole milliseconds of its own clock, like tokio's timers.
 pub(super) struct Actor {
@@ -33,19 +35,30 @@ pub(super) struct Actor {
 }
 
 impl Actor {
-    pub(super) fn new(plan: &Plan, number: usize, rng: &mut Rng, flaw: Option<Flaw>, traced: bool) -> Self {
+    pub(super) fn new(
+        plan: &Plan,
+        number: usize,
+        rng: &mut Rng,
+        outcomes: &Arc<Outcomes>,
+        flaw: Option<Flaw>,
+        traced: bool,
+    ) -> Self {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime =
             runtime.enable_time().start_paused(true).build().expect("a runtime without I/O needs no system resources");
         let _entered = runtime.enter();
         suspend::pretend(Duration::ZERO);
         let outbox = Arc::<Outbox>::default();
-        let options = Options::new().with_unavailable_after(plan.ttl * 2);
+        let options = Options::new().with_unavailable_after(plan.patience);
         let locks = Locks::with_options(SimulatedBackend::new(&outbox, plan.limit, flaw), options);
-        let log = Arc::new(HoldLog { origin: Moment::now(), traced, entries: Mutex::default() });
+        let log = Arc::new(HoldLog::new(traced));
         let clock = Clock::new(plan.actors[number].ppm);
         let users = (0..plan.actors[number].users).map(|_| {
             let (locks, log) = (locks.clone(), Arc::clone(&log));
+            if let Some(hiccup) = plan.hiccup.clone() {
+                let (outcomes, until) = (Arc::clone(outcomes), plan.faults_end);
+                return runtime.spawn(Caller { locks, log, rng: rng.fork(), hiccup, outcomes, until }.run());
+            }
             let user = User { locks, log, rng: rng.fork(), ttl: plan.ttl, until: clock.reading(plan.faults_end) };
             runtime.spawn(user.run())
         });
@@ -137,60 +150,6 @@ impl Actor {
 
     fn note_time(&mut self, now: Instant) {
         self.reading = nanos(now - self.start + self.suspended);
-    }
-}
-
-/// Records the holds and notes of an actor's users, by the actor's clock.
-#[derive(Debug)]
-struct HoldLog {
-    origin: Moment,
-    traced: bool,
-    entries: Mutex<LogEntries>,
-}
-
-#[derive(Debug, Default)]
-struct LogEntries {
-    /// Start and end of each hold. A hold that is still running has no end.
-    holds: Vec<(Nanos, Option<Nanos>)>,
-    notes: Vec<(Nanos, String)>,
-}
-
-impl HoldLog {
-    fn reading(&self, moment: Moment) -> Nanos {
-        nanos(moment.saturating_duration_since(self.origin))
-    }
-
-    fn now(&self) -> Nanos {
-        self.reading(Moment::now())
-    }
-
-    fn note(&self, note: impl FnOnce() -> String) {
-        if self.traced {
-            let now = self.now();
-            self.entries().notes.push((now, note()));
-        }
-    }
-
-    fn begin(&self, guard: &LockGuard) -> usize {
-        self.note(|| format!("holds the lock until {}", self.show(guard.deadline())));
-        let now = self.now();
-        let mut entries = self.entries();
-        entries.holds.push((now, None));
-        entries.holds.len() - 1
-    }
-
-    /// Records the end of a hold. A holder never acts after its deadline.
-    fn end(&self, hold: usize, guard: &LockGuard) {
-        self.note(|| format!("stops; its deadline was {}", self.show(guard.deadline())));
-        self.entries().holds[hold].1 = Some(self.now().min(self.reading(guard.deadline())));
-    }
-
-    fn show(&self, moment: Moment) -> String {
-        format!("{:.3} ms of its own clock", self.reading(moment) as f64 / MILLI as f64)
-    }
-
-    fn entries(&self) -> MutexGuard<'_, LogEntries> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -14,7 +14,7 @@ use crate::backend::{
     Backend, Claim, ClaimId, Fencing, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait,
 };
 use crate::tests::store::GUARANTEES;
-use crate::{Effect, Error, ErrorKind, LockKey, Moment, Release, Result, lease};
+use crate::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Release, Result, lease};
 
 /// A backend whose only store is the store of the world.
 #[derive(Debug)]
@@ -35,7 +35,9 @@ pub(super) struct Outbox {
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) op: Op,
+    pub(super) key: LockKey,
     pub(super) claim: ClaimId,
+    pub(super) mode: Mode,
     pub(super) ttl: Duration,
     /// Dropped if no answer will arrive. The sender does not notice that.
     pub(super) reply: oneshot::Sender<StoreReply>,
@@ -61,7 +63,14 @@ impl SimulatedBackend {
     async fn ask(&self, op: Op, claim: &Claim, ttl: Duration) -> Result<std::result::Result<(), Option<Duration>>> {
         let over = Instant::now() + self.limit;
         let (reply, answered) = oneshot::channel();
-        self.outbox.messages().push(Message { op, claim: claim.id, ttl, reply });
+        self.outbox.messages().push(Message {
+            op,
+            key: claim.key.clone(),
+            claim: claim.id,
+            mode: claim.mode,
+            ttl,
+            reply,
+        });
         self.outbox.sent.notify_one();
         match timeout_at(over, answered).await {
             Ok(Ok(StoreReply::Yes)) => return Ok(Ok(())),
@@ -69,6 +78,8 @@ impl SimulatedBackend {
             Ok(Ok(StoreReply::Refused)) => {
                 return Err(error(ErrorKind::Unavailable, Effect::None, "connection refused"));
             }
+            Ok(Ok(StoreReply::Torn)) => return Err(error(ErrorKind::Unavailable, Effect::Unknown, "half a reply")),
+            Ok(Ok(StoreReply::Full)) => return Err(error(ErrorKind::Rejected, Effect::None, "full").temporary()),
             Ok(Err(_lost)) => sleep_until(over).await,
             Err(_elapsed) => {}
         }
@@ -110,13 +121,11 @@ impl Backend for SimulatedBackend {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Guarantees {
-            fencing: Fencing::None,
-            reentrant: false,
-            outlives_client: false,
-            request_limit: self.limit,
-            ..GUARANTEES
-        }
+        Guarantees { fencing: Fencing::None, reentrant: false, request_limit: self.limit, ..GUARANTEES }
+    }
+
+    fn supports(&self, _: Mode) -> bool {
+        true
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -150,8 +159,10 @@ impl Backend for SimulatedBackend {
         Ok(Undone::MayStillLand)
     }
 
-    async fn inspect(&self, _: &LockKey) -> Result<Inspection> {
-        Err(unsupported())
+    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
+        let (owner, id) = (Owner::random(), ClaimId::random());
+        let reader = Claim { key: key.clone(), owner, id, lease: Lease::default(), label: None, mode: Mode::Shared };
+        Ok(Inspection { held: self.ask(Op::Inspect, &reader, Duration::ZERO).await?.is_ok(), ..Inspection::default() })
     }
 
     async fn list(&self, _: &str) -> Result<Vec<LockKey>> {

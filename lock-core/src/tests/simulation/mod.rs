@@ -3,17 +3,20 @@
 //!
 //! Each actor is a runtime with a paused clock. The world has its own time, which the actors cannot see. It runs the
 //! actors in turn and carries their messages. At the end it checks that there were never two holders inside their
-//! leases, and that the actors have left nothing behind.
+//! leases, and that the actors have left nothing behind. Runs with only one short fault must also make [`progress`].
 
 mod actor;
 mod backend;
+mod hold_log;
 mod plan;
+mod progress;
 mod store;
 mod world;
 
 use lock_testkit::simulation::Simulation;
 use lock_testkit::tier::quick_or_full;
 
+use plan::Plan;
 use world::World;
 
 /// A flaw that breaks the lock. The simulation must find it.
@@ -34,11 +37,18 @@ enum Flaw {
 }
 
 /// The simulation. `HASP_SEEDS` sets the number of seeds, and `HASP_SEED` selects a single one.
-const SIMULATION: Simulation<Flaw> = Simulation::new(|seed, flaw, traced| World::new(seed, flaw, traced).run());
+const SIMULATION: Simulation<Flaw> =
+    Simulation::new(|seed, flaw, traced| World::new(seed, |rng| Plan::draw(rng, flaw), flaw, traced).run());
 
 #[test]
 fn there_are_never_two_holders_inside_their_leases_and_nothing_is_left_behind() {
     SIMULATION.with_seeds(quick_or_full(500, 10_000)).assert_sound();
+}
+
+#[test]
+fn one_short_fault_changes_only_how_long_the_calls_take() {
+    let simulation = Simulation::new(|seed, flaw, traced| World::new(seed, Plan::with_hiccup, flaw, traced).run());
+    simulation.with_seeds(quick_or_full(300, 10_000)).assert_sound();
 }
 
 #[test]

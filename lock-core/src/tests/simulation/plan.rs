@@ -7,6 +7,7 @@ use fastrand::Rng;
 use lock_testkit::simulation::{MILLI, Nanos, Network, nanos, rate};
 
 use super::Flaw;
+use super::progress::{Disturbance, Hiccup, Plot};
 
 /// The plan of one run.
 #[derive(Debug)]
@@ -14,6 +15,10 @@ pub(super) struct Plan {
     pub(super) ttl: Duration,
     /// How long an actor waits for an answer.
     pub(super) limit: Duration,
+    /// How long a call retries.
+    pub(super) patience: Duration,
+    /// The only fault of a run that checks progress.
+    pub(super) hiccup: Option<Hiccup>,
     pub(super) network: Network,
     pub(super) store_ppm: i64,
     pub(super) actors: Vec<ActorPlan>,
@@ -71,12 +76,36 @@ impl Plan {
         Self {
             ttl,
             limit: ttl / rng.u32(2..=8),
+            patience: ttl * 2,
+            hiccup: None,
             network: Network::draw(rng, span),
             store_ppm: rate(rng, apart, 1),
             faults: PlannedFault::draw_all(rng, &actors, span, faults_end, flaw),
             actors,
             faults_end,
             end: faults_end + 10 * span,
+        }
+    }
+
+    /// A run with the default options and one fault. That ends at least one request before the patience of a call.
+    pub(super) fn with_hiccup(rng: &mut Rng) -> Self {
+        let plot = rng.choice(Plot::ALL).expect("there are plots");
+        let disturbance = rng.choice(Disturbance::OUTAGES).expect("there are outages");
+        let disturbance = if plot == Plot::Elect && rng.bool() { Disturbance::Full } else { disturbance };
+        let start = rng.i64(0..3_000 * MILLI);
+        let time = start..start + rng.i64(0..4_500 * MILLI);
+        let actor = |_| ActorPlan { ppm: 0, delay: MILLI..30 * MILLI, users: 2, blackouts: Vec::new() };
+        Self {
+            ttl: Duration::from_secs(30),
+            limit: Duration::from_millis(200),
+            patience: Duration::from_secs(5),
+            faults_end: if plot == Plot::Modes { 15_000 * MILLI } else { time.end },
+            hiccup: Some(Hiccup { plot, disturbance, time }),
+            network: Network { long_delay: 0..1, delayed: 0.0, lost: 0.0, doubled: 0.0, refused: 0.0 },
+            store_ppm: 0,
+            actors: (0..2).map(actor).collect(),
+            faults: Vec::new(),
+            end: 120_000 * MILLI,
         }
     }
 }

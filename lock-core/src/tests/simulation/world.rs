@@ -4,6 +4,7 @@
 //! it. An event is handled once every actor has reached its time.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use fastrand::Rng;
 use lock_testkit::simulation::{Clock, Hold, Nanos, Report, show};
@@ -13,7 +14,9 @@ use super::Flaw;
 use super::actor::Actor;
 use super::backend::Message;
 use super::plan::{Plan, PlannedFault};
+use super::progress::{Disturbance, Outcomes};
 use super::store::{Op, Request, Store, StoreReply};
+use crate::LockKey;
 use crate::backend::ClaimId;
 
 pub(super) struct World {
@@ -26,7 +29,9 @@ pub(super) struct World {
     /// Sorted by time. Events of the same time are sorted by creation.
     events: BTreeMap<(Nanos, u64), Event>,
     next_event: u64,
-    claims: HashMap<ClaimId, u32>,
+    claims: HashMap<ClaimId, usize>,
+    keys: HashMap<LockKey, usize>,
+    outcomes: Arc<Outcomes>,
     trace: Option<Vec<(Nanos, String)>>,
 }
 
@@ -48,12 +53,13 @@ enum Event {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, flaw: Option<Flaw>, traced: bool) -> Self {
+    pub(super) fn new(seed: u64, draw: impl FnOnce(&mut Rng) -> Plan, flaw: Option<Flaw>, traced: bool) -> Self {
         let mut rng = Rng::with_seed(seed);
         // The jitter of the driver.
         fastrand::seed(rng.u64(..));
-        let plan = Plan::draw(&mut rng, flaw);
-        let actors = (0..plan.actors.len()).map(|number| Actor::new(&plan, number, &mut rng, flaw, traced)).collect();
+        let (plan, outcomes) = (draw(&mut rng), Arc::default());
+        let actors =
+            (0..plan.actors.len()).map(|number| Actor::new(&plan, number, &mut rng, &outcomes, flaw, traced)).collect();
         let mut world = Self {
             actors,
             store: Store::new(Clock::new(plan.store_ppm), flaw == Some(Flaw::LateRequestShortens)),
@@ -62,6 +68,8 @@ impl World {
             events: BTreeMap::new(),
             next_event: 0,
             claims: HashMap::new(),
+            keys: HashMap::new(),
+            outcomes,
             trace: traced.then(|| vec![(0, format!("{plan:?}"))]),
             plan,
         };
@@ -99,9 +107,10 @@ impl World {
     }
 
     fn send(&mut self, actor: usize, now: Nanos, message: Message) {
-        let next = u32::try_from(self.claims.len()).expect("a run has few claims");
+        let next = self.claims.len();
         let claim = *self.claims.entry(message.claim).or_insert(next);
-        let request = Request { op: message.op, claim, ttl: message.ttl };
+        let key = *self.keys.entry(message.key).or_insert(claim);
+        let request = Request { op: message.op, key, claim, mode: message.mode, ttl: message.ttl };
         self.note(now, || format!("actor {actor} sends {request:?}"));
         let reply = message.reply;
         if self.happens(now, self.plan.network.refused) {
@@ -126,7 +135,20 @@ impl World {
                 self.note(at, || format!("lost, because the store is unavailable: {request:?} of actor {actor}"));
             }
             Event::Request { actor, request, reply } => {
-                let answer = self.store.apply(at, request);
+                let hiccup = self.plan.hiccup.as_ref().filter(|hiccup| hiccup.time.contains(&at));
+                let answer = match hiccup.map(|hiccup| (hiccup.disturbance, hiccup.time.end)) {
+                    Some((Disturbance::Silence, _)) => return,
+                    Some((Disturbance::PausedWrites, end)) if request.op != Op::Inspect => {
+                        return self.schedule(end, Event::Request { actor, request, reply });
+                    }
+                    Some((Disturbance::NoConnection, _)) => StoreReply::Refused,
+                    Some((Disturbance::Full, _)) if request.op == Op::Acquire => StoreReply::Full,
+                    Some((Disturbance::TornReplies, _)) => {
+                        self.store.apply(at, request);
+                        StoreReply::Torn
+                    }
+                    _ => self.store.apply(at, request),
+                };
                 self.note(at, || format!("store: {request:?} of actor {actor}: {answer:?}"));
                 if let Some(reply) = reply
                     && self.passes(actor, at, request)
@@ -192,7 +214,7 @@ impl World {
     }
 
     fn end(self) -> Report {
-        let mut report = Report::default();
+        let mut report = Report { faults: self.outcomes.faults(), ..Report::default() };
         if !self.store.is_free(self.plan.end) {
             report.faults.push("the store still keeps the lock at the end".to_owned());
         }
