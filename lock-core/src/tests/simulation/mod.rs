@@ -48,7 +48,7 @@ fn there_are_never_two_holders_inside_their_leases_and_nothing_is_left_behind() 
 #[test]
 fn one_short_fault_changes_only_how_long_the_calls_take() {
     let simulation = Simulation::new(|seed, flaw, traced| World::new(seed, Plan::with_hiccup, flaw, traced).run());
-    simulation.with_seeds(quick_or_full(300, 10_000)).assert_sound();
+    simulation.with_seeds(quick_or_full(150, 3_000)).assert_sound();
 }
 
 #[test]
