@@ -23,6 +23,8 @@ pub(crate) enum Failure {
     SharedLogin(Diagnosis),
     /// The client or the server returned an error.
     Request(SqlError),
+    /// The same after a part of the request may have been committed.
+    Partial(SqlError),
     /// There was no answer within the limit.
     Limit(Duration),
     /// The same through a pooler.
@@ -53,7 +55,9 @@ impl Failure {
     /// The code of the server's error.
     pub(crate) fn sqlstate(&self) -> Option<String> {
         match self {
-            Self::Connect(error) | Self::Request(error) => Some(error.as_database_error()?.code()?.into_owned()),
+            Self::Connect(error) | Self::Request(error) | Self::Partial(error) => {
+                Some(error.as_database_error()?.code()?.into_owned())
+            }
             Self::Repeated(failure) => failure.as_ref()?.sqlstate(),
             _ => None,
         }
@@ -61,14 +65,20 @@ impl Failure {
 
     /// Whether the server had closed the connection. Its process has ended, so the request cannot be applied later.
     pub(crate) fn is_closed(&self) -> bool {
-        match self {
-            Self::Request(SqlError::Io(_)) => true,
-            Self::Request(SqlError::Database(error)) => match error.code().as_deref() {
+        let (Self::Request(error) | Self::Partial(error)) = self else { return false };
+        match error {
+            SqlError::Io(_) => true,
+            SqlError::Database(error) => match error.code().as_deref() {
                 Some(PROTOCOL) => error.message() == "client_idle_timeout",
                 code => matches!(code, Some("57P01" | "57P02" | "57P03" | "57P05")),
             },
             _ => false,
         }
+    }
+
+    /// Whether the transaction may not write. Its session may be from a time when the server accepted no writes.
+    pub(crate) fn is_read_only(&self) -> bool {
+        self.sqlstate().as_deref() == Some("25006")
     }
 
     /// Whether the server has undone the statement because of a conflict with another one, or refused it because of
@@ -104,6 +114,7 @@ impl Failure {
             ),
             Self::SharedLogin(diagnosis) => diagnosis.clone(),
             Self::Request(error) => diagnose(error),
+            Self::Partial(error) => Diagnosis { effect: Effect::Unknown, ..diagnose(error) },
             Self::Limit(limit) => Diagnosis::outage(
                 Effect::Unknown,
                 format!("the server did not answer within {limit:?}"),
@@ -133,6 +144,7 @@ impl Failure {
                 effect: Effect::Unknown,
                 problem: format!("{by} blocks the lock, and this client cannot end it"),
                 remedy: remedy.clone().into(),
+                is_full: false,
             },
             Self::Replica => Diagnosis::outage(Effect::None, "the server is a replica", "connect to the primary"),
             Self::Pooler => Diagnosis::new(
@@ -146,7 +158,7 @@ impl Failure {
 
     fn into_source(self) -> Option<SqlError> {
         match self {
-            Self::Connect(source) | Self::Request(source) => Some(source),
+            Self::Connect(source) | Self::Request(source) | Self::Partial(source) => Some(source),
             Self::Repeated(failure) => failure?.into_source(),
             _ => None,
         }
@@ -155,8 +167,8 @@ impl Failure {
 
 /// Turns a failure into an error: its kind, its effect, and what to do. All errors of requests are made here.
 pub(crate) fn explain(failure: Failure, backend: &str, operation: &'static str) -> Error {
-    let Diagnosis { kind, effect, problem, remedy } = failure.diagnosis();
-    with_source(Error::new(kind, effect, backend, operation, format!("{problem}; {remedy}")), failure)
+    let Diagnosis { kind, effect, problem, remedy, .. } = failure.diagnosis();
+    with_cause(Error::new(kind, effect, backend, operation, format!("{problem}; {remedy}")), failure)
 }
 
 /// As [`explain`], for a constructor: names the server.
@@ -167,10 +179,11 @@ pub(crate) fn explain_connect(failure: Failure, backend: &str, server: &PgConnec
         None => format!("{}:{}", server.get_host(), server.get_port()),
     };
     let message = format!("{problem} ({address}); {remedy}");
-    with_source(Error::new(kind, Effect::None, backend, "connect", message), failure)
+    with_cause(Error::new(kind, Effect::None, backend, "connect", message), failure)
 }
 
-fn with_source(error: Error, failure: Failure) -> Error {
+fn with_cause(error: Error, failure: Failure) -> Error {
+    let error = if failure.diagnosis().is_full { error.temporary() } else { error };
     match failure.into_source() {
         Some(source) => error.with_source(source),
         None => error,

@@ -80,7 +80,7 @@ pub trait FenceTransaction {
     /// - `Unsupported` if the guard is a permit of a semaphore.
     /// - `Unavailable` if the transaction conflicts with another one, which is possible above READ COMMITTED. Repeat
     ///   it. If the conflict was the loss of the lock, the repetition says so.
-    /// - `Rejected` if the user of the transaction lacks a right.
+    /// - `Rejected` if the user of the transaction lacks a right, or if the transaction is read-only, as on a replica.
     ///
     /// # Cancel safety
     ///
@@ -157,7 +157,17 @@ fn depth(connection: &PgConnection) -> usize {
 }
 
 fn refused(guard: &LockGuard, failure: sqlx::Error) -> Error {
-    explain(Failure::Request(failure), NAME, "fence").with_key(guard.key())
+    let failure = Failure::Request(failure);
+    let is_read_only = failure.is_read_only();
+    match failure {
+        // The caller has chosen this connection, so unlike one of ours it does not get better by a repetition.
+        Failure::Request(source) if is_read_only => {
+            let message = "the transaction is read-only, but a fence locks a row, also that of a reader (25006); use a \
+                           READ WRITE transaction on the primary";
+            error(guard, ErrorKind::Rejected, message).with_source(source)
+        }
+        failure => explain(failure, NAME, "fence").with_key(guard.key()),
+    }
 }
 
 fn error(guard: &LockGuard, kind: ErrorKind, message: &str) -> Error {

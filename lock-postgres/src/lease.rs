@@ -1,6 +1,7 @@
 //! [`Lease`]: how it connects, migrates and inspects. Read [`algorithm`] first.
 
 mod algorithm;
+mod arrivals;
 mod blockers;
 mod migration;
 mod share;
@@ -21,6 +22,7 @@ use lock_core::{LockKey, Mode, Release, Result};
 use sqlx::{PgPool, Row as _};
 
 use self::algorithm::Table;
+use self::arrivals::Arrivals;
 use self::share::is_group;
 use self::statements::Statements;
 use self::upkeep::{RETENTIONS, Upkeep};
@@ -171,7 +173,9 @@ impl Lease {
         let connections = Arc::new(Connections::new(server.clone(), pooler, connections, limits));
         connections.check().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
         let upkeep = Upkeep::new(Arc::clone(&connections), Arc::clone(&statements), retention);
-        let lease = Self { names, table: Table { statements, connections, wake_ups, poll_interval, fence, upkeep } };
+        let arrivals = Arrivals::default();
+        let table = Table { statements, connections, wake_ups, poll_interval, fence, upkeep, arrivals };
+        let lease = Self { names, table };
         lease.find_functions().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
         lease.table.upkeep.run_at_start().await;
         Ok(lease)

@@ -32,11 +32,13 @@ pub(crate) struct Diagnosis {
     pub(crate) effect: Effect,
     pub(crate) problem: String,
     pub(crate) remedy: Cow<'static, str>,
+    /// Whether the server has run out of something, which can pass.
+    pub(crate) is_full: bool,
 }
 
 impl Diagnosis {
     pub(crate) fn new(kind: ErrorKind, effect: Effect, problem: impl Into<String>, remedy: &'static str) -> Self {
-        Self { kind, effect, problem: problem.into(), remedy: Cow::Borrowed(remedy) }
+        Self { kind, effect, problem: problem.into(), remedy: Cow::Borrowed(remedy), is_full: false }
     }
 
     pub(crate) fn outage(effect: Effect, problem: impl Into<String>, remedy: &'static str) -> Self {
@@ -48,8 +50,12 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
     match error {
         SqlError::Database(refusal) => {
             let code = refusal.code().unwrap_or_default();
-            let (kind, effect, remedy) = diagnose_code(&code, refusal.message());
             let problem = format!("the server refused: {} ({code})", refusal.message());
+            if let Some(remedy) = remedy_if_full(&code, refusal.message()) {
+                let refused = Diagnosis::new(ErrorKind::Rejected, Effect::None, problem, remedy);
+                return Diagnosis { is_full: true, ..refused };
+            }
+            let (kind, effect, remedy) = diagnose_code(&code, refusal.message());
             Diagnosis::new(kind, effect, problem, remedy)
         }
         SqlError::Io(error) => diagnose_io(error),
@@ -65,6 +71,14 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
             format!("the URL is not valid ({error})"),
             "use a URL such as postgres://user:password@host:5432/database",
         ),
+        // The client crate reads the end of the connection as a zero here.
+        SqlError::Protocol(message) if message.contains("SSLRequest: 0x00") => {
+            diagnose_io(&io::ErrorKind::UnexpectedEof.into())
+        }
+        // The first byte of an error. A server sends one so early if it cannot start a process.
+        SqlError::Protocol(message) if message.contains("SSLRequest: 0x45") => {
+            Diagnosis::outage(Effect::None, "the server could not begin a session", "check the server's log")
+        }
         SqlError::Protocol(message) if message.contains("unsupported") && message.contains("authentication") => {
             Diagnosis::new(
                 ErrorKind::Rejected,
@@ -123,6 +137,16 @@ fn diagnose_io(error: &io::Error) -> Diagnosis {
     }
 }
 
+fn remedy_if_full(code: &str, message: &str) -> Option<&'static str> {
+    match code {
+        "53100" | "53200" | "53400" => Some("free disk space or memory on the server"),
+        "54000" if message.contains("wraparound") => Some("run VACUUM in the database that the message names"),
+        "54000" if message.contains("multixact") => Some("run VACUUM in all databases"),
+        "54000" if message.contains("NOTIFY") => Some("end the long transaction of a session that has run LISTEN"),
+        _ => None,
+    }
+}
+
 /// The kind, the effect and the advice for an error of the server, by its SQLSTATE. A statement that fails has changed
 /// nothing. Only when the server ends the connection, it may have committed before that.
 fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str) {
@@ -145,7 +169,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str)
         }
         "57P03" => (Unavailable, "it is starting or stopping, so try again later"),
         "57014" => (Unavailable, "the statement took too long or was cancelled, so check the server's load"),
-        "55P03" => (Unavailable, "another transaction has locked our tables (see pg_locks)"),
+        "55P03" => (Unavailable, "another transaction has locked our tables (see pg_locks), or the key is overloaded"),
         "40001" | "40P01" => (Unavailable, "another transaction was in the way, so try again"),
         "53300" => {
             let advice = "raise max_connections, or use fewer connections (`LeaseOptions::with_connections`; `Advisory` \
@@ -155,9 +179,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str)
         "55000" if message.contains("accepting connections") => {
             (Unavailable, "the database is closed, so try again later")
         }
-        "54000" if message.contains("wraparound") => (Rejected, "run VACUUM in the database that the message names"),
         "42704" | "22023" if message.contains("parameter") => (InvalidInput, "correct the `options` in the URL"),
-        "53100" | "53200" | "53400" => (Rejected, "free disk space or memory on the server"),
         "3F000" => (Rejected, "create this schema, or correct its name in the options"),
         "42P01" | "42883" | "42703" => {
             (Rejected, "create or update the tables and functions with `Lease::migrate`, and check prefix and schema")

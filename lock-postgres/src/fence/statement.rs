@@ -36,7 +36,8 @@ const NO_TOKEN: i64 = -1;
 /// | Diesel | `tx.batch_execute(&fence.sql_with_values())` |
 /// | SeaORM | `tx.execute_unprepared(&fence.sql_with_values()).await` |
 ///
-/// A transaction that exceeds a time limit of the fence fails with SQLSTATE 25P03 or 25P04.
+/// A transaction that exceeds a time limit of the fence fails with SQLSTATE 25P03 or 25P04. In a read-only
+/// transaction the fence fails with 25006, because it locks a row; a repetition does not help.
 ///
 /// # Examples
 ///

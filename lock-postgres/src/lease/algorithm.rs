@@ -4,7 +4,8 @@
 //!
 //! 1. **Acquire** (`acquire.sql`). If the lock is released, has ended or is ours already, lock its row FOR UPDATE.
 //!    Write the claim and the end of the lease, and for a new grant a greater token. If there is no row, insert it.
-//! 2. **Wait.** Otherwise enter the queue, and try again after a message or at the end of the holder's lease.
+//! 2. **Wait.** Otherwise enter the queue, and try again after a message or at the end of the holder's lease. The
+//!    entry lasts about as long as the waiter's own lease, so it also asks often enough to keep that.
 //! 3. **Renew** (`renew.sql`). If the row still has the claim and token, and the lease runs, write a later end.
 //! 4. **Release** (`release.sql`). If the row still has both, clear the claim, and send the first waiter a message.
 //!    The row stays, with its token.
@@ -34,11 +35,12 @@ use sqlx::Row as _;
 use sqlx::postgres::PgRow;
 use tokio::time::sleep;
 
+use super::arrivals::{Arrival, Arrivals};
 use super::blockers::{Blockers, Searches};
 use super::share::{entry, undone};
 use super::statements::Statements;
 use super::upkeep::Upkeep;
-use super::wake_ups::{Waiter, WakeUps};
+use super::wake_ups::{Waiter, WakeUps, heartbeat};
 use super::{Lease, NAME};
 use crate::error::{Failure, explain};
 use crate::fence::{FenceFunction, GroupFence};
@@ -67,6 +69,7 @@ pub(crate) struct Table {
     /// What a grant needs for `fenced`.
     pub(crate) fence: Arc<FenceFunction>,
     pub(crate) upkeep: Arc<Upkeep>,
+    pub(super) arrivals: Arrivals,
 }
 
 impl Table {
@@ -127,36 +130,18 @@ impl Table {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
         let ttl = ttl.map_err(|error| error.with_key(&claim.key))?;
-        let size = claim.mode.stored_size();
         let (mut looks, mut is_repeated) = (0, false);
         loop {
-            let values = [
-                Value::Text(claim.key.as_str()),
-                Value::Text(id),
-                Value::Integer(micros(ttl)),
-                Value::Optional(claim.label.as_deref()),
-                Value::Boolean(waiter.is_some()),
-                Value::Integer(waiter.map_or(0, Waiter::ticket)),
-                Value::Integer(size.unwrap_or(0).into()), // only for a hold
-            ];
-            let (statement, values) = match size {
-                None => (&self.statements.acquire, &values[..6]),
-                Some(_) => (&self.statements.share.acquire, &values[..]),
-            };
-            let answer = match self.connections.run(statement, values).await {
-                // Another client creates the same lock, and its transaction has not ended. Or somebody has locked the
-                // whole table, and then a release fails, too. It names a claim that holds nothing, because it may
-                // arrive after this claim has been granted the lock.
-                Err(failure @ Failure::Request(_))
-                    if size.is_none() && failure.sqlstate().as_deref() == Some("55P03") =>
-                {
-                    self.free(&claim.key, &format!("not {id}"), None, "acquire").await?;
-                    return Ok(None);
-                }
-                answer => answer.map_err(explain)?,
+            let ticket = waiter.map(Waiter::ticket);
+            let answer = if claim.mode.is_exclusive() {
+                let Some(answer) = self.ask_as_writer(claim, id, ttl, ticket).await? else { return Ok(None) };
+                answer
+            } else {
+                let arrival = Arrival { claim: claim.clone(), ttl, ticket };
+                self.arrivals.ask(&self.connections, &self.statements, arrival).await?
             };
             is_repeated |= answer.is_repeated;
-            let reply = answer.rows.first().map(Reply::read).transpose().map_err(Failure::Request).map_err(explain)?;
+            let reply = answer.rows.first().map_or(Ok(None), Reply::read).map_err(Failure::Request).map_err(explain)?;
             match reply {
                 Some(Reply::Granted { token, group }) => {
                     let function = Arc::clone(&self.fence);
@@ -174,7 +159,7 @@ impl Table {
                     // A release at the same moment did not see the new entry, and woke nobody if the queue was empty.
                     // So look once more. If messages do not arrive yet, the waiter is woken when they do.
                     if !must_look {
-                        return Ok(Some(Attempt::Busy { remaining: Some(remaining) }));
+                        return Ok(Some(Attempt::Busy { remaining: Some(remaining.min(heartbeat(ttl))) }));
                     }
                 }
                 // The other transaction may be the first request of this claim, which may still be granted.
@@ -186,6 +171,34 @@ impl Table {
                 None => {}
             }
             looks += 1;
+        }
+    }
+
+    /// Returns `None` if another transaction is creating the row.
+    async fn ask_as_writer(
+        &self,
+        claim: &Claim,
+        id: &str,
+        ttl: Duration,
+        ticket: Option<i64>,
+    ) -> Result<Option<Answer>> {
+        let values = [
+            Value::Text(claim.key.as_str()),
+            Value::Text(id),
+            Value::Integer(micros(ttl)),
+            Value::Optional(claim.label.as_deref()),
+            Value::Boolean(ticket.is_some()),
+            Value::Integer(ticket.unwrap_or(0)),
+        ];
+        match self.connections.run(&self.statements.acquire, &values).await {
+            // Another client creates the same lock, and its transaction has not ended. Or somebody has locked the
+            // whole table, and then a release fails, too. It names a claim that holds nothing, because it may
+            // arrive after this claim has been granted the lock.
+            Err(failure @ Failure::Request(_)) if failure.sqlstate().as_deref() == Some("55P03") => {
+                self.free(&claim.key, &format!("not {id}"), None, "acquire").await?;
+                Ok(None)
+            }
+            answer => answer.map(Some).map_err(|failure| explain(failure, NAME, "acquire").with_key(&claim.key)),
         }
     }
 
@@ -284,11 +297,13 @@ impl Table {
     }
 
     pub(super) async fn run_release(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Release, Failure> {
-        let answer = self.connections.run(statement, values).await?;
-        let Some(row) = answer.rows.first() else {
+        self.read_release(&self.connections.run(statement, values).await?)
+    }
+
+    pub(super) fn read_release(&self, answer: &Answer) -> Result<Release, Failure> {
+        let Some(was_held) = answer.rows.first().map_or(Ok(None), |row| row.try_get("was_held"))? else {
             return if answer.is_repeated { Err(Failure::Repeated(None)) } else { Ok(Release::NotHeld) };
         };
-        let was_held = row.try_get("was_held")?;
         self.upkeep.run_if_due(1);
         Ok(if was_held { Release::Released } else { Release::NotHeld })
     }

@@ -58,6 +58,7 @@ fn functions(statements: &Statements) -> String {
     let reply = "answer text, token bigint, remaining bigint, ticket bigint, is_first boolean";
     let inspection = "claim text, label text, token bigint, remaining bigint, waiters bigint";
     let inspect = format!("SELECT claim, label, token, remaining, waiters FROM ({}) AS found", inspect.template);
+    let acquire = acquire_of_0_1_1(&acquire.template);
     let renew_claims = without(&renew.template, &[", $5 tokens", ", $5", ", token", " AND l.token = wanted.token"]);
     let release_claim = without(&release.template, &[", $3 its token, or 0 for any", " AND $3 IN (0, token)"]);
     let functions = [
@@ -66,7 +67,7 @@ fn functions(statements: &Statements) -> String {
             "(text, text, bigint, bigint, bigint) RETURNS boolean",
             include_str!("../sql/fence.sql"),
         ),
-        query(ACQUIRE_FUNCTION, parameters, reply, &acquire.template),
+        query(ACQUIRE_FUNCTION, parameters, reply, &acquire),
         query(RELEASE_FUNCTION, "text, text, bigint", "was_held boolean, woken bigint", &release.template),
         // For clients up to version 0.1.1.
         query("hasp_renew", "text[], text[], bigint[], boolean[]", "claim text, answer text", &renew_claims),
@@ -75,12 +76,21 @@ fn functions(statements: &Statements) -> String {
         query("hasp_list", "text", "name text", &list.template),
         query("hasp_oldest", "", "pid int, client text, age text, megabytes bigint", &oldest.template),
         // For clients of version 0.1.0.
-        query("hasp_acquire", parameters, reply, &acquire.template),
+        query("hasp_acquire", parameters, reply, &acquire),
         query("hasp_inspect", "text", inspection, &inspect),
         query("hasp_sweep", "", "swept bigint", &sweep.template.replace("$1", "86400")),
     ];
     let functions: Vec<_> = functions.into_iter().chain(share_functions(reply)).collect();
     include_str!("../sql/functions.sql").replace("{functions}", &functions.join(",\n"))
+}
+
+/// A function keeps its text, because only its owner could change it. This one lacks only what concerns the queue,
+/// which its callers behind a pooler do not enter.
+fn acquire_of_0_1_1(sql: &str) -> String {
+    let (before, rest) = sql.split_once("FROM least(").expect("the answer has the earliest of several ends");
+    let (_, after) = rest.split_once(") - clock_timestamp()").expect("it is counted from now");
+    format!("{before}FROM l.expires_at - clock_timestamp(){after}")
+        .replace("least(greatest($3, 2000000), 20000000) * interval '1 microsecond'", "interval '20 seconds'")
 }
 
 fn without(sql: &str, parts: &[&str]) -> String {

@@ -20,6 +20,14 @@
 //!
 //! A group outlives a forced release if a claim joins meanwhile. A late copy of step 1 could then bring a forced hold
 //! back with the same token. So the calls in `src/sql/hold` mark such a hold, and report it as lost in steps 3 and 4.
+//!
+//! All steps need the one row, so three rules keep a busy group moving. They are in `src/sql/hold` too, and need no
+//! migration:
+//!
+//! - Steps 1 and 4 first take the key's *turn* (`turn.sql`). A renewal does not, so at the row it meets only one.
+//! - A request that finds the turn or the row taken is sent again in a form that waits. That form unlocks both before
+//!   it waits for the disk (`flush.sql`), so the queue moves faster than the server commits.
+//! - The claims of one client [share a request](super::arrivals).
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -93,13 +101,16 @@ impl Table {
     }
 
     async fn renew_some_holds(&self, batch: &[Renew<'_>], patience_ms: i64) -> Vec<Result<Option<Renewal>>> {
-        self.renew_some(batch, &self.statements.share.renew, &[Value::Integer(patience_ms)]).await
+        let share = &self.statements.share;
+        let statement = if patience_ms == 0 { &share.renew } else { &share.renew_busy };
+        self.renew_some(batch, statement, &[Value::Integer(patience_ms)]).await
     }
 
     pub(super) async fn release_hold(&self, claim: &Claim, token: Option<FencingToken>) -> Result<Release, Failure> {
         let id = id(claim);
         let values = [Value::Text(claim.key.as_str()), Value::Text(&id), Value::Integer(stored(token))];
-        self.run_release(&self.statements.share.release, &values).await
+        let share = &self.statements.share;
+        self.read_release(&self.connections.run_or(&share.release, &share.release_busy, &values).await?)
     }
 
     /// The claims of the holds of the group with this token.

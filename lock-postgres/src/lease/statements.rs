@@ -32,8 +32,14 @@ pub(crate) struct Statements {
 #[derive(Debug)]
 pub(crate) struct ShareStatements {
     pub(crate) acquire: Statement,
+    /// As `acquire`, for waiters with short leases.
+    pub(crate) acquire_short: Statement,
     pub(crate) renew: Statement,
     pub(crate) release: Statement,
+    /// These three wait for other requests of the group, and unlock its row before they wait for the disk.
+    pub(crate) acquire_busy: Statement,
+    pub(crate) renew_busy: Statement,
+    pub(crate) release_busy: Statement,
     pub(crate) force: Statement,
     pub(crate) leave: Statement,
     pub(crate) holds: Statement,
@@ -50,7 +56,9 @@ impl Statements {
         };
         let blockers = include_str!("../sql/blockers.sql");
         let with_prefix = blockers.replace("l.name = $1", "l.name >= $1 AND starts_with(l.name, $1)");
-        let call = |function: &str, values: &str| format!("SELECT * FROM {function}('hasp_lease'::regclass, {values})");
+        let (acquire, shorten) = (include_str!("../sql/hold/acquire.sql"), include_str!("../sql/hold/shorten.sql"));
+        let (renew, release) = (include_str!("../sql/hold/renew.sql"), include_str!("../sql/hold/release.sql"));
+        let (turn, flush) = (include_str!("../sql/hold/turn.sql"), include_str!("../sql/hold/flush.sql"));
         Self {
             acquire: statement("acquire", Some(ACQUIRE_FUNCTION), include_str!("../sql/acquire.sql")),
             renew: statement("renew", None, include_str!("../sql/renew.sql")),
@@ -65,11 +73,15 @@ impl Statements {
             oldest: statement("oldest", None, include_str!("../sql/oldest.sql")),
             callable: statement("callable", None, include_str!("../sql/callable.sql")),
             share: ShareStatements {
-                acquire: statement("acquire", None, &call("hasp_share_acquire", "$1, $2, $3, $4, $5, $6, $7")),
-                renew: statement("renew", None, include_str!("../sql/hold/renew.sql")),
-                release: statement("release", None, include_str!("../sql/hold/release.sql")),
+                acquire: statement("acquire", None, acquire),
+                acquire_short: statement("acquire", None, &[acquire, shorten].join(";")).into_script(),
+                renew: statement("renew", None, renew),
+                release: statement("release", None, release),
+                acquire_busy: statement("acquire", None, &[turn, acquire, shorten, flush].join(";")).into_script(),
+                renew_busy: statement("renew", None, &[renew, flush].join(";")).into_script(),
+                release_busy: statement("release", None, &[turn, release, flush].join(";")).into_script(),
                 force: statement("release", None, include_str!("../sql/hold/force.sql")),
-                leave: statement("leave", None, &call("hasp_share_leave", "$1, $2")),
+                leave: statement("leave", None, "SELECT * FROM hasp_share_leave('hasp_lease'::regclass, $1, $2)"),
                 holds: statement("holds", None, include_str!("../sql/share/holds.sql")),
             },
         }

@@ -22,6 +22,15 @@ const LINGER: Duration = Duration::from_secs(10);
 /// [`wait::PROOF_INTERVAL`], because the server may be overloaded.
 const RECONNECT: Duration = Duration::from_millis(100);
 
+/// An entry in the queue lasts for the ttl of its claim, within these limits. The statements have the same numbers.
+pub(super) const LONGEST_ENTRY: Duration = Duration::from_secs(20);
+const SHORTEST_ENTRY: Duration = Duration::from_secs(2);
+
+/// How soon a waiter must ask again to keep its entry.
+pub(super) fn heartbeat(ttl: Duration) -> Duration {
+    ttl.clamp(SHORTEST_ENTRY, LONGEST_ENTRY) * 2 / 5
+}
+
 /// One connection that receives the messages for all waiters of this client.
 #[derive(Clone)]
 pub(crate) struct WakeUps(Arc<Shared>);

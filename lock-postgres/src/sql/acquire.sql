@@ -39,7 +39,7 @@ WITH free AS MATERIALIZED (
 ), entered AS (
     INSERT INTO hasp_waiter (name, claim, ticket, until)
     SELECT $1, $2, coalesce(nullif($6, 0), (extract(epoch FROM clock_timestamp()) * 1000000)::bigint),
-        clock_timestamp() + interval '20 seconds'
+        clock_timestamp() + least(greatest($3, 2000000), 20000000) * interval '1 microsecond'
     WHERE $5 AND NOT EXISTS (SELECT FROM granted)
     ON CONFLICT (name, claim) DO UPDATE SET until = excluded.until
     RETURNING ticket, xmax = 0 -- only an updated row has an xmax
@@ -50,6 +50,13 @@ WITH free AS MATERIALIZED (
 SELECT 'granted' AS answer, token, NULL::bigint AS remaining, NULL::bigint AS ticket, false AS is_first FROM granted
 UNION ALL
 SELECT CASE WHEN l.released_at IS NOT NULL OR l.expires_at <= clock_timestamp() THEN 'locked' ELSE 'held' END,
-    l.token, (extract(epoch FROM l.expires_at - clock_timestamp()) * 1000000)::bigint, entered.ticket, entered.is_first
+    l.token, (extract(epoch FROM least(
+        l.expires_at,
+        -- Nothing wakes this waiter if one before it has died, or if a hold of the group ends without a release.
+        (SELECT min(until) FROM hasp_waiter
+            WHERE name = l.name AND ticket < entered.ticket AND until > clock_timestamp()),
+        (SELECT min(expires_at) FROM hasp_lease
+            WHERE name > l.name || chr(1) AND name < l.name || chr(2) AND expires_at > clock_timestamp())
+    ) - clock_timestamp()) * 1000000)::bigint, entered.ticket, entered.is_first
 FROM hasp_lease l LEFT JOIN entered ON true
 WHERE l.name = $1 AND NOT EXISTS (SELECT FROM granted)

@@ -6,7 +6,9 @@
 -- A transaction is stalled if it waits for its client inside a statement, where the limit for idle ones does not apply,
 -- and the lease has been over for a second. Only its own role, and members of pg_read_all_stats, see that.
 WITH ended AS MATERIALIZED (
-    SELECT l.name, l.claim, l.label, l.token, l.expires_at, l.tableoid AS table_id, l.xmax AS marker
+    SELECT l.name, l.claim, l.label, l.token, l.tableoid AS table_id, l.xmax AS marker,
+        -- A released group keeps the end of its longest hold, which may be that of another client.
+        least(l.expires_at, CASE WHEN l.label = 'shared' THEN l.released_at END) AS expires_at
     FROM hasp_lease l
     WHERE l.name = $1 AND (l.released_at IS NOT NULL OR l.expires_at <= clock_timestamp()) AND l.xmax <> '0'
 ), lockers AS (

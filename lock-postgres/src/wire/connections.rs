@@ -2,6 +2,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::TryStreamExt as _;
 use lock_core::Moment;
 use lock_core::backend::timeout;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
@@ -9,7 +10,7 @@ use sqlx::{Executor as _, Row as _};
 use tokio::runtime::Handle;
 
 use super::login::{Limits, Server};
-use super::pool::{Lent, NextLogin, Pool, Purpose};
+use super::pool::{Lent, NextLogin, Pool, Purpose, longest_wait};
 use super::statement::{LOCK_LIMIT, Statement};
 use super::value::Value;
 use crate::error::Failure;
@@ -19,6 +20,9 @@ const TRIES: u32 = 4;
 
 /// How long a migration may take, in request limits.
 const MIGRATION: u32 = 10;
+
+/// The SQLSTATE of a statement that took too long, or that an operator has stopped.
+const CANCELLED: &str = "57014";
 
 /// Begins the text of a transaction. After a wait, its statements see what others have committed, and they do not
 /// conflict with those of other locks. The default of the database or the role may be another level.
@@ -63,12 +67,35 @@ impl Connections {
         self.limits.request
     }
 
+    /// How long a request may take, with its wait for a connection.
+    pub(crate) fn longest_request(&self) -> Duration {
+        longest_wait(self.limits).saturating_add(self.limit().saturating_mul(2))
+    }
+
     /// Runs one statement. If the server had closed the connection while it was idle, the statement is sent again over
     /// another one, so it must be one that may be repeated.
     ///
     /// If the future is dropped, its connection is closed, because a reply may still arrive on it.
     pub(crate) async fn run(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Answer, Failure> {
         self.request(Purpose::Other, Sql::Statement(statement, values), self.limit()).await
+    }
+
+    /// Runs `first`, and `second` if that answers with no row.
+    pub(crate) async fn run_or(
+        &self,
+        first: &Statement,
+        second: &Statement,
+        values: &[Value<'_>],
+    ) -> Result<Answer, Failure> {
+        let first = self.run(first, values).await?;
+        if !first.rows.is_empty() {
+            return Ok(first);
+        }
+        match self.run(second, values).await {
+            Ok(answer) => Ok(Answer { is_repeated: first.is_repeated || answer.is_repeated, ..answer }),
+            Err(failure) if first.is_repeated => Err(Failure::Repeated(Some(failure.into()))),
+            Err(failure) => Err(failure),
+        }
     }
 
     /// As [`run`](Self::run), but ahead of all other requests.
@@ -112,8 +139,9 @@ impl Connections {
                 Ok(rows) => return Ok(Answer { sent_at, rows, is_repeated }),
                 Err(failure) => failure,
             };
-            is_repeated |= failure.is_closed();
-            let may_repeat = failure.may_be_repeated() || failure.is_closed() && lent.was_open_before(began);
+            is_repeated |= failure.is_closed() || matches!(failure, Failure::Partial(_));
+            let may_be_outdated = failure.is_closed() || failure.is_read_only();
+            let may_repeat = failure.may_be_repeated() || may_be_outdated && lent.was_open_before(began);
             if !may_repeat || tries == TRIES {
                 break failure;
             }
@@ -131,30 +159,39 @@ impl Connections {
         sql: Sql<'_>,
     ) -> Result<Vec<PgRow>, Failure> {
         let answer = match timeout(limit, self.send(lent.for_request(), sql)).await {
-            Ok(answer) => answer.map_err(Failure::Request),
+            Ok(answer) => answer,
             Err(_elapsed) if self.has_pooler => Err(Failure::PoolerLimit(limit)),
             Err(_elapsed) => Err(Failure::Limit(limit)),
         };
         match &answer {
             Err(failure) if !failure.keeps_connection() => pool.doubt_the_idle(),
+            // It may have stopped between BEGIN and COMMIT.
+            Err(failure) if sql.is_script() && failure.sqlstate().as_deref() == Some(CANCELLED) => {}
             _ => lent.keep(),
         }
         answer
     }
 
-    async fn send(&self, connection: &mut PgConnection, sql: Sql<'_>) -> Result<Vec<PgRow>, sqlx::Error> {
-        match sql {
-            Sql::Text(text) => connection.fetch_all(text).await,
+    async fn send(&self, connection: &mut PgConnection, sql: Sql<'_>) -> Result<Vec<PgRow>, Failure> {
+        let text = match sql {
+            Sql::Text(text) => text.to_owned(),
             Sql::Statement(statement, values) if self.has_pooler => {
                 let (limit, statement) = (millis(self.limit()), statement.for_pooler(values));
-                let text = format!(
-                    "{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; SET LOCAL jit = off; {statement}"
-                );
-                connection.fetch_all(text.as_str()).await
+                format!("{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; SET LOCAL jit = off; {statement}")
             }
+            Sql::Statement(statement, values) if statement.is_script => statement.with_values(values),
             Sql::Statement(statement, values) => {
                 let query = values.iter().fold(sqlx::query(&statement.sql), |query, value| value.bind(query));
-                query.fetch_all(connection).await
+                return Ok(query.fetch_all(connection).await?);
+            }
+        };
+        let (mut reply, mut rows) = (connection.fetch(text.as_str()), Vec::new());
+        loop {
+            match reply.try_next().await {
+                Ok(Some(row)) => rows.push(row),
+                Ok(None) => return Ok(rows),
+                Err(error) if sql.is_script() && !rows.is_empty() => return Err(Failure::Partial(error)),
+                Err(error) => return Err(Failure::Request(error)),
             }
         }
     }
@@ -185,6 +222,12 @@ impl fmt::Debug for Connections {
 enum Sql<'a> {
     Statement(&'a Statement, &'a [Value<'a>]),
     Text(&'a str),
+}
+
+impl Sql<'_> {
+    const fn is_script(self) -> bool {
+        matches!(self, Self::Statement(statement, _) if statement.is_script)
+    }
 }
 
 /// The settings of our sessions. A pooler refuses them, or forgets them.

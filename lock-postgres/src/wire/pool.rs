@@ -62,7 +62,8 @@ struct Open {
 }
 
 struct Queue {
-    waiting: VecDeque<oneshot::Sender<Result<Lent, Failure>>>,
+    /// The requests, and since when they wait.
+    waiting: VecDeque<(oneshot::Sender<Result<Lent, Failure>>, Moment)>,
     /// How many connections are in use for this purpose, and how many may be.
     lent: usize,
     most: usize,
@@ -102,7 +103,7 @@ impl Pool {
     /// lease is running out. Its repetition gets the connection.
     pub(crate) async fn take(self: &Arc<Self>, purpose: Purpose) -> Result<Lent, Failure> {
         let (sender, mut receiver) = oneshot::channel();
-        self.state().queue(purpose).waiting.push_back(sender);
+        self.state().queue(purpose).waiting.push_back((sender, Moment::now()));
         self.serve();
         if let Ok(Ok(answer)) = timeout(self.limits.request, &mut receiver).await {
             return answer;
@@ -111,7 +112,7 @@ impl Pool {
         self.serve();
         let rest = match purpose {
             Purpose::Renewal if !self.state().queue(purpose).is_full() => Duration::ZERO,
-            _ => self.limits.request.saturating_mul(QUEUE).max(self.limits.connect),
+            _ => longest_wait(self.limits),
         };
         if let Ok(Ok(answer)) = timeout(rest, receiver).await {
             return answer;
@@ -146,7 +147,7 @@ impl Pool {
                 return;
             };
             let queue = state.queue(purpose);
-            let waiter = queue.waiting.pop_front().expect("it wants a connection");
+            let (waiter, _) = queue.waiting.pop_front().expect("it wants a connection");
             queue.lent += 1;
             drop(state);
             // If the waiter has just gone, the connection returns.
@@ -168,10 +169,16 @@ impl Drop for Pool {
     }
 }
 
+/// How long a request waits for a connection after its first request limit.
+pub(crate) fn longest_wait(limits: Limits) -> Duration {
+    limits.request.saturating_mul(QUEUE).max(limits.connect)
+}
+
 async fn add_connection(pool: Weak<Pool>, next_login: NextLogin, limits: Limits) {
+    let began = Moment::now();
     let login = log_in(next_login(), limits).await;
     let Some(alive) = pool.upgrade() else { return };
-    let must_pause = alive.state().note_login(login);
+    let must_pause = alive.state().note_login(login, began);
     if must_pause {
         alive.serve();
         drop(alive);
@@ -192,7 +199,7 @@ impl State {
     }
 
     /// Returns whether the login has failed, and other connections will serve those who wait.
-    fn note_login(&mut self, login: Result<PgConnection, Failure>) -> bool {
+    fn note_login(&mut self, login: Result<PgConnection, Failure>, began: Moment) -> bool {
         let failure = match login {
             Ok(connection) => {
                 self.doubted.clear();
@@ -205,7 +212,11 @@ impl State {
         if !self.idle.is_empty() || self.queues.iter().any(|queue| queue.lent > 0) {
             return true;
         }
-        let waiting = self.queues.iter_mut().flat_map(|queue| queue.waiting.drain(..));
+        // The server may have recovered before a later request came, so that one gets another login.
+        let waiting = self.queues.iter_mut().flat_map(|queue| {
+            let earlier = queue.waiting.partition_point(|(_, since)| *since <= began);
+            queue.waiting.drain(..earlier).map(|(waiter, _)| waiter)
+        });
         let mut waiting = waiting.filter(|waiter| !waiter.is_closed());
         if let Some(first) = waiting.next() {
             waiting.for_each(|other| drop(other.send(Err(failure.without_source()))));
@@ -222,7 +233,7 @@ impl Queue {
 
     /// Whether the first waiter may have a connection now.
     fn wants_one(&mut self) -> bool {
-        while self.waiting.front().is_some_and(oneshot::Sender::is_closed) {
+        while self.waiting.front().is_some_and(|(waiter, _)| waiter.is_closed()) {
             self.waiting.pop_front();
         }
         !self.waiting.is_empty() && !self.is_full()

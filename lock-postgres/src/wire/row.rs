@@ -10,7 +10,7 @@ use sqlx::postgres::PgRow;
 /// The number of columns in the answer to a writer.
 const EXCLUSIVE_COLUMNS: usize = 5;
 
-/// The answer of `acquire.sql`, or of `share/acquire.sql`.
+/// The answer of `acquire.sql`, or of `hold/acquire.sql`.
 pub(crate) enum Reply {
     Granted {
         token: FencingToken,
@@ -26,8 +26,10 @@ pub(crate) enum Reply {
 }
 
 impl Reply {
-    pub(crate) fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
-        Ok(match row.try_get("answer")? {
+    /// Returns `None` for an empty row.
+    pub(crate) fn read(row: &PgRow) -> Result<Option<Self>, sqlx::Error> {
+        let Some(answer) = row.try_get::<Option<&str>, _>("answer")? else { return Ok(None) };
+        Ok(Some(match answer {
             "granted" => {
                 let group = if row.len() > EXCLUSIVE_COLUMNS { row.try_get("group_claim")? } else { None };
                 Self::Granted { token: token(row.try_get("token")?), group }
@@ -38,7 +40,7 @@ impl Reply {
                 Self::Held { remaining: duration(row.try_get("remaining")?), entered: ticket.zip(is_first) }
             }
             _ => Self::Locked,
-        })
+        }))
     }
 }
 

@@ -16,6 +16,8 @@ pub(crate) struct Statement {
     pub(crate) sql: String,
     /// The text with the default names.
     pub(crate) template: String,
+    /// Whether it consists of several statements. They cannot be prepared, and may commit before a later one fails.
+    pub(crate) is_script: bool,
     names: Names,
     function: Option<String>,
     is_callable: AtomicBool,
@@ -26,10 +28,15 @@ impl Statement {
         Self {
             sql: names.apply(&template),
             template,
+            is_script: false,
             names: names.clone(),
             function: function.map(|function| names.apply(function)),
             is_callable: AtomicBool::new(true),
         }
+    }
+
+    pub(crate) fn into_script(self) -> Self {
+        Self { is_script: true, ..self }
     }
 
     /// Whether the database has the function of this statement, as far as we know.
@@ -59,7 +66,7 @@ impl Statement {
     }
 
     /// The text with `values` in place of `$1` to `$9`.
-    fn with_values(&self, values: &[Value<'_>]) -> String {
+    pub(crate) fn with_values(&self, values: &[Value<'_>]) -> String {
         // The comments name parameters too, and a value with a line break would end its comment.
         let lines = self.template.lines().map(|line| line.split_once("--").map_or(line, |(code, _)| code));
         let code = lines.collect::<Vec<_>>().join("\n");

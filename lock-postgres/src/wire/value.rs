@@ -13,6 +13,7 @@ pub(crate) enum Value<'a> {
     Integer(i64),
     Boolean(bool),
     Texts(&'a [&'a str]),
+    Optionals(&'a [Option<&'a str>]),
     Integers(&'a [i64]),
     Booleans(&'a [bool]),
 }
@@ -25,6 +26,7 @@ impl<'a> Value<'a> {
             Self::Integer(number) => query.bind(number),
             Self::Boolean(flag) => query.bind(flag),
             Self::Texts(texts) => query.bind(texts),
+            Self::Optionals(texts) => query.bind(texts),
             Self::Integers(numbers) => query.bind(numbers),
             Self::Booleans(flags) => query.bind(flags),
         }
@@ -35,7 +37,9 @@ impl<'a> Value<'a> {
         match self {
             Self::Text(_) | Self::Optional(_) => format!("({self})::text"),
             Self::Integer(_) => format!("({self})::bigint"),
-            Self::Boolean(_) | Self::Texts(_) | Self::Integers(_) | Self::Booleans(_) => format!("({self})"),
+            Self::Boolean(_) | Self::Texts(_) | Self::Optionals(_) | Self::Integers(_) | Self::Booleans(_) => {
+                format!("({self})")
+            }
         }
     }
 }
@@ -48,6 +52,7 @@ impl Display for Value<'_> {
             Self::Integer(number) => write!(f, "{number}"),
             Self::Boolean(flag) => write!(f, "{flag}"),
             Self::Texts(texts) => write_array(f, "text", texts.iter().copied().map(Self::Text)),
+            Self::Optionals(texts) => write_array(f, "text", texts.iter().copied().map(Self::Optional)),
             Self::Integers(numbers) => write_array(f, "bigint", numbers.iter()),
             Self::Booleans(flags) => write_array(f, "boolean", flags.iter()),
         }

@@ -185,3 +185,18 @@ async fn a_longer_limit_of_the_program_turns_no_limit_of_the_fence_off() {
     let _transaction = guard.begin_fenced(&mut connection).await.unwrap();
     let _next = soon(fixture.locks().await.lock("a").unwrap().acquire()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_stopped_reader_does_not_inherit_the_lease_that_another_one_has_released() {
+    let fixture = Fixture::start().await;
+    fixture.server.query("CREATE TABLE data (line text)").unwrap();
+    let lock = fixture.locks().await.lock("a").unwrap().with_lease(Term::renewed(LONG)).shared();
+    let (stopped, other) = (lock.acquire().await.unwrap(), lock.acquire().await.unwrap());
+    let mut connection = fixture.connection().await;
+    let mut transaction = stopped.begin_fenced(&mut connection).await.unwrap();
+    let copy = transaction.copy_in_raw("COPY data FROM STDIN").await.unwrap();
+    end_lease(&fixture, &format!("a\u{1}{:032x}", stopped.grant().claim.id.bits()));
+    other.release().await.unwrap();
+    let _writer = soon(hold(&fixture, "a")).await;
+    copy.finish().await.unwrap_err();
+}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::ErrorKind::{InvalidInput, Rejected, Unavailable};
 use lock_core::backend::Backend as _;
-use lock_core::{Effect, Error, ErrorKind};
+use lock_core::{Effect, Error, ErrorKind, Mode};
 use lock_postgres::{Advisory, Lease};
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::renewed_claim as claim;
@@ -88,7 +88,10 @@ async fn a_server_that_accepts_no_writes_or_connections_is_unavailable() {
     fixture.server.query("ALTER ROLE hasp SET default_transaction_read_only = on").unwrap();
     let read_only = fixture.lease().await.try_acquire(&claim("a", LONG)).await.unwrap_err();
     assert_says(&read_only, Unavailable, "connect to the primary");
+    let connected_meanwhile = fixture.lease().await;
+    connected_meanwhile.list("").await.unwrap();
     fixture.server.query("BEGIN READ WRITE; ALTER ROLE hasp RESET ALL; COMMIT").unwrap();
+    connected_meanwhile.try_acquire(&claim("b", LONG)).await.unwrap().expect("the lock is free");
 
     fixture.server.query("CREATE ROLE someone LOGIN CONNECTION LIMIT 0").unwrap();
     let url = format!("postgres://someone@{}/hasp", fixture.server.addr());
@@ -108,5 +111,30 @@ async fn no_error_and_no_description_shows_the_password() {
     ];
     for text in described {
         assert!(!text.contains("secret-word"), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_refusal_of_a_full_server_is_temporary() {
+    let fixture = Fixture::start().await;
+    let lease = fixture.lease().await;
+    for (code, message, is_temporary) in [
+        ("53100", "could not extend file", true),
+        ("53200", "out of shared memory", true),
+        ("54000", "database is not accepting commands to avoid wraparound data loss", true),
+        ("54000", "too many notifications in the NOTIFY queue", true),
+        ("42501", "permission denied", false),
+    ] {
+        let refuse = format!(
+            "CREATE OR REPLACE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql
+             AS $$ BEGIN RAISE '{message}' USING ERRCODE = '{code}'; END $$;
+             CREATE OR REPLACE TRIGGER refuse BEFORE INSERT ON hasp_lease EXECUTE FUNCTION refuse()"
+        );
+        fixture.server.query(&refuse).unwrap();
+        for mode in [Mode::Exclusive, Mode::Shared] {
+            let error = lease.try_acquire(&claim("a", LONG).with_mode(mode)).await.unwrap_err();
+            assert_says(&error, Rejected, message);
+            assert_eq!(error.is_temporary(), is_temporary, "{error}");
+        }
     }
 }

@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use lock_core::{ErrorKind, Lease, Locks};
-use lock_postgres::{FenceTransaction, was_idle_too_long};
+use lock_postgres::{FenceStatement, FenceTransaction, was_idle_too_long};
 use lock_testkit::support::soon;
 use sqlx::{Connection as _, Executor as _, PgConnection, Row as _};
 
@@ -171,4 +171,23 @@ async fn a_guard_of_another_store_is_refused() {
     let mut connection = fixture.connection().await;
     let guard = Locks::new(lock_memory::Memory::new()).lock("orders/42").unwrap().acquire().await.unwrap();
     assert_eq!(guard.begin_fenced(&mut connection).await.unwrap_err().kind(), ErrorKind::InvalidInput);
+}
+
+#[tokio::test]
+async fn a_read_only_transaction_is_refused_for_good() {
+    let fixture = Fixture::start().await;
+    let (locks, mut connection) = (fixture.locks().await, fixture.connection().await);
+    connection.execute("SET default_transaction_read_only = on").await.unwrap();
+    for lock in [locks.lock("a").unwrap(), locks.lock("b").unwrap().shared()] {
+        let guard = lock.acquire().await.unwrap();
+        let begun = guard.begin_fenced(&mut connection).await.unwrap_err();
+        let fenced = guard.fenced(&mut connection.begin().await.unwrap()).await.unwrap_err();
+        for error in [begun, fenced] {
+            assert_eq!((error.kind(), error.is_temporary()), (ErrorKind::Rejected, false), "{error}");
+            assert!(error.to_string().contains("READ WRITE"), "{error}");
+        }
+        let fence = FenceStatement::new(&guard).unwrap();
+        let error = connection.begin().await.unwrap().execute(fence.sql_with_values().as_str()).await.unwrap_err();
+        assert!(error.to_string().contains("read-only transaction") && !fence.is_refusal(&error), "{error}");
+    }
 }

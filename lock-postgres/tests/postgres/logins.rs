@@ -104,3 +104,19 @@ async fn a_lost_login_does_not_cost_the_connect_limit() {
     soon(Lease::connect_with(&fixture.server.url_at(proxy.addr()), options)).await.unwrap();
     assert_eq!(lost.times_seen(), 1);
 }
+
+#[tokio::test]
+async fn a_login_from_before_a_request_does_not_fail_it() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let options = patient().with_request_limit(LONG);
+    let lease = Lease::connect_with(&fixture.server.url_at(proxy.addr()), options).await.unwrap();
+    let doomed = proxy.when(Request::command("connect")).hold_request();
+    proxy.cut_connections();
+    let (earlier, (later, ())) = tokio::join!(lease.list(""), async {
+        soon(doomed.seen()).await;
+        tokio::join!(lease.list(""), async { proxy.cut_connections() })
+    });
+    assert_eq!(earlier.unwrap_err().kind(), ErrorKind::Unavailable);
+    later.unwrap();
+}

@@ -23,6 +23,7 @@ mod rows;
 mod schemas;
 mod settings;
 mod share;
+mod torn;
 mod upgrade;
 mod upkeep;
 mod waiting;

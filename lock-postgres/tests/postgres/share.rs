@@ -1,5 +1,6 @@
 //! Shared locks and permits: their rows, old clients beside them, fences and rights.
 
+mod busy;
 mod faults;
 mod mutants;
 mod queue;

@@ -7,6 +7,7 @@ use crate::session::{Session, statement};
 const LATER: &str = "SET test.now = '1000 years';";
 const WRITES: &str = "UPDATE pg_locks SET mode = 'RowExclusiveLock' WHERE locktype = 'relation';";
 const ACTIVE: &str = "UPDATE pg_stat_activity SET state = 'active';";
+const LONG_AGO: &str = "UPDATE pg_stat_activity SET query_start = to_timestamp(5);";
 const PREPARED: &str = "UPDATE pg_locks SET pid = NULL; INSERT INTO pg_prepared_xacts (transaction, gid)
     SELECT xmax, 'ours' FROM hasp_lease WHERE name = 'ended' UNION ALL SELECT '3', 'other';";
 const AWAITED: &str = "INSERT INTO pg_locks (transactionid, virtualtransaction, pid, mode, granted)
@@ -17,7 +18,8 @@ async fn a_blocker_has_locked_the_row_of_an_ended_lease_and_is_no_request_of_our
     let session = Session::migrated("blockers").await;
     let rows = "INSERT INTO hasp_lease (name, token, expires_at, released_at) VALUES
         ('ended', 1, to_timestamp(10), NULL), ('twice', 1, to_timestamp(10), NULL),
-        ('held', 1, to_timestamp(200), NULL), ('released', 1, to_timestamp(200), to_timestamp(10))";
+        ('held', 1, to_timestamp(200), NULL), ('released', 1, to_timestamp(200), to_timestamp(10));
+        INSERT INTO hasp_lease VALUES ('group', NULL, 1, to_timestamp(200), to_timestamp(10), 'shared')";
     session.run(rows).await;
     let (first, second) = (Session::join("blockers").await, Session::join("blockers").await);
     first.run("BEGIN; SET application_name = one; SELECT FROM hasp_lease FOR KEY SHARE").await;
@@ -44,6 +46,8 @@ async fn a_blocker_has_locked_the_row_of_an_ended_lease_and_is_no_request_of_our
         ("'ended'", &[WRITES, LATER], "one - f"),
         ("'ended'", &[WRITES, PREPARED], "- ours f"),
         ("'ended'", &[ACTIVE], "one - f"),
+        ("'released'", &[ACTIVE, LONG_AGO], "one - f"),
+        ("'group'", &[ACTIVE, LONG_AGO], "one - t"),
         ("'ended'", &[ACTIVE, LATER], "one - t"),
         ("'ended'", &[ACTIVE, LATER, "UPDATE pg_stat_activity SET wait_event_type = 'IO'"], "one - f"),
     ];

@@ -17,7 +17,7 @@ impl Migrating {
             return Err(error);
         }
         self.0.migrate().await.map_err(|error| {
-            if error.kind() != ErrorKind::Rejected {
+            if error.kind() != ErrorKind::Rejected || error.is_temporary() {
                 return error.with_effect(Effect::None);
             }
             let message = format!(

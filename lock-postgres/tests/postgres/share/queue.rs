@@ -1,9 +1,11 @@
 //! Which waiters a request wakes, and what stopped ones cost.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use lock_core::backend::Backend as _;
-use lock_testkit::support::{Waiter, acquire, soon};
+use lock_core::Mode;
+use lock_core::backend::{Backend as _, Stop};
+use lock_testkit::support::{Waiter, acquire, renewed_claim, soon};
 use sqlx::Executor as _;
 use sqlx::postgres::PgListener;
 
@@ -93,4 +95,18 @@ async fn a_claim_behind_a_writer_and_a_poll_of_a_full_semaphore_leave_the_row_al
     assert!(!is_granted(&lease, permit("a", 1)).await);
     enter(&fixture, "writer");
     assert!(!is_granted(&lease, reader("a")).await && !is_granted(&lease, writer("a")).await);
+}
+
+#[tokio::test]
+async fn a_dead_waiter_keeps_readers_out_only_for_its_lease() {
+    let fixture = Fixture::start().await;
+    let lease = Arc::new(fixture.lease().await);
+    acquire(&lease, &reader("a")).await;
+    for mode in [Mode::Exclusive, Mode::permit(1).unwrap()] {
+        let claim = renewed_claim("a", Duration::from_secs(2)).with_mode(mode);
+        Waiter::start(Arc::clone(&lease), claim).await.cancel();
+    }
+    let ending = "SELECT count(*) FROM hasp_waiter WHERE until <= clock_timestamp() + interval '2 s'";
+    assert_eq!(fixture.value(ending).unwrap(), "2");
+    soon(lease.acquire(&reader("a"), &Stop::new())).await.unwrap().unwrap();
 }

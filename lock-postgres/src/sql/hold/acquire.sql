@@ -1,0 +1,15 @@
+-- $1 name; $2 to $6 as for a writer, but arrays with a value for each claim; $7 their sizes
+--
+-- Answers with a row for each claim, or with none if another request has the turn of `turn.sql`. A row is empty if the
+-- lock has changed meanwhile. A waiter asks again when the entry of one before it ends, because that one may have died.
+WITH turn AS MATERIALIZED (
+    SELECT $1 AS key WHERE pg_try_advisory_xact_lock(hashtextextended($1, 'hasp_lease'::regclass::oid::bigint))
+)
+SELECT a.answer, a.token, a.ticket, a.is_first, a.group_claim, least(a.remaining, (
+    SELECT (extract(epoch FROM min(w.until)) - extract(epoch FROM clock_timestamp())) * 1000000 FROM hasp_waiter w
+    WHERE w.name = key AND w.ticket < a.ticket AND w.until > clock_timestamp()
+))::bigint AS remaining
+-- With `unnest`, the server would plan each request anew for the length of its arrays.
+FROM turn CROSS JOIN generate_subscripts($2, 1) AS i
+LEFT JOIN hasp_share_acquire('hasp_lease'::regclass, key, $2[i], $3[i], $4[i], $5[i], $6[i], $7[i]) AS a ON true
+ORDER BY i
