@@ -61,6 +61,9 @@ impl Failure {
     pub(crate) fn during(self, operation: &'static str) -> Error {
         let error = Error::new(self.kind, self.effect, NAME, operation, self.message);
         match self.source {
+            Some(source) if matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+                error.with_source(source).temporary()
+            }
             Some(source) => error.with_source(source),
             None => error,
         }

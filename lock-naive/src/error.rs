@@ -1,3 +1,4 @@
+use std::io;
 use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind, LockKey};
@@ -5,11 +6,22 @@ use redis::{ErrorKind as Kind, RedisError, ServerErrorKind};
 
 /// Maps an error of the client crate, from a request to `server`, to an [`Error`].
 pub(crate) fn from_redis(source: RedisError, server: &str, strategy: &str, operation: &'static str) -> Error {
-    let source = without_arguments(source);
+    let source = if is_torn(&source) {
+        io::Error::new(io::ErrorKind::UnexpectedEof, "inside a reply").into()
+    } else {
+        without_arguments(source)
+    };
     let (kind, effect, problem, advice) = classify(&source, server);
     // While connecting, no request about a lock has been sent.
     let effect = if operation == "connect" { Effect::None } else { effect };
-    Error::new(kind, effect, strategy, operation, format!("{problem}; {advice}")).with_source(source)
+    let is_full = matches!(source.code(), Some("OOM" | "MISCONF"));
+    let error = Error::new(kind, effect, strategy, operation, format!("{problem}; {advice}")).with_source(source);
+    if is_full { error.temporary() } else { error }
+}
+
+/// Whether the connection has ended inside a reply. Only the parser's text tells this from a reply that is not RESP.
+pub(crate) fn is_torn(error: &RedisError) -> bool {
+    error.kind() == Kind::Parse && error.to_string().contains("\nUnexpected end of input")
 }
 
 /// Removes the arguments that Redis quotes when it does not know a command: those of HELLO and AUTH are credentials.
@@ -165,7 +177,6 @@ fn refused(code: &str, detail: &str) -> (ErrorKind, &'static str) {
 #[cfg(test)]
 mod tests {
     use std::error::Error as _;
-    use std::io;
 
     use super::*;
 
@@ -215,6 +226,8 @@ mod tests {
             assert_eq!((error.kind(), error.effect()), (kind, effect), "{error}");
             let text = error.to_string();
             assert!(text.contains(advice), "{text}");
+            let is_full = text.contains("OOM") || text.contains("MISCONF");
+            assert_eq!(error.is_temporary(), is_full || kind == ErrorKind::Unavailable, "{text}");
             assert!(text.contains("10.0.0.7:6379") || is_about_the_url, "{text}");
             assert_eq!(text.matches("; ").count(), 1, "the text gives advice once: {text}");
             assert!(error.source().is_some(), "{error}");

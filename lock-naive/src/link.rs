@@ -8,7 +8,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::error::blames_server;
+use crate::error::{blames_server, is_torn};
 
 /// How old a connection must be before it is replaced because its server refuses requests. After a failover the address
 /// may lead to the new master, so reconnecting can help. The minimum age prevents a reconnect for every request to a
@@ -139,7 +139,7 @@ impl Own {
     fn failed(&self, error: &RedisError, since: Moment, connect_limit: Duration) {
         let is_past = |moment: Moment| Moment::now() > moment.saturating_add(REPLACE_AFTER);
         let is_replica = matches!(error.code(), Some("READONLY" | "MASTERDOWN" | "REDIRECT"));
-        if error.is_connection_dropped() || (is_replica && is_past(since)) {
+        if error.is_connection_dropped() || is_torn(error) || (is_replica && is_past(since)) {
             self.take(since);
         } else if blames_server(error) && is_past(since) && self.tasks().replaced_at.is_none_or(is_past) {
             // The connection stays until there is a new one, because it may still serve other requests.

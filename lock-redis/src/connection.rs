@@ -509,7 +509,8 @@ impl Connection {
     }
 
     /// Lets the calls of each script share requests over this connection, if a test shows that one server has all keys
-    /// that begin with `prefix`. Returns whether they do; see [`batches`](field@ConnectionOptions::batches).
+    /// that begin with `prefix`. Returns whether they do, or may once the server is no longer full or busy; see
+    /// [`batches`](field@ConnectionOptions::batches).
     ///
     /// Each script then also runs as the body of a Lua function, once for each call of a batch. It must not change
     /// `KEYS` or `ARGV`. A call that fails there, or returns nil, is repeated alone, so that must be safe. If a script
@@ -522,13 +523,16 @@ impl Connection {
         let are_wanted = self.options.batches && !self.options.quick_start;
         let Some(multiplexed) = self.transport.own().filter(|_| are_wanted) else { return false };
         let sharding = Arc::new(Sharding::new(Arc::clone(multiplexed), prefix));
-        let link = Box::pin(sharding.link_to_one_server()).await;
-        match &link {
-            Ok(Some(_)) => scripts.iter_mut().for_each(|script| script.batch_on(self, &sharding)),
-            Ok(None) => {}
-            Err(failure) => sharding::log_no_batches(&self.server(), &failure.problem()),
+        if let Err(failure) = Box::pin(sharding.link_to_one_server()).await {
+            sharding::log_no_batches(&self.server(), &failure.problem());
         }
-        matches!(link, Ok(Some(_)))
+        if !sharding.may_be_one_server() {
+            return false;
+        }
+        for script in scripts {
+            script.batch_on(self, &sharding);
+        }
+        true
     }
 
     /// Runs a script once for each call, in few round trips. The results are in the order of the calls.

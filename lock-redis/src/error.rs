@@ -164,6 +164,11 @@ impl Failure {
         self.diagnose().kind
     }
 
+    /// Whether the cause can pass by itself: an outage, a full memory, or a disk that takes no writes.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.is_server_code("OOM") || self.is_server_code("MISCONF") || self.kind() == ErrorKind::Unavailable
+    }
+
     /// What went wrong and where, without the advice.
     pub(crate) fn problem(&self) -> String {
         self.diagnose().problem
@@ -199,8 +204,16 @@ impl From<Cause> for Failure {
 
 impl From<RedisError> for Failure {
     fn from(error: RedisError) -> Self {
+        if is_torn(&error) {
+            return Cause::Redis(io::Error::new(io::ErrorKind::UnexpectedEof, "inside a reply").into()).into();
+        }
         Cause::Redis(without_arguments(error)).into()
     }
+}
+
+/// Whether the connection has ended inside a reply. Only the parser's text tells this from a reply that is not RESP.
+pub(crate) fn is_torn(error: &RedisError) -> bool {
+    error.kind() == redis::ErrorKind::Parse && error.to_string().contains("\nUnexpected end of input")
 }
 
 /// Removes the arguments from an error about an unknown command. Redis repeats them, and those of HELLO and AUTH are
@@ -224,6 +237,7 @@ pub(crate) fn explain(failure: &Failure, backend: &str, operation: &'static str)
     let effect = if operation == CONNECT { Effect::None } else { effect };
     let message = if remedy.is_empty() { problem } else { format!("{problem}; {remedy}") };
     let error = Error::new(kind, effect, backend, operation, message);
+    let error = if failure.is_temporary() { error.temporary() } else { error };
     match &failure.cause {
         Cause::Redis(source) => error.with_source(source.clone()),
         _ => error,

@@ -9,7 +9,8 @@ use crate::round::majority;
 /// Makes one error of the failures of several nodes.
 ///
 /// Nodes that refuse the request (credentials, rights, memory) decide the kind of the error only if so many of them
-/// refuse that no majority is possible. Otherwise they count as unavailable.
+/// refuse that no majority is possible. Otherwise they count as unavailable. The error is temporary unless the
+/// lasting refusals alone prevent a majority.
 pub(crate) fn explain<T>(
     tally: &Tally<T>,
     nodes: &[Node],
@@ -23,7 +24,9 @@ pub(crate) fn explain<T>(
     let unanswered = count.saturating_sub(answered + failures.len());
     let refusing: Vec<_> =
         failures.iter().map(|(_, error)| error).filter(|error| error.kind() != ErrorKind::Unavailable).collect();
-    let decides = refusing.first().copied().filter(|_| refusing.len() > count - needed);
+    let is_temporary = refusing.iter().filter(|error| !error.is_temporary()).count() <= count - needed;
+    let decides = refusing.iter().copied().find(|error| error.is_temporary() == is_temporary);
+    let decides = decides.filter(|_| refusing.len() > count - needed);
     let kind = decides.map_or(ErrorKind::Unavailable, Error::kind);
     let may_have_effect =
         unanswered > 0 || !yes.is_empty() || failures.iter().any(|(_, error)| error.effect() == Effect::Unknown);
@@ -39,7 +42,8 @@ pub(crate) fn explain<T>(
     let message =
         format!("{answered} of {count} nodes answered and {needed} are needed: {}; {remedy}", problems.join(", "));
     let error = Error::new(kind, effect, backend, operation, message);
-    match refusing.first().copied().or_else(|| failures.first().map(|(_, error)| error)) {
+    let error = if is_temporary { error.temporary() } else { error };
+    match decides.or_else(|| refusing.first().copied()).or_else(|| failures.first().map(|(_, error)| error)) {
         Some(cause) => error.with_source(cause.clone()),
         None => error,
     }
@@ -116,6 +120,20 @@ mod tests {
             let error = explain(&tally, &nodes(5), Duration::from_millis(50), "redlock", "acquire");
             assert_eq!((error.kind(), error.effect()), (kind, effect), "{tally:?}");
             assert!(error.to_string().contains("of 5 nodes answered and 3 are needed"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_is_temporary_if_a_majority_can_return_by_itself() {
+        for lasting in 0..=5 {
+            let refusal = |node| {
+                let error = failure(ErrorKind::Rejected, Effect::None);
+                (node, if node < lasting { error } else { error.temporary() })
+            };
+            let failures = (0..5).map(refusal).collect();
+            let tally = Tally { verdict: Verdict::Failed, yes: vec![(); 0], no: 0, failures, silent: Vec::new() };
+            let error = explain(&tally, &nodes(5), Duration::from_millis(50), "redlock", "acquire");
+            assert_eq!((error.kind(), error.is_temporary()), (ErrorKind::Rejected, lasting < 3), "{lasting}");
         }
     }
 

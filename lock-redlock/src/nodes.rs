@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt};
 use lock_core::backend::WakeUp;
-use lock_core::{Effect, ErrorKind, Moment, Result};
+use lock_core::{Effect, Moment, Result};
 
 use crate::ask::{self, Calls, SharedRound, Tally};
 use crate::entry::Entry;
@@ -149,7 +149,7 @@ impl Nodes {
         if pushing >= majority(self.len()) { WakeUp::Push } else { WakeUp::Poll }
     }
 
-    /// Fails if no majority can be reached, or if any node fails for another reason than that it is down.
+    /// Fails if no majority can be reached, or if any node fails for a reason that does not pass by itself.
     pub(crate) async fn check(&self, request_limit: Duration) -> Result<()> {
         let logins = self.log_in(request_limit).await;
         // Boxed, because otherwise the type of the caller's future is too large for the compiler.
@@ -164,7 +164,7 @@ impl Nodes {
         let mut failures = Vec::new();
         for (node, tried) in tried.into_iter().enumerate() {
             let Err(error) = tried else { continue };
-            if error.kind() != ErrorKind::Unavailable {
+            if !error.is_temporary() {
                 return Err(error);
             }
             tracing::warn!(%error, "a Redlock node is down; it is connected on first use after it is back");

@@ -247,6 +247,9 @@ pub(crate) fn explain(failure: &Failure, servers: &Servers, backend: &str, opera
         ),
     };
     let error = Error::new(kind, effect, backend, operation, message);
+    // Nodes that are deleted free the quota, and a path that is removed when it is empty restarts its counter.
+    let is_full = matches!(failure, Failure::Client(ClientError::QuotaExceeded) | Failure::Overflow);
+    let error = if is_full { error.temporary() } else { error };
     match source {
         Some(source) => error.with_source(source.clone()),
         None => error,
@@ -421,6 +424,7 @@ mod tests {
             assert_eq!((error.kind(), error.effect()), (kind, effect), "{failure:?}");
             let text = error.to_string();
             assert!(text.contains(message), "{text}");
+            assert_eq!(error.is_temporary(), kind == K::Unavailable || text.contains("quota"), "{text}");
             let is_about_a_connection = error.kind() == K::Unavailable && text.contains("connection");
             assert!(!is_about_a_connection || text.contains("zk1:2181"), "{text}");
         }

@@ -17,7 +17,7 @@ fn a_disk_that_is_full_from_any_write_on_gives_an_error_and_leaves_no_draft() {
         };
         let Err(failure) = with_hook(hook, || store.acquire("key")) else { break };
         let error = failure.during("acquire");
-        assert_eq!(error.kind(), ErrorKind::Rejected);
+        assert_eq!((error.kind(), error.is_temporary()), (ErrorKind::Rejected, true));
         let text = error.to_string();
         assert!(text.contains(store.folder.path.to_str().unwrap()) && text.contains("free some space"), "{text}");
         assert!(tree(&store.folder.path).iter().all(|path| !path.to_str().unwrap().contains(".hasp-new-")));

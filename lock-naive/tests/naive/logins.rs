@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
+use lock_core::ErrorKind;
 use lock_core::backend::Backend;
 use lock_naive::{BlindDelete, NaiveOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{eventually, fixed_claim};
 
-use crate::fixture::SHORT_LIMIT;
+use crate::fixture::{SHORT_LIMIT, long_limit};
+use crate::relay::{Relay, after_outages};
 
 async fn connect(address: std::net::SocketAddr) -> BlindDelete {
     let options = NaiveOptions::new().with_request_limit(SHORT_LIMIT);
@@ -49,4 +51,18 @@ async fn a_server_that_keeps_refusing_is_left() {
     old.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
     proxy.set_server(new.addr());
     eventually("the other server answers", async || answers(&backend).await).await;
+}
+
+#[tokio::test]
+async fn a_connection_that_ends_at_any_byte_is_an_outage_for_one_request() {
+    let (server, relay) = (RedisServer::start().unwrap(), Relay::default());
+    let (url, claim) = (server.url_at(relay.to(server.addr()).await), fixed_claim("a", Duration::from_secs(600)));
+    let play = async |_| {
+        let backend = after_outages(async || BlindDelete::connect_with(&url, long_limit()).await).await;
+        if let Err(error) = backend.try_acquire(&claim).await {
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+            assert!(answers(&backend).await);
+        }
+    };
+    relay.cut_at_each(1, play).await;
 }

@@ -3,5 +3,7 @@
 mod bad_input;
 mod fixture;
 mod logins;
+#[path = "../../../lock-redis/tests/redis/relay.rs"]
+mod relay;
 mod scenarios;
 mod wire;

@@ -27,6 +27,9 @@ const WRITE: &str = "for _, key in ipairs(KEYS) do redis.call('SET', key, '', 'P
 /// How long the result of a test counts. A proxy may gain a shard and keep its connections.
 const LIFETIME: Duration = Duration::from_secs(60);
 
+/// How long a temporary refusal of the test counts.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
 /// Tests whether a script may use any keys that begin with a prefix.
 pub(super) struct Sharding {
     multiplexed: Arc<Multiplexed>,
@@ -38,6 +41,7 @@ struct Outcome {
     link: Weak<Link>,
     ends_at: Moment,
     is_one_server: bool,
+    is_temporary: bool,
 }
 
 impl Sharding {
@@ -60,19 +64,28 @@ impl Sharding {
 
     /// Tests whether `link` leads to one server. An error is an outage, which has changed no lock.
     pub(super) async fn test(&self, link: &Arc<Link>) -> Result<bool, Failure> {
-        let ends_at = Moment::now().saturating_add(LIFETIME);
+        let sent_at = Moment::now();
         let answers = self.send(link, &self.request()).await.map_err(Failure::before_sending)?;
-        let problem = match answers.into_iter().collect::<RedisResult<Vec<_>>>() {
+        let answers = answers.into_iter().collect::<RedisResult<Vec<_>>>().map_err(Failure::from);
+        let is_temporary = answers.as_ref().is_err_and(Failure::is_temporary);
+        let ends_at = sent_at.saturating_add(if is_temporary { RETRY_AFTER } else { LIFETIME });
+        let problem = match answers {
             Ok(answers) if answers.ends_with(&[const { Value::Int(1) }; KEYS]) => None,
             Ok(_) => Some("the keys are spread over several servers".to_owned()),
-            Err(refusal) => Some(Failure::from(refusal).problem()),
+            Err(refusal) => Some(refusal.problem()),
         };
         let is_one_server = problem.is_none();
-        let before = self.latest().replace(Outcome { link: Arc::downgrade(link), ends_at, is_one_server });
+        let before =
+            self.latest().replace(Outcome { link: Arc::downgrade(link), ends_at, is_one_server, is_temporary });
         if let Some(reason) = problem.filter(|_| before.is_none_or(|before| before.is_one_server)) {
             log_no_batches(&link.server, &reason);
         }
         Ok(is_one_server)
+    }
+
+    /// Whether the latest test has passed, or was refused for a reason that says nothing about shards.
+    pub(super) fn may_be_one_server(&self) -> bool {
+        self.latest().as_ref().is_some_and(|latest| latest.is_one_server || latest.is_temporary)
     }
 
     /// Sends the pipeline on `link`, and never on a connection that has replaced it.

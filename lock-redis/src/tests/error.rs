@@ -153,6 +153,8 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
         let text = error.to_string();
         assert!(text.contains(message), "{text}");
         assert!(text.contains("10.0.0.7:6379") || matches!(failure.cause, Cause::Master(_)), "{text}");
+        let is_full = text.contains("OOM") || text.contains("MISCONF");
+        assert_eq!(error.is_temporary(), is_full || kind == K::Unavailable, "{text}");
         // Code that quotes several failures cuts the error off at this semicolon.
         let (problem, remedy) = text.rsplit_once("; ").expect("there is a remedy");
         assert_eq!(problem, format!("redis: acquire: {}", failure.problem()));

@@ -96,6 +96,18 @@ async fn a_new_connection_has_batches_after_one_test() {
 }
 
 #[tokio::test]
+async fn a_server_that_is_full_at_the_start_gets_batches_when_it_has_room() {
+    let fixture = Fixture::new();
+    fixture.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
+    let backend = fixture.token(TEST_LIMIT).await;
+    for error in try_all(&*backend, &claims(3)).await.into_iter().map(Result::unwrap_err) {
+        assert_eq!((error.kind(), error.is_temporary()), (ErrorKind::Rejected, true), "{error}");
+    }
+    fixture.server.command::<()>(&["CONFIG", "SET", "maxmemory", "0"]).unwrap();
+    eventually("there are batches", async || counted(&fixture, try_all(&*backend, &claims(9))).await.1 < 9).await;
+}
+
+#[tokio::test]
 async fn batches_can_be_turned_off() {
     let fixture = Fixture::new();
     let options = long_limit().with_batches(false);

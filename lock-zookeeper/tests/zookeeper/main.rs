@@ -17,6 +17,8 @@ mod load;
 mod nodes;
 mod numbers;
 mod old_server;
+#[path = "../../../lock-redis/tests/redis/relay.rs"]
+mod relay;
 mod replies;
 mod runtimes;
 mod sessions;

@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
-use lock_core::backend::Undone;
+use lock_core::backend::{Backend, Stop, Undone};
 use lock_core::{Effect, ErrorKind, Release};
 use lock_testkit::fault::Direction;
-use lock_testkit::support::{TEST_LIMIT, eventually};
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually};
+use lock_testkit::tier::quick_or_full;
+use lock_zookeeper::ZooKeeper;
 
-use crate::fixture::{Fixture, claim, locks, make_path, nodes};
+use crate::fixture::{Fixture, claim, locks, make_path, nodes, patient};
+use crate::relay::{Relay, after_outages};
 
 /// Runs an acquisition and cuts the connection once the node exists, so that the reply is lost.
 async fn lose_the_reply(fixture: &Fixture, name: &str, acquiring: impl Future) {
@@ -71,4 +74,22 @@ async fn an_abandon_after_a_lost_reply_is_settled_only_in_the_same_session() {
         assert_eq!(undoing.abandon(&claim).await.unwrap(), undone);
         assert!(nodes(&admin, "/hasp/undo").await.is_empty());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_that_ends_inside_a_login_a_reply_or_an_event_is_an_outage() {
+    let (fixture, relay) = (Fixture::new().await, Relay::default());
+    let (hosts, theirs) =
+        (format!("{}{}", relay.to(fixture.ensemble.addr(0)).await, fixture.root), fixture.direct().await);
+    let play = async |_| {
+        let (held, next, stop) = (acquire(&theirs, &claim("a")).await, claim("a"), Stop::new());
+        let ours = after_outages(async || ZooKeeper::connect_with(&hosts, patient()).await).await;
+        let (grant, ()) = tokio::join!(after_outages(async || ours.acquire(&next, &stop).await), async {
+            eventually("it waits", async || stop.is_waiting()).await;
+            theirs.release(&held).await.unwrap();
+        });
+        let grant = grant.unwrap();
+        after_outages(async || ours.release(&grant).await).await;
+    };
+    relay.cut_at_each(quick_or_full(29, 1), play).await;
 }

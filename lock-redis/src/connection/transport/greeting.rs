@@ -40,10 +40,17 @@ impl<S: AsyncRead + Unpin> AsyncRead for Greeted<S> {
     }
 }
 
-/// The error at the beginning of `bytes`, which may end before its line does.
+/// The error at the beginning of `bytes`. A part of its line could be taken for another error, so that counts only
+/// for the long text of the protected mode.
 fn refusal(bytes: &[u8]) -> Option<RedisError> {
     let line = bytes.split(|byte| *byte == b'\r').next().filter(|line| line.starts_with(b"-"))?;
-    redis::parse_redis_value(&[line, b"\r\n"].concat()).and_then(Value::extract_error).err()
+    if line.len() == bytes.len() && !line.starts_with(b"-DENIED ") {
+        return None;
+    }
+    let error = redis::parse_redis_value(&[line, b"\r\n"].concat()).and_then(Value::extract_error).err()?;
+    // With RESP2 the first command may be `CLIENT SETINFO`, whose refusal ends no connection.
+    let words = error.detail().unwrap_or_default().to_ascii_lowercase();
+    (!["setinfo", "'client'", "`client`"].iter().any(|command| words.contains(command))).then_some(error)
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Greeted<S> {

@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use crate::connection::credentials::{Latest, Source};
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::greeting::Greeting;
-use crate::error::{Cause, Failure};
+use crate::error::{Cause, Failure, is_torn};
 
 /// The first pause before refused credentials are sent again on an open connection. It doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -112,8 +112,8 @@ async fn start(
     let settings = client.get_connection_info().redis_settings();
     let greeting = Greeting::default();
     let opened = MultiplexedConnection::new_with_config(settings, greeting.of(stream), config).await;
-    let (connection, io) =
-        opened.map_err(|error| greeting.refusal().filter(|_| error.is_io_error()).unwrap_or(error))?;
+    let (connection, io) = opened
+        .map_err(|error| greeting.refusal().filter(|_| error.is_io_error() || is_torn(&error)).unwrap_or(error))?;
     let requests = Arc::downgrade(requests);
     tasks.spawn(yielding(io, move || requests.strong_count() > 2));
     Ok(connection)
@@ -167,7 +167,7 @@ async fn keep_authenticated(
         command.arg(credentials.username()).arg(credentials.password());
         match command.exec_async(&mut connection).await {
             Ok(()) => pause = Duration::MAX,
-            Err(error) if error.is_connection_dropped() => return,
+            Err(error) if error.is_connection_dropped() || is_torn(&error) => return,
             Err(error) => {
                 let error = Failure::from(error).problem();
                 tracing::warn!(error, "Redis refuses the new credentials; the connection keeps its user");
