@@ -20,11 +20,13 @@ pub(crate) const LOST: u8 = 76;
 pub(crate) struct Failure {
     pub(crate) code: u8,
     pub(crate) message: String,
+    /// Whether the cause is a state of the store that can pass by itself.
+    pub(crate) is_temporary: bool,
 }
 
 impl Failure {
     pub(crate) fn new(code: u8, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, message: message.into(), is_temporary: false }
     }
 
     /// Ends the program without a message.
@@ -60,9 +62,10 @@ impl From<Error> for Failure {
             _ => UNAVAILABLE,
         };
         let message = error.to_string();
-        match message.strip_suffix("raise the request limit") {
-            Some(start) => Self::new(code, format!("{start}raise --request-limit")),
-            None => Self::new(code, message),
-        }
+        let message = match message.strip_suffix("raise the request limit") {
+            Some(start) => format!("{start}raise --request-limit"),
+            None => message,
+        };
+        Self { code, message, is_temporary: error.is_temporary() }
     }
 }

@@ -93,6 +93,7 @@ Every other exit code is the command's own.";
 /// acquire the lock.
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = EXAMPLES, override_usage = "hasp run [OPTIONS] <KEY> -- <COMMAND>...")]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct Options {
     /// The name of the lock: all commands with the same key exclude each other, unless they share it.
     #[arg(value_parser = key::parse)]
@@ -118,6 +119,9 @@ pub(crate) struct Options {
     /// After a loss, acquire the lock again and start the command again.
     #[arg(long, conflicts_with = "min_hold")]
     restart: bool,
+    /// With --restart, wait for a store that is down or full when hasp starts, instead of exiting with 69.
+    #[arg(long, requires = "restart")]
+    wait_for_store: bool,
     /// Run one string with `sh -c`.
     #[arg(long)]
     shell: bool,

@@ -142,8 +142,17 @@ enum Outcome {
 
 impl Supervisor {
     async fn run(mut self) -> Result<u8, Failure> {
-        let mut store = self.store.clone();
-        let backend = match self.until_ended(store.connect()).await {
+        let (mut store, waits) = (self.store.clone(), self.options.wait_for_store);
+        let connecting = async {
+            loop {
+                match store.connect().await {
+                    Err(failure) if waits && failure.is_temporary => tracing::warn!("{failure}; trying again"),
+                    connected => return connected,
+                }
+                sleep(PAUSE).await;
+            }
+        };
+        let backend = match self.until_ended(connecting).await {
             Ok(backend) => backend?,
             Err(exit) => return Ok(exit.code()),
         };

@@ -304,6 +304,33 @@ fn a_standby_waits_through_an_outage() {
 }
 
 #[test]
+fn a_standby_waits_for_a_store_that_is_down_at_its_start_and_then_full() {
+    let server = RedisServer::builder().config("maxmemory", "1").start().unwrap();
+    server.kill().unwrap();
+    let start = |flag| {
+        Running::start(&mut hasp(&server.url(), &format!("run k --restart{flag} --connect-limit 1s -- echo leads")))
+    };
+    let [impatient, mut standby, stopped] = ["", " --wait-for-store", " --wait-for-store"].map(start);
+    assert_eq!(impatient.end().code, 69);
+    stopped.wait_for_message("trying again");
+    stopped.signal(Signal::SIGTERM);
+    assert_eq!(stopped.end().code, 143);
+    standby.wait_for_message("trying again");
+    server.restart().unwrap();
+    standby.wait_for_message("its memory is full");
+    server.command::<()>(&["CONFIG", "SET", "maxmemory", "0"]).unwrap();
+    assert_eq!(standby.line(), "leads");
+    assert_eq!(standby.end().code, 0);
+}
+
+#[test]
+fn a_standby_does_not_wait_for_a_store_that_refuses_its_login() {
+    let server = RedisServer::start().unwrap();
+    let url = format!("redis://nobody:wrong@{}", server.addr());
+    assert_eq!(Running::start(&mut hasp(&url, "run k --restart --wait-for-store -- true")).end().code, 69);
+}
+
+#[test]
 fn the_maximum_time_ends_the_command() {
     let server = RedisServer::start().unwrap();
     let ended = Running::start(&mut hasp(&server.url(), "run k --ttl 1h --max-hold 3s -- sleep 1000")).end();
