@@ -13,6 +13,7 @@
 //!
 //! Readers and permits differ in steps 3 and 4, which [`group`] describes.
 
+mod arrivals;
 mod group;
 mod node_use;
 mod paths;
@@ -26,11 +27,13 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
 use lock_core::backend::wait::Pace;
 use lock_core::backend::{Claim, Renew, Renewal, Stop};
 use lock_core::{Lease, Moment};
 use zookeeper_client::{Acls, CreateMode, Error as ClientError, OneshotWatcher};
 
+pub(crate) use self::arrivals::Arrivals;
 use self::node_use::NodeUse;
 pub(crate) use self::paths::CreatedPaths;
 pub(crate) use self::queue::{Obstacle, Queue};
@@ -63,10 +66,11 @@ pub(crate) struct PositionCheck {
 }
 
 impl QueueEntry {
-    /// Step 1: creates a node. The request for step 2 is sent together with it.
+    /// Step 1: creates a node. The request for step 2 is sent together with it, unless many [arrivals] share one.
     pub(crate) async fn enter(
         options: &ZooKeeperOptions,
         created_paths: &Arc<CreatedPaths>,
+        arrivals: &Arrivals,
         mut used: SessionUse,
         claim: &Claim,
     ) -> Result<(Self, PositionCheck), Failure> {
@@ -80,8 +84,10 @@ impl QueueEntry {
             let call = session.call().await?;
             used.note_node(true);
             let created = call.client().create(&node, label, &mode);
+            let arrival = (!claim.mode.is_exclusive()).then(|| arrivals.join(session.id(), &parent));
+            let sharing = arrival.as_ref().filter(|arrival| arrival.shares_list);
             // The server handles the create first, so it answers with the new node and every node before it.
-            let children = call.client().list_children(&parent);
+            let children = OptionFuture::from(sharing.is_none().then(|| call.client().list_children(&parent)));
             let (created, children) = call.replies(async { tokio::join!(created, children) }).await?;
             let created = call.check(created);
             if created.as_ref().is_err_and(Failure::is_answer) {
@@ -103,7 +109,13 @@ impl QueueEntry {
             if has_overflowed(sequence.into_i64()) {
                 return Err(entry.leave_after(Failure::Overflow).await);
             }
-            return entry.find_position(options, &call, &stem, children).await;
+            let queue = if let Some(arrival) = sharing {
+                arrival.queue(&call, &parent, options.naming).boxed().await
+            } else {
+                let children = call.check(children.expect("the claim has sent its own list"));
+                children.and_then(|children| Queue::new(children, options.naming)).map(Arc::new)
+            };
+            return entry.find_position(&call, &stem, queue).await;
         }
         Err(Failure::NoParents)
     }
@@ -111,12 +123,11 @@ impl QueueEntry {
     /// Step 3 for a new node.
     async fn find_position(
         mut self,
-        options: &ZooKeeperOptions,
         call: &Call<'_>,
         stem: &str,
-        children: Result<Vec<String>, ClientError>,
+        queue: Result<Arc<Queue>, Failure>,
     ) -> Result<(Self, PositionCheck), Failure> {
-        let mut queue = match call.check(children).and_then(|children| Queue::new(children, options.naming)) {
+        let mut queue = match queue {
             Ok(queue) => queue,
             Err(failure) => return Err(self.leave_after(failure).await),
         };

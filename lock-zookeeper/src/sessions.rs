@@ -19,7 +19,7 @@ use lock_core::Moment;
 use lock_core::backend::timeout;
 use lock_core::backend::wait::Turn;
 use tokio::sync::watch;
-use zookeeper_client::{Client, Connector, Error as ClientError};
+use zookeeper_client::{Client, Error as ClientError};
 
 use self::dialer::Dialer;
 pub(crate) use self::session::{Call, Purpose, Session, SessionUse};
@@ -72,9 +72,10 @@ impl OpenSessions {
 }
 
 impl Sessions {
-    pub(crate) fn new(connector: Connector, servers: Servers) -> Self {
+    pub(crate) fn new(options: &ZooKeeperOptions, servers: Servers) -> Self {
+        let (connector, connect_limit) = (options.connector.clone(), options.connect_limit);
         Self {
-            dialer: Arc::new(Dialer { connector, servers }),
+            dialer: Arc::new(Dialer { connector, servers, connect_limit }),
             known: Mutex::default(),
             open: Mutex::default(),
             connecting: Turn::default(),
@@ -212,7 +213,10 @@ impl Sessions {
             }
         };
         match connected {
-            Ok(client) => Ok(client),
+            Ok(client) => {
+                self.faults.send_replace(Vec::new());
+                Ok(client)
+            }
             Err(error @ (ClientError::Timeout | ClientError::NoHosts | ClientError::ConnectionLoss)) => {
                 if self.faults.borrow().is_empty() {
                     self.check_servers(limit / 4).await;

@@ -11,7 +11,7 @@ use lock_core::backend::{
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Mode, Moment, Release, Result};
 
 use crate::error::{Failure, explain, released};
-use crate::recipe::{self, CreatedPaths, PositionCheck, QueueEntry, RecentlyHeld, UncertainClaims, delete};
+use crate::recipe::{self, Arrivals, CreatedPaths, PositionCheck, QueueEntry, RecentlyHeld, UncertainClaims, delete};
 use crate::servers::Servers;
 use crate::sessions::{Purpose, Session, SessionUse, Sessions};
 use crate::{ZooKeeperOptions, listing, path};
@@ -61,6 +61,7 @@ pub struct ZooKeeper {
     sessions: Arc<Sessions>,
     created_paths: Arc<CreatedPaths>,
     options: ZooKeeperOptions,
+    arrivals: Arrivals,
     uncertain: UncertainClaims,
     recently_held: RecentlyHeld,
 }
@@ -120,11 +121,12 @@ impl ZooKeeper {
         let invalid = |message| Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "connect", message);
         options.check().map_err(invalid)?;
         let servers = Servers::parse(hosts).map_err(invalid)?;
-        let sessions = Arc::new(Sessions::new(options.connector.clone(), servers));
+        let sessions = Arc::new(Sessions::new(&options, servers));
         let zookeeper = Self {
             created_paths: CreatedPaths::new(&sessions),
             sessions,
             options,
+            arrivals: Arrivals::default(),
             uncertain: UncertainClaims::default(),
             recently_held: RecentlyHeld::default(),
         };
@@ -167,7 +169,7 @@ impl ZooKeeper {
     async fn enter_in(&self, session: SessionUse, claim: &Claim) -> Result<(QueueEntry, PositionCheck), Failure> {
         check_fixed(claim.lease, claim.lease.ttl(), &session)?;
         self.uncertain.note_request(claim.id, session.id());
-        QueueEntry::enter(&self.options, &self.created_paths, session, claim).await
+        QueueEntry::enter(&self.options, &self.created_paths, &self.arrivals, session, claim).await
     }
 
     /// Makes the grant of an entry that holds the lock. Its lease counts from `sent_at`.

@@ -9,10 +9,9 @@ use crate::path;
 use crate::sessions::Call;
 
 /// The contenders for a lock in their order. The first one holds it, alone or with a [group].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Queue {
-    contenders: Vec<(i64, String)>,
-    naming: Naming,
+    contenders: Vec<(i64, String, Mode)>,
 }
 
 /// What a claim waits for.
@@ -38,19 +37,22 @@ impl Queue {
         let mut contenders = Vec::with_capacity(children.len());
         for child in children {
             match naming.sequence(&child) {
-                Some(sequence) => contenders.push((sequence, child)),
+                Some(sequence) => {
+                    let mode = naming.mode(&child);
+                    contenders.push((sequence, child, mode));
+                }
                 None if naming.other().sequence(&child).is_some() => {
                     return Err(Failure::OtherNaming { child, naming });
                 }
                 None => {}
             }
         }
-        contenders.sort_unstable();
-        Ok(Self { contenders, naming })
+        contenders.sort_unstable_by(|one, other| (one.0, &one.1).cmp(&(other.0, &other.1)));
+        Ok(Self { contenders })
     }
 
     pub(crate) fn first(&self) -> Option<&str> {
-        self.contenders.first().map(|(_, name)| &**name)
+        self.contenders.first().map(|(_, name, _)| &**name)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -59,7 +61,7 @@ impl Queue {
 
     /// The nodes that hold the lock. Their clients may not have noticed it yet.
     pub(crate) fn holders(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.contenders[..group::holders(self.modes())].iter().map(|(_, name)| &**name)
+        self.contenders[..group::holders(self.modes())].iter().map(|(_, name, _)| &**name)
     }
 
     /// Whether readers or permits hold the lock.
@@ -74,25 +76,25 @@ impl Queue {
 
     /// The nodes of one claim, in their order.
     pub(crate) fn of<'a>(&'a self, stem: &'a str) -> impl Iterator<Item = &'a str> {
-        self.contenders.iter().map(|(_, name)| &**name).filter(move |name| name.starts_with(stem))
+        self.contenders.iter().map(|(_, name, _)| &**name).filter(move |name| name.starts_with(stem))
     }
 
     pub(crate) fn remove(&mut self, name: &str) {
-        self.contenders.retain(|(_, contender)| contender != name);
+        self.contenders.retain(|(_, contender, _)| contender != name);
     }
 
     /// What the node at `path` waits for; none if it holds the lock.
     pub(crate) fn obstacle(&self, path: &str) -> Result<Option<Obstacle>, Failure> {
         let (parent, name) = path::split(path);
-        let index = self.contenders.iter().position(|(_, contender)| contender == name).ok_or(Failure::NodeGone)?;
+        let index = self.contenders.iter().position(|(_, contender, _)| contender == name).ok_or(Failure::NodeGone)?;
         let path_of = |index: usize| format!("{parent}/{}", self.contenders[index].1);
-        if self.naming.mode(name).is_exclusive() {
+        if self.contenders[index].2.is_exclusive() {
             return Ok(index.checked_sub(1).map(path_of).map(Obstacle::Node));
         }
         Ok(group::obstacle(&self.modes().take(index + 1).collect::<Vec<_>>(), path_of))
     }
 
     fn modes(&self) -> impl Iterator<Item = Mode> {
-        self.contenders.iter().map(|(_, name)| self.naming.mode(name))
+        self.contenders.iter().map(|(_, _, mode)| *mode)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lock_core::Moment;
@@ -71,7 +71,7 @@ impl UncertainClaims {
 
 /// Finds the nodes that unanswered requests of the entry's claim have created, by their `stem`. Makes the first node of
 /// this session the entry's node, and deletes the others.
-pub(super) async fn keep_first(entry: &mut QueueEntry, queue: &mut Queue, stem: &str) -> Result<(), Failure> {
+pub(super) async fn keep_first(entry: &mut QueueEntry, queue: &mut Arc<Queue>, stem: &str) -> Result<(), Failure> {
     let parent = entry.parent().to_owned();
     let mine: Vec<_> = queue.of(stem).map(ToOwned::to_owned).collect();
     let mut kept = None;
@@ -88,7 +88,7 @@ pub(super) async fn keep_first(entry: &mut QueueEntry, queue: &mut Queue, stem: 
             Some(czxid) if kept.is_none() => kept = Some((path, czxid)),
             _ => {
                 delete(&entry.session, &path).await?;
-                queue.remove(&name);
+                Arc::make_mut(queue).remove(&name);
             }
         }
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use lock_core::Moment;
 use lock_core::backend::{ClaimId, timeout};
 use tokio::net::TcpStream;
@@ -175,11 +175,24 @@ async fn mark(client: &Client, options: &ZooKeeperOptions) -> Result<Option<Stri
     }
 }
 
-/// Reads a node at one server. Tries again while the server's port is open, because during an election only a server of
-/// another ensemble would answer.
+/// Reads a node at one server, even if its logins are slow.
 async fn ask(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Sign), ClientError> {
+    let patient = async {
+        let client = dialer.connect_patiently(&dialer.servers.connect_string(|one| one == server)).await?;
+        Some(read(client, server, node).await)
+    };
+    tokio::select! {
+        biased;
+        answer = ask_while_open(dialer, server, node) => answer,
+        Some(Ok(answer)) = patient => Ok(answer),
+    }
+}
+
+/// Tries again while the server's port is open, because during an election only a server of another ensemble would
+/// answer.
+async fn ask_while_open(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Sign), ClientError> {
     loop {
-        let answer = ask_once(dialer, server, node).await;
+        let answer = dialer.connect_to(server).and_then(|client| read(client, server, node)).await;
         if matches!(answer, Ok(_) | Err(ClientError::AuthFailed))
             || TcpStream::connect((&*server.host, server.port)).await.is_err()
         {
@@ -189,8 +202,7 @@ async fn ask(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Si
     }
 }
 
-async fn ask_once(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Sign), ClientError> {
-    let client = dialer.connect_to(server).await?;
+async fn read(client: Client, server: &Server, node: &str) -> Result<(Origin, Sign), ClientError> {
     let (origin, config) = tokio::join!(origin(&client, node), client.get_config());
     let sign = match config {
         Ok((members, _)) if !members.is_empty() => Sign::Members(members),

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use lock_core::ErrorKind;
 use lock_core::backend::{Backend, Renew};
-use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{acquire, eventually, soon};
+use lock_testkit::fault::{Armed, Proxy, Request};
+use lock_testkit::support::{acquire, acquire_with_retries, eventually, soon};
 use lock_zookeeper::ZooKeeper;
 use zookeeper_client::{Acls, CreateMode};
 
-use crate::fixture::{Fixture, builder, claim, connector, nodes, open, patient};
+use crate::fixture::{Fixture, SHORT_LIMIT, builder, claim, connector, millis, nodes, open, patient};
 use crate::old_server::OLD_SERVER;
 
 /// The client library chooses a server at random. One of this many clients is all but certain to choose the wrong one.
@@ -38,6 +38,16 @@ impl Addresses {
 
     fn misdirect_the_last(&self) {
         self.proxies[2].set_server(OLD_SERVER.0.addr(0));
+    }
+
+    /// Makes the session reconnect at the first address. The others refuse connections.
+    async fn hold_reconnection(&self) -> Armed {
+        self.proxies.iter().for_each(Proxy::refuse_connections);
+        self.proxies.iter().for_each(Proxy::cut_connections);
+        let reconnection = self.proxies[0].when(Request::command("connect")).hold_reply();
+        self.proxies[0].accept_connections().unwrap();
+        soon(reconnection.seen()).await;
+        reconnection
     }
 
     async fn clients(&self) -> Vec<Arc<dyn Backend>> {
@@ -164,4 +174,47 @@ async fn a_member_that_is_restarted_standalone_grants_and_renews_nothing() {
     assert!(renewed[0].is_err());
     soon(grant.loss.as_ref().unwrap().fired()).await;
     assert!(client.try_acquire(&claim("b")).await.unwrap().is_none(), "a new session uses the ensemble");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undecided_vote_is_repeated_and_requests_wait_for_it() {
+    let addresses = Addresses::new().await;
+    let client = open(&addresses.hosts(), patient()).await;
+    let grant = acquire(&client, &claim("a")).await;
+    let reconnection = addresses.hold_reconnection().await;
+    let [right, down, wrong] = &addresses.proxies;
+    addresses.misdirect_the_last();
+    wrong.accept_connections().unwrap();
+    let (markers, renewals) = (right.count("delete"), right.count("multi"));
+    reconnection.release();
+
+    let batch = [Renew::new(&grant, grant.ttl)];
+    let (renewed, ()) = tokio::join!(client.renew(&batch), async {
+        eventually("the servers have voted twice", async || right.count("delete") >= markers + 2).await;
+        assert_eq!(right.count("multi"), renewals);
+        down.accept_connections().unwrap();
+    });
+    assert!(renewed[0].is_ok(), "{renewed:?}");
+    assert!(!grant.loss.as_ref().unwrap().is_fired());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repeated_vote_that_no_host_answers_costs_no_lock() {
+    let addresses = Addresses::new().await;
+    let client = open(&addresses.hosts(), patient().with_request_limit(SHORT_LIMIT)).await;
+    let grant = acquire_with_retries(&client, &claim("a")).await;
+    let reconnection = addresses.hold_reconnection().await;
+    // Two hosts refuse the connection, and one is silent.
+    addresses.proxies[0].set_connect_delay(millis(600_000));
+    reconnection.release();
+    eventually("the lock is renewed", async || client.renew(&[Renew::new(&grant, grant.ttl)]).await[0].is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_login_may_take_longer_than_the_connection_timeout() {
+    let addresses = Addresses::new().await;
+    addresses.proxies.iter().for_each(|proxy| proxy.set_connect_delay(millis(1_100)));
+    let options = patient().with_connector(connector().with_connection_timeout(millis(500)));
+    let client = open(&addresses.hosts(), options.with_connect_limit(millis(20_000))).await;
+    acquire(&client, &claim("a")).await;
 }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use lock_core::backend::{Backend, ClaimId, Grant};
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use lock_core::backend::{Backend, ClaimId, Grant, Stop};
 use lock_core::{ErrorKind, Mode, Release};
 use lock_testkit::fault::Request;
 use lock_testkit::support::{Waiter, acquire, eventually, soon};
@@ -207,4 +209,38 @@ async fn a_forced_release_ends_a_large_group_and_no_waiter() {
     assert_eq!(ours.force_release(&claim("large").key).await.unwrap(), Release::Released);
     writer.granted().await;
     assert_eq!(counts(&ours, "large").await, (None, Some(1)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hundreds_of_holds_enter_a_free_lock_together_and_share_a_list() {
+    let fixture = Fixture::new().await;
+    let ours = fixture.proxied().await;
+    let lists = || fixture.proxy.count("getChildren");
+    for (name, mode, fitting) in [("readers", Mode::Shared, 300), ("permits", permit(250), 250)] {
+        make_path(&ours, name).await;
+        let (all_sent, listed) = (fixture.proxy.count("create2") + 300, lists());
+        let first = fixture.proxy.when(Request::command("create2")).hold_reply();
+        let entering = join_all((0..300).map(async |_| ours.try_acquire(&claim_in(name, mode)).await.unwrap()));
+        let (grants, ()) = tokio::join!(soon(entering), async {
+            eventually("no claim waits for another", async || fixture.proxy.count("create2") == all_sent).await;
+            first.release();
+        });
+        assert_eq!((grants.iter().flatten().count(), lists() - listed), (fitting, 9));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_does_not_use_a_list_that_is_older_than_its_node() {
+    let fixture = Fixture::new().await;
+    let (ours, stop) = (fixture.proxied().await, Stop::new());
+    make_path(&ours, "a").await;
+    let read = async || ours.acquire(&claim_in("a", Mode::Shared), &stop).await.unwrap().unwrap();
+    // These send their creates and then stall, so their list stays in use.
+    let mut stalled: Vec<_> = (0..20).map(|_| Box::pin(read())).collect();
+    let first = fixture.proxy.when(Request::command("create2")).hold_reply();
+    assert!(stalled.iter_mut().all(|reader| reader.now_or_never().is_none()));
+    first.release();
+    soon(read()).await;
+    soon(read()).await;
+    soon(join_all(stalled)).await;
 }
