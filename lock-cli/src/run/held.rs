@@ -25,10 +25,15 @@ impl Held {
         self.0.guards().iter().find(|guard| !guard.is_held())
     }
 
+    /// The time until the first deadline.
+    pub(super) fn remaining(&self) -> Duration {
+        self.0.guards().iter().map(LockGuard::remaining).min().unwrap_or_default()
+    }
+
     /// The variables that describe the locks to the command. `keys` are in the order of the command line.
     pub(super) fn variables(&self, keys: &[LockKey]) -> Vec<(&'static str, String)> {
-        let remaining = self.0.guards().iter().map(LockGuard::remaining).min().unwrap_or_default();
-        let deadline = (SystemTime::now() + remaining).duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let deadline =
+            (SystemTime::now() + self.remaining()).duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         let mut variables = vec![
             ("HASP_KEY", keys[0].to_string()),
             ("HASP_DEADLINE_UNIX_MS", deadline.to_string()),

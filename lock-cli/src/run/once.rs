@@ -127,11 +127,15 @@ impl Record {
             _ if self.is_first => return,
             (Some(signal), _) => format!("the command got {signal}"),
             (None, Err(lost)) => lost.to_string(),
-            (None, Ok(())) => match self.once.record().await {
+            (None, Ok(())) => match self.once.record_within(held.remaining()).await {
                 Ok(_) => return,
                 Err(error) => error.to_string(),
             },
         };
+        self.warn_unrecorded(&cause);
+    }
+
+    pub(super) fn warn_unrecorded(&self, cause: &str) {
         tracing::warn!("{} has ended, but is not recorded, so it may run again: {cause}", self.run);
     }
 

@@ -20,6 +20,7 @@ use super::descendants;
 use super::events::{Event, Events, Exit};
 use super::held::Held;
 use super::launcher::{CANNOT_SUSPEND, LAUNCHER, release_pipes};
+use super::once::Record;
 use super::progress::Progress;
 use super::terminal::Terminal;
 use super::{OnLost, Options};
@@ -37,6 +38,9 @@ const GRACE_AFTER_LOSS: Duration = Duration::from_secs(1);
 /// How long after the end of the command a signal still counts as its cause. A service manager signals one process
 /// after another, and the command may be the first.
 const LATE_SIGNAL: Duration = Duration::from_millis(100);
+
+/// How long a signal waits for the record of a run that has succeeded. `docker stop` kills after 10 s.
+const RECORD_BEFORE_SIGNAL: Duration = Duration::from_secs(5);
 
 /// How long `--restart` waits after a loss or a failure, so that another client can take over.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -203,8 +207,7 @@ impl Supervisor {
             match self.run_command(&held).await? {
                 Outcome::Ended(exit) => {
                     if let (Some(record), Exit::Code(0)) = (&record, exit) {
-                        // This takes a few seconds at most, so a signal can wait.
-                        record.succeeded(&held, self.progress.interruption).await;
+                        self.record_success(record, &held).await;
                     }
                     return Ok(self.finish(&client.locks, held, since, exit).await);
                 }
@@ -221,7 +224,19 @@ impl Supervisor {
         }
     }
 
-    /// Waits for something that happens before the command starts. Ends early, with an exit, if a signal ends the
+    /// Records the run, which lasts until the end of the lease if the store is down.
+    async fn record_success(&mut self, record: &Record, held: &Held) {
+        let mut recording = std::pin::pin!(record.succeeded(held, self.progress.interruption));
+        if timeout(RECORD_BEFORE_SIGNAL, &mut recording).await.is_ok() {
+            return;
+        }
+        tracing::info!("the command has ended; waiting for the store to record its run");
+        if self.until_ended(recording).await.is_err() {
+            record.warn_unrecorded("a signal has ended the wait for the store");
+        }
+    }
+
+    /// Waits for something that happens while no command runs. Ends early, with an exit, if a signal ends the
     /// program.
     async fn until_ended<T>(&mut self, waiting: impl Future<Output = T>) -> Result<T, Exit> {
         let mut waiting = std::pin::pin!(waiting);

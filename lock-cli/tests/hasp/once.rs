@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 
+use lock_testkit::fault::Proxy;
 use lock_testkit::support::block_until;
 use lock_testkit::{PostgresServer, RedisServer, TempFolder};
 use nix::sys::signal::Signal;
@@ -155,10 +156,32 @@ fn a_suspended_waiter_does_not_use_up_the_run() {
 }
 
 #[test]
+fn the_record_of_a_success_waits_for_the_store_until_a_signal() {
+    let [(back, patient), (_down, stopped)] = [(); 2].map(|()| {
+        let server = RedisServer::start().unwrap();
+        let proxy = Proxy::start(server.addr()).unwrap();
+        let mut running = started(&server.url_at(proxy.addr()), "--at-least-once 1 --ttl 10m");
+        proxy.refuse_connections();
+        proxy.cut_connections();
+        writeln!(running.take_input(), "0").unwrap();
+        ((server, proxy), running)
+    });
+    stopped.wait_for_message("waiting for the store");
+    stopped.signal(Signal::SIGTERM);
+    let ended = stopped.end();
+    assert!(ended.code == 0 && ended.messages.contains("is not recorded, so it may run again: a signal"), "{ended:?}");
+
+    let (server, proxy) = back;
+    proxy.accept_connections().unwrap();
+    assert_eq!(patient.end().code, 0);
+    assert!(is_recorded(&server.url(), "1"));
+}
+
+#[test]
 fn a_success_that_cannot_be_recorded_is_a_success_with_a_warning() {
     let server = RedisServer::start().unwrap();
     let mut running = started(&server.url(), "--at-least-once 1");
-    server.kill().unwrap();
+    server.command::<()>(&["ACL", "SETUSER", "default", "-@scripting"]).unwrap();
     writeln!(running.take_input(), "0").unwrap();
     let ended = running.end();
     assert!(ended.code == 0 && ended.messages.contains("is not recorded"), "{ended:?}");
