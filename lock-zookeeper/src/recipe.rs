@@ -95,7 +95,10 @@ impl QueueEntry {
             }
             let (stat, sequence) = match created {
                 Err(Failure::Client(ClientError::NoNode)) => {
-                    created_paths.create(options, &session, &parent).boxed().await?;
+                    match &arrival {
+                        Some(arrival) => arrival.create_path(created_paths, options, &session, &parent).await?,
+                        None => created_paths.create(options, &session, &parent).boxed().await?,
+                    }
                     continue;
                 }
                 created => created?,

@@ -1,5 +1,6 @@
 //! Lets readers and permits that arrive together share the list of step 2. A list for each of 500 claims would have
-//! 125,000 names in all, and the last claims would exceed their request limit.
+//! 125,000 names in all, and the last claims would exceed their request limit. They also create a missing path
+//! only once.
 //!
 //! A list serves only claims of its own session whose creates were sent before it. So each of them sees what its own
 //! list would have shown, had it been sent a little later.
@@ -11,47 +12,70 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use zookeeper_client::Error as ClientError;
 
-use super::Queue;
-use crate::Naming;
+use super::{CreatedPaths, Queue};
 use crate::error::Failure;
-use crate::sessions::Call;
+use crate::sessions::{Call, Session};
+use crate::{Naming, ZooKeeperOptions};
 
 /// So many claims send their own list together with their create, which saves them a round trip.
 const OWN_LISTS: usize = 8;
 
 /// Each claim can drive the request, because the runtime of another one may have stopped.
-type List = OnceLock<Shared<BoxFuture<'static, Result<Result<Arc<Queue>, Failure>, ClientError>>>>;
+type Request<T> = OnceLock<Shared<BoxFuture<'static, T>>>;
 
-/// The next list for each session and lock.
+/// The latest claims for each session and lock.
 #[derive(Debug, Default)]
-pub(crate) struct Arrivals(Mutex<HashMap<(i64, String), Weak<List>>>);
+pub(crate) struct Arrivals(Mutex<HashMap<(i64, String), Weak<Requests>>>);
+
+/// What claims share. No claim joins them once one of these has begun.
+#[derive(Default)]
+struct Requests {
+    path: Request<Result<(), Failure>>,
+    list: Request<Result<Result<Arc<Queue>, Failure>, ClientError>>,
+}
 
 /// A claim between its create and its list.
 pub(super) struct Arrival {
-    list: Arc<List>,
+    requests: Arc<Requests>,
     pub(super) shares_list: bool,
 }
 
 impl Arrivals {
     /// Adds a claim whose create has been sent.
     pub(super) fn join(&self, session: i64, parent: &str) -> Arrival {
-        let mut lists = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if lists.len() == lists.capacity() {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if all.len() == all.capacity() {
             // Remove the unused ones before the table grows.
-            lists.retain(|_, list| list.strong_count() > 0);
+            all.retain(|_, requests| requests.strong_count() > 0);
         }
-        let next = lists.entry((session, parent.to_owned())).or_default();
-        let shares_list = next.strong_count() >= OWN_LISTS;
-        let list = next.upgrade().filter(|list| list.get().is_none()).unwrap_or_default();
-        *next = Arc::downgrade(&list);
-        Arrival { list, shares_list }
+        let latest = all.entry((session, parent.to_owned())).or_default();
+        let is_open = |requests: &Arc<Requests>| requests.path.get().is_none() && requests.list.get().is_none();
+        let requests = latest.upgrade().filter(is_open).unwrap_or_default();
+        *latest = Arc::downgrade(&requests);
+        Arrival { shares_list: latest.strong_count() > OWN_LISTS, requests }
     }
 }
 
 impl Arrival {
+    /// Creates the missing path of the lock, once for all these claims.
+    pub(super) fn create_path(
+        &self,
+        paths: &Arc<CreatedPaths>,
+        options: &ZooKeeperOptions,
+        session: &Arc<Session>,
+        parent: &str,
+    ) -> impl Future<Output = Result<(), Failure>> {
+        let created = self.requests.path.get_or_init(|| {
+            let (paths, session) = (Arc::clone(paths), Arc::clone(session));
+            let (options, parent) = (options.clone(), parent.to_owned());
+            async move { paths.create(&options, &session, &parent).await }.boxed().shared()
+        });
+        created.clone()
+    }
+
     /// Waits for the shared list. The first claim that asks for it sends it.
     pub(super) async fn queue(&self, call: &Call<'_>, parent: &str, naming: Naming) -> Result<Arc<Queue>, Failure> {
-        let list = self.list.get_or_init(|| {
+        let list = self.requests.list.get_or_init(|| {
             let (client, parent) = (call.client().clone(), parent.to_owned());
             // Sent at the first poll, when no further claim can join.
             async move { Ok(Queue::new(client.list_children(&parent).await?, naming).map(Arc::new)) }.boxed().shared()

@@ -244,3 +244,17 @@ async fn a_reader_does_not_use_a_list_that_is_older_than_its_node() {
     soon(read()).await;
     soon(join_all(stalled)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn readers_that_arrive_together_create_their_path_once() {
+    let fixture = Fixture::new().await;
+    let ours = fixture.proxied().await;
+    make_path(&ours, "other").await;
+    let (all_sent, paths) = (fixture.proxy.count("create2") + 20, fixture.proxy.count("createContainer"));
+    let first = fixture.proxy.when(Request::command("create2")).hold_reply();
+    tokio::join!(join_all((0..20).map(async |_| acquire(&ours, &claim_in("a", Mode::Shared)).await)), async {
+        eventually("all have arrived", async || fixture.proxy.count("create2") == all_sent).await;
+        first.release();
+    });
+    assert_eq!(fixture.proxy.count("createContainer"), paths + 1);
+}
