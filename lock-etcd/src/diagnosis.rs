@@ -10,19 +10,30 @@ use tonic::{Code, ConnectError, Status};
 const DISTRUSTED: &str = "invalid peer certificate";
 
 /// Part of the server's message about a token that it does not know any more.
-pub(crate) const EXPIRED: &str = "invalid auth token";
+const EXPIRED: &str = "invalid auth token";
 
 /// Part of the server's message about a lease that an earlier request has created.
 pub(crate) const KNOWN_LEASE: &str = "lease already exists";
 
 /// Part of the server's message about a token that is older than the last change of a user.
-pub(crate) const OUTDATED: &str = "revision of auth store is old";
+const OUTDATED: &str = "revision of auth store is old";
 
 /// Part of the server's message when it accepts no more writes.
 pub(crate) const FULL: &str = "space exceeded";
 
 /// Part of the message of a member without a leader.
 pub(crate) const NO_LEADER: &str = "no leader";
+
+/// Part of the server's message about a transaction above `--max-txn-ops`.
+pub(crate) const TOO_MANY_OPERATIONS: &str = "too many operations in txn";
+
+/// Parts of the messages of the server and of its gRPC library about a request above `--max-request-bytes`.
+pub(crate) const TOO_MANY_BYTES: &[&str] = &["request is too large", "received message larger than max"];
+
+const CORRUPT: &str = "etcdserver: corrupt cluster";
+
+/// The refusals that end without a change to the client: with an alarm, or with the next login.
+pub(crate) const PASSING: &[&str] = &[FULL, CORRUPT, EXPIRED, OUTDATED];
 
 const CHECK_LOGIN: &str = "check user and password";
 const REPORT: &str = "search for this message, or report it as a bug";
@@ -49,6 +60,15 @@ impl Diagnosis {
     const fn of_endpoint(kind: ErrorKind, effect: Effect, problem: String, remedy: &'static str) -> Self {
         Self { kind, effect, problem, remedy, is_endpoint_fault: true }
     }
+}
+
+pub(crate) fn is_about_token(message: &str) -> bool {
+    message.contains(EXPIRED) || message.contains(OUTDATED)
+}
+
+/// Whether the error is an answer. Only the errors of the transport have a source.
+pub(crate) fn is_from_server(error: &ClientError) -> bool {
+    matches!(error, ClientError::GRpcStatus(status) if chain(status).next().is_none())
 }
 
 pub(crate) fn diagnose(error: &ClientError, server: &str) -> Diagnosis {
@@ -145,14 +165,10 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
             format!("the runtime of the client for {server} has ended ({message})"),
             "create a new client",
         ),
+        // The reason of a reset or a GOAWAY decides the code, but the request may have been applied.
+        _ if has(&["h2 protocol error"]) => lost(),
         Code::Unknown | Code::Internal
-            if has(&[
-                "transport error",
-                "h2 protocol error",
-                "context deadline exceeded",
-                "context canceled",
-                "raft",
-            ]) =>
+            if has(&["transport error", "context deadline exceeded", "context canceled", "raft"]) =>
         {
             lost()
         }
@@ -193,7 +209,7 @@ fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
             "compact and defragment the store and disarm the alarm, or raise the quota",
         ),
         (
-            &["etcdserver: corrupt cluster"],
+            &[CORRUPT],
             K::Rejected,
             "has found a member with damaged data",
             "replace the member that `etcdctl alarm list` names, and disarm the alarm",
@@ -212,7 +228,13 @@ fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
             "leave out user and password",
         ),
         (&["too large lease TTL"], K::InvalidInput, "refuses this ttl", "ask for a shorter one"),
-        (&["request is too large"], K::InvalidInput, "refuses a request of this size", "use a shorter label"),
+        (
+            TOO_MANY_BYTES,
+            K::InvalidInput,
+            "refuses a request of this size",
+            "use a shorter label or key, or raise --max-request-bytes",
+        ),
+        (&[TOO_MANY_OPERATIONS], K::Rejected, "refuses a transaction of this size", "set --max-txn-ops to at least 5"),
         (&[KNOWN_LEASE], K::Backend, "refused a valid request", REPORT),
     ];
 

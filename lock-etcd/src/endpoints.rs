@@ -10,6 +10,7 @@ mod channel;
 mod client;
 mod cluster;
 mod connection;
+mod heartbeat;
 mod keep_alive;
 mod managed_client;
 mod vote;
@@ -22,13 +23,13 @@ use std::time::Duration;
 
 use etcd_client::{
     Client, ConnectOptions, Error as ClientError, GetOptions, GetResponse, LeaseGrantOptions, Txn, TxnResponse,
-    WatchFilterType, WatchOptions,
 };
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::timeout;
+use tokio::sync::Notify;
 
 use self::address::Endpoint;
 pub(crate) use self::address::parse_all;
@@ -37,8 +38,7 @@ pub(crate) use self::cluster::Cluster;
 use self::connection::Answer;
 pub(crate) use self::keep_alive::KeepAlive;
 use self::vote::Vote;
-pub(crate) use self::watch::ActiveWatch;
-use self::watch::WatchEvents;
+pub(crate) use self::watch::{ActiveWatch, WatchEvent, Watched};
 use crate::error::Failure;
 use crate::options::Limits;
 
@@ -46,6 +46,7 @@ pub(crate) struct Endpoints {
     cluster: Arc<Cluster>,
     clients: Vec<EndpointClient>,
     current: AtomicUsize,
+    answered: Notify,
     limits: Limits,
 }
 
@@ -60,12 +61,12 @@ impl Endpoints {
         let clients: Vec<_> = endpoints.into_iter().map(client).collect();
         // A random start, because otherwise the first member would serve every program.
         let current = AtomicUsize::new(fastrand::usize(..clients.len()));
-        Self { cluster, clients, current, limits }
+        Self { cluster, clients, current, answered: Notify::new(), limits }
     }
 
     pub(crate) fn provided(client: Client, cluster: Arc<Cluster>, limits: Limits) -> Self {
         let clients = vec![EndpointClient::provided(client, &cluster, limits)];
-        Self { cluster, clients, current: AtomicUsize::new(0), limits }
+        Self { cluster, clients, current: AtomicUsize::new(0), answered: Notify::new(), limits }
     }
 
     /// Connects until `end`, chooses the cluster, and checks that it has a leader and lets us read. This must succeed
@@ -150,21 +151,20 @@ impl Endpoints {
         .map(|answer| (answer.ttl(), answer.granted_ttl()))
     }
 
-    /// Watches for deletions from now on: of one key, or of the range that the options give. The watch has no start
-    /// revision: if that revision were past when the request arrives, the server would treat the watch as a late one
-    /// and serve it in a pass every 100 ms.
-    pub(crate) async fn watch_deletions(&self, key: &[u8], options: WatchOptions) -> Result<ActiveWatch, Failure> {
-        let options = options.with_filters([WatchFilterType::NoPut]);
+    /// Watches for deletions from now on.
+    pub(crate) async fn watch_deletions(&self, watched: &Watched) -> Result<ActiveWatch, Failure> {
         let at = self.current.load(Ordering::Relaxed);
         self.call_idempotent(&|parts: &ClientParts| {
-            let (connection, key, options) = (Arc::clone(&parts.connection), key.to_owned(), options.clone());
-            let signal = parts.heartbeat.subscribe(&connection, self.limit());
-            async move {
-                let stream = connection.watch.clone().watch(key, Some(options)).await?;
-                Ok(ActiveWatch { events: WatchEvents::new(stream, connection), at, signal })
-            }
+            let signal = parts.heartbeat.subscribe(&parts.connection, self.limit());
+            let events = parts.watches.subscribe(&parts.connection, watched, self.limit());
+            async move { Ok(ActiveWatch { events: events.answered().await?, at, signal }) }
         })
         .await
+    }
+
+    /// Waits until the next request of any caller succeeds.
+    pub(crate) async fn next_answer(&self) {
+        self.answered.notified().await;
     }
 
     /// The failure of a call that waited for another caller's request until the limit was over.
@@ -192,12 +192,12 @@ impl Endpoints {
     async fn connect_any(&self, end: Moment) -> Result<(), Failure> {
         let mut pending = FuturesUnordered::new();
         for client in &self.clients {
-            pending.push(timeout(end.remaining(), client.parts()).map(move |parts| (client, parts)));
+            pending.push(timeout(end.remaining(), client.connect()).map(move |outcome| (client, outcome)));
         }
         let mut failures = Vec::new();
-        while let Some((client, parts)) = pending.next().await {
-            match parts.unwrap_or(Err(Failure::NotConnected(self.limits.connect))) {
-                Ok(_) => return Ok(()),
+        while let Some((client, outcome)) = pending.next().await {
+            match outcome.unwrap_or(Err(Failure::NotConnected(self.limits.connect))) {
+                Ok(()) => return Ok(()),
                 Err(failure) => failures.push((Arc::clone(client.name()), failure)),
             }
         }
@@ -256,7 +256,10 @@ impl Endpoints {
             };
             let failure = match parts {
                 Ok(parts) => match self.clients[at].send(request, &parts, end).await {
-                    Ok(answer) => return Ok(answer),
+                    Ok(answer) => {
+                        self.answered.notify_waiters();
+                        return Ok(answer);
+                    }
                     Err(failure) => failure,
                 },
                 Err(failure) => failure.of_unknown_cluster(),

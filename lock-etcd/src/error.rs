@@ -4,7 +4,9 @@ use std::time::Duration;
 use etcd_client::Error as ClientError;
 use lock_core::{Effect, Error, ErrorKind};
 
-use crate::diagnosis::{Diagnosis, EXPIRED, FULL, KNOWN_LEASE, NO_LEADER, OUTDATED, diagnose};
+use crate::diagnosis::{
+    Diagnosis, FULL, KNOWN_LEASE, NO_LEADER, PASSING, TOO_MANY_BYTES, TOO_MANY_OPERATIONS, diagnose, is_about_token,
+};
 
 /// The strategy's name in errors and tables.
 pub(crate) const NAME: &str = "etcd";
@@ -33,6 +35,10 @@ pub(crate) enum Failure {
     OtherCluster { found: u64, expected: u64 },
     /// A refusal by a server that does not let us read its cluster id. It may belong to a cluster with other users.
     Unidentified(Box<Self>),
+    /// The endpoint is `etcd grpc-proxy`.
+    GrpcProxy,
+    /// This failure has left it unknown whether an earlier write was applied.
+    AfterWrite(Box<Self>),
     /// At the start, these endpoints named these clusters, and none has a majority.
     Disagreement(Vec<(Arc<str>, u64)>),
     /// The failure at each endpoint that was tried, with the endpoint's name. The last one decides the kind and the
@@ -91,26 +97,28 @@ impl Failure {
 
     /// Whether the server said that a lease with this id exists: an earlier request of ours has created it.
     pub(crate) fn is_known_lease(&self) -> bool {
-        match self {
-            Self::Client(ClientError::GRpcStatus(status)) => status.message().contains(KNOWN_LEASE),
-            Self::AtEndpoints(tried) => tried.last().is_some_and(|(_, last)| last.is_known_lease()),
-            _ => false,
-        }
+        self.says(&[KNOWN_LEASE])
     }
 
     /// Whether our token has expired, or is older than the last change of a user. Such a change invalidates every JWT.
     pub(crate) fn needs_login(&self) -> bool {
-        let is_about_token = |message: &str| message.contains(EXPIRED) || message.contains(OUTDATED);
         matches!(self, Self::Client(ClientError::GRpcStatus(status)) if is_about_token(status.message()))
     }
 
-    /// Whether the server accepts no more writes.
+    /// Whether the server accepts no more writes. It may still have applied this one (`quotaApplierV3`), so a caller
+    /// that has put the key of a lock must read it.
     pub(crate) fn is_full(&self) -> bool {
-        match self {
-            Self::Client(ClientError::GRpcStatus(status)) => status.message().contains(FULL),
-            Self::AtEndpoints(tried) => tried.last().is_some_and(|(_, last)| last.is_full()),
-            _ => false,
-        }
+        self.says(&[FULL])
+    }
+
+    /// Whether the request has more operations or bytes than the server allows.
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.says(&[TOO_MANY_OPERATIONS]) || self.says(TOO_MANY_BYTES)
+    }
+
+    /// Marks the failure of a read that was to show whether a write was applied.
+    pub(crate) fn after_write(self) -> Self {
+        Self::AfterWrite(Box::new(self))
     }
 
     /// Whether another endpoint may succeed. A lease that has ended has ended on every member.
@@ -122,6 +130,18 @@ impl Failure {
     /// Whether the request was certainly not applied, so that it may be sent again.
     pub(crate) fn had_no_effect(&self) -> bool {
         self.diagnose("").effect == Effect::None
+    }
+
+    /// Whether the message of the last server contains one of these `words`.
+    fn says(&self, words: &[&str]) -> bool {
+        match self {
+            Self::Client(ClientError::GRpcStatus(status)) | Self::Connect(ClientError::GRpcStatus(status)) => {
+                words.iter().any(|word| status.message().contains(word))
+            }
+            Self::AtEndpoints(tried) => tried.last().is_some_and(|(_, last)| last.says(words)),
+            Self::AfterWrite(failure) => failure.says(words),
+            _ => false,
+        }
     }
 
     fn diagnose(&self, server: &str) -> Diagnosis {
@@ -166,6 +186,13 @@ impl Failure {
                 "correct the address or the member, or restart this program if the cluster was restored or replaced",
             ),
             Self::Unidentified(refusal) => Diagnosis { kind: ErrorKind::Unavailable, ..refusal.diagnose(server) },
+            Self::GrpcProxy => Diagnosis::new(
+                ErrorKind::Rejected,
+                Effect::None,
+                format!("{server} is `etcd grpc-proxy`, whose answer to a keep-alive does not prove a renewal"),
+                "connect to the members, directly or through a proxy that only forwards, such as `etcd gateway`",
+            ),
+            Self::AfterWrite(failure) => Diagnosis { effect: Effect::Unknown, ..failure.diagnose(server) },
             Self::Disagreement(named) => {
                 let named: Vec<_> = named.iter().map(|(endpoint, id)| format!("{endpoint} has id {id:x}")).collect();
                 Diagnosis::outage(
@@ -189,11 +216,12 @@ impl Failure {
         match self {
             Self::Client(source) | Self::Connect(source) => Some(source),
             Self::AtEndpoints(mut tried) => tried.pop()?.1.into_source(),
-            Self::Unidentified(refusal) => refusal.into_source(),
+            Self::Unidentified(failure) | Self::AfterWrite(failure) => failure.into_source(),
             Self::NotConnected(_)
             | Self::Limit(_)
             | Self::OtherCluster { .. }
             | Self::Disagreement(_)
+            | Self::GrpcProxy
             | Self::LeaseGone
             | Self::LeaseUnproven
             | Self::LeaderChanged
@@ -218,6 +246,7 @@ impl From<ClientError> for Failure {
 pub(crate) fn explain(failure: Failure, operation: &'static str) -> Error {
     let Diagnosis { kind, effect, problem, remedy, .. } = failure.diagnose("the server");
     let error = Error::new(kind, effect, NAME, operation, format!("{problem}; {remedy}"));
+    let error = if failure.says(PASSING) { error.temporary() } else { error };
     match failure.into_source() {
         Some(source) => error.with_source(source),
         None => error,

@@ -103,7 +103,7 @@ impl Etcd {
     ///   control characters.
     /// - `Unavailable` if no member answers within the connect limit, or if the endpoints lead to different clusters
     ///   and none has a majority.
-    /// - `Rejected` if the user may not read below the prefix.
+    /// - `Rejected` if the user may not read below the prefix, or if the endpoints lead to `etcd grpc-proxy`.
     ///
     /// # Cancel safety
     ///
@@ -214,9 +214,13 @@ impl Etcd {
         if entry.lease.is_overdue() {
             self.leases.keep_alive(&entry.lease).await?;
         }
-        match mode {
+        let entered = match mode {
             EntryMode::IfFree => entry.try_enter().await,
             EntryMode::Queue => entry.enter().await,
+        };
+        match entered {
+            Err(full) if full.is_full() => entry.find().boxed().await.map_err(Failure::after_write)?.ok_or(full),
+            entered => entered,
         }
     }
 

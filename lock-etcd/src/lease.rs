@@ -16,6 +16,9 @@ use crate::endpoints::KeepAlive;
 /// the old one.
 const TOMBSTONES: u32 = 1_000;
 
+/// The default of `--max-txn-ops`.
+const KEYS_PER_CHECK: usize = 128;
+
 /// A lease on the server, and what we know about it.
 ///
 /// All renewed grants with the same ttl share a session; a fixed grant has its own lease.
@@ -32,6 +35,7 @@ pub(crate) struct Lease {
     liveness: Mutex<Liveness>,
     marked: AtomicBool,
     tombstones: AtomicU32,
+    keys_per_check: AtomicUsize,
     lost: LossSignal,
     subscribers: Mutex<LossSubscribers>,
     uses: AtomicUsize,
@@ -91,6 +95,7 @@ impl Lease {
             liveness: Mutex::new(Liveness { since: sent_at, kept: None }),
             marked: AtomicBool::new(false),
             tombstones: AtomicU32::new(0),
+            keys_per_check: AtomicUsize::new(KEYS_PER_CHECK),
             lost: LossSignal::new(),
             subscribers: Mutex::default(),
             uses: AtomicUsize::new(0),
@@ -166,6 +171,15 @@ impl Lease {
     /// Whether new claims should use another lease.
     pub(crate) fn is_full(&self) -> bool {
         self.tombstones.load(Ordering::Relaxed) >= TOMBSTONES
+    }
+
+    /// How many keys a renewal checks in one transaction. The server shows its limits only by a refusal.
+    pub(crate) fn keys_per_check(&self) -> usize {
+        self.keys_per_check.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn limit_keys_per_check(&self, keys: usize) {
+        self.keys_per_check.fetch_min(keys, Ordering::Relaxed);
     }
 
     /// Marks the lease as ended by the server: every lock under it is lost. This is final.

@@ -4,14 +4,14 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use etcd_client::{EventType, GetOptions, Txn, TxnOp, TxnResponse, WatchOptions, WatchResponse};
+use etcd_client::{EventType, GetOptions, Txn, TxnOp, TxnResponse, WatchResponse};
 use futures_util::future::{join, join_all};
 use lock_core::backend::wait::{Taken, Turn};
 use lock_core::backend::{Claim, ClaimId, timeout};
 use lock_core::{Effect, Error, Moment, Result};
 use tokio::task::JoinHandle;
 
-use crate::endpoints::{ActiveWatch, Endpoints};
+use crate::endpoints::{ActiveWatch, Endpoints, WatchEvent, Watched};
 use crate::error::{Failure, explain};
 use crate::keys::{self, Layout};
 use crate::lease::{Lease, LeaseUse};
@@ -348,7 +348,7 @@ async fn watch_markers(leases: Weak<Leases>) {
     while let Some(strong) = leases.upgrade() {
         let (endpoints, markers) = (Arc::clone(&strong.endpoints), strong.layout.markers(&strong.instance));
         // Check after the watch has started, so that no loss is missed between the two.
-        let watch = match endpoints.watch_deletions(markers.as_bytes(), WatchOptions::new().with_prefix()).await {
+        let watch = match endpoints.watch_deletions(&Watched::Prefix(markers)).await {
             Ok(watch) => strong.check_markers().await.map(|()| watch),
             Err(failure) => Err(failure),
         };
@@ -358,14 +358,17 @@ async fn watch_markers(leases: Weak<Leases>) {
                 // No waiter depends on this signal.
                 drop(signal);
                 pause = PAUSES.0;
-                while let Ok(Some(message)) = events.message().await {
-                    let Some(leases) = leases.upgrade() else { return };
-                    leases.note_deletions(&message);
-                    if message.canceled() {
-                        break;
+                loop {
+                    match events.next().await {
+                        WatchEvent::Started { .. } => {}
+                        WatchEvent::Deleted(message) => {
+                            let Some(leases) = leases.upgrade() else { return };
+                            leases.note_deletions(&message);
+                        }
+                        WatchEvent::Ended => break,
+                        WatchEvent::Failed(_) => break endpoints.rotate(at),
                     }
                 }
-                endpoints.rotate(at);
             }
             Err(failure) => {
                 let error = explain(failure, "watch");
@@ -373,7 +376,8 @@ async fn watch_markers(leases: Weak<Leases>) {
                 pause = (pause * 2).min(PAUSES.1);
             }
         }
-        tokio::time::sleep(pause).await;
+        // An answer to any request shows that the outage is over.
+        let _answered_or_late = join(timeout(pause, endpoints.next_answer()), tokio::time::sleep(PAUSES.0)).await;
     }
 }
 

@@ -27,7 +27,7 @@ use etcd_client::{
     Compare, CompareOp, GetOptions, KeyValue, PutOptions, SortOrder, SortTarget, Txn, TxnOp, TxnResponse,
 };
 use futures_util::FutureExt;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use lock_core::backend::{Claim, Renewal, Stop};
 use lock_core::{Effect, Error};
 
@@ -44,9 +44,6 @@ use crate::error::{Failure, explain};
 use crate::keys;
 use crate::lease::{Lease, LeaseUse};
 use crate::leases::{Leases, await_proof};
-
-/// The server refuses a transaction with more operations (`--max-txn-ops`).
-const COMPARES: usize = 128;
 
 /// A claim's entry in the queue: its key and its lease. The key may not be in the store yet.
 #[derive(Debug)]
@@ -153,6 +150,15 @@ impl<'a> QueueEntry<'a> {
         }
     }
 
+    /// Reads our key, and continues with it if a request of this claim has put it.
+    pub(crate) async fn find(&self) -> Result<Option<Position>, Failure> {
+        let read = self.leases.endpoints.get(self.key.as_bytes(), GetOptions::new()).await?;
+        match read.kvs().first().filter(|found| keys::is_of(self.claim.id, found.value())) {
+            Some(found) => self.resume(found).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
     /// Continues with the key that an earlier request of this claim has put.
     async fn resume(&self, found: &KeyValue) -> Result<Position, Failure> {
         if found.lease() != self.lease.id {
@@ -234,13 +240,15 @@ impl Holders<'_> {
     /// 3.5.23 and 3.6.5).
     async fn renew(self) -> Vec<IndexedRenewal> {
         match self.leases.keep_alive(&self.lease).await {
-            Ok(()) => {
-                let checks = self.items.chunks(COMPARES).map(|items| self.verify(items));
-                join_all(checks).await.into_iter().flatten().collect()
-            }
+            Ok(()) => self.verify_all(&self.items).await,
             Err(Failure::LeaseGone | Failure::LeaseUnproven) => self.items.iter().map(BatchItem::lost).collect(),
             Err(failure) => renewal::fail_all(&self.items, failure),
         }
+    }
+
+    fn verify_all<'a>(&'a self, items: &'a [BatchItem<'_>]) -> BoxFuture<'a, Vec<IndexedRenewal>> {
+        let checks = items.chunks(self.lease.keys_per_check()).map(|items| self.verify(items));
+        join_all(checks).map(|answers| answers.into_iter().flatten().collect()).boxed()
     }
 
     /// Checks in one transaction that each key still has its create revision. The answer also proves the keep-alive.
@@ -256,6 +264,10 @@ impl Holders<'_> {
         });
         let (answer, is_proven) = match await_proof(&self.lease, check).await {
             Ok(answered) => answered,
+            Err(failure) if failure.is_too_large() && items.len() > 1 => {
+                self.lease.limit_keys_per_check(items.len() / 2);
+                return self.verify_all(items).await;
+            }
             Err(failure) => return renewal::fail_all(items, failure),
         };
         let renewal = is_proven.then(|| Renewal::new(self.lease.alive_since(), self.lease.granted));

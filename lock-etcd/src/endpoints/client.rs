@@ -12,8 +12,9 @@ use super::address::Endpoint;
 use super::attempts::Attempts;
 use super::cluster::{Cluster, Membership};
 use super::connection::{Answer, Connection};
+use super::heartbeat::Heartbeat;
 use super::managed_client::ManagedClient;
-use super::watch::Heartbeat;
+use super::watch::Watches;
 use crate::error::Failure;
 use crate::options::Limits;
 
@@ -70,6 +71,14 @@ impl EndpointClient {
         match &self.source {
             Source::Managed(managed) => managed.parts().await,
             Source::Provided(parts) => Ok(Arc::clone(parts)),
+        }
+    }
+
+    /// Connects, and fails if the endpoint is etcd's gRPC proxy. The caller must limit the wait.
+    pub(crate) async fn connect(&self) -> Result<(), Failure> {
+        match &self.source {
+            Source::Managed(managed) => managed.parts().await.map(drop),
+            Source::Provided(parts) => self.membership.cluster.refuse_grpc_proxy(&parts.connection.client).await,
         }
     }
 
@@ -157,9 +166,10 @@ impl EndpointClient {
     }
 }
 
-/// A connection, the heartbeat that proves it for waiters, and its logins.
+/// A connection, its watches, the heartbeat that proves it for waiters, and its logins.
 pub(crate) struct ClientParts {
     pub(crate) connection: Arc<Connection>,
+    pub(crate) watches: Watches,
     pub(crate) heartbeat: Heartbeat,
     logins: Attempts,
 }
@@ -167,7 +177,12 @@ pub(crate) struct ClientParts {
 impl ClientParts {
     pub(crate) fn new(connection: Connection, limits: Limits) -> Arc<Self> {
         let logins = Attempts::new(limits);
-        Arc::new(Self { connection: Arc::new(connection), heartbeat: Heartbeat::default(), logins })
+        Arc::new(Self {
+            connection: Arc::new(connection),
+            watches: Watches::default(),
+            heartbeat: Heartbeat::default(),
+            logins,
+        })
     }
 
     /// Gets a new token over the same connection, unless another caller has done so since `round`.

@@ -7,8 +7,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use etcd_client::{Client, Error as ClientError, GetOptions, GetResponse, ResponseHeader};
+use etcd_client::{Client, Error as ClientError, GetOptions, GetResponse, ResponseHeader, WatchOptions};
 
+use crate::diagnosis::is_from_server;
 use crate::error::Failure;
 
 /// The cluster that keeps the locks of one backend.
@@ -25,10 +26,24 @@ impl Cluster {
         Arc::new(Self { id: id.map_or_else(OnceLock::new, OnceLock::from), probe_key })
     }
 
-    /// Reads from the member's own state. The key is new each time, because etcd's gRPC proxy caches such reads.
+    /// Reads from the member's own state. The key is new each time, because a proxy may cache such reads.
     pub(crate) async fn read_locally(&self, client: &Client) -> Result<GetResponse, ClientError> {
         let key = format!("{}{:x}", self.probe_key, fastrand::u64(..));
         client.kv_client().get(key, Some(GetOptions::new().with_count_only().with_serializable())).await
+    }
+
+    /// Fails if the client leads to `etcd grpc-proxy`, which answers our keep-alives with the replies to its own.
+    ///
+    /// This asks to watch an empty range, which needs no right and changes nothing. A member names its cluster when it
+    /// refuses. The proxy refuses by itself, and names none (`recvLoop` in `grpcproxy/watch.go`).
+    pub(crate) async fn refuse_grpc_proxy(&self, client: &Client) -> Result<(), Failure> {
+        let empty = WatchOptions::new().with_range(&*self.probe_key);
+        let refusal = async { client.watch_client().watch(&*self.probe_key, Some(empty)).await?.message().await };
+        match refusal.await {
+            Ok(Some(refusal)) if refusal.header().map_or(0, ResponseHeader::cluster_id) == 0 => Err(Failure::GrpcProxy),
+            Err(error) if !is_from_server(&error) => Err(Failure::Connect(error)),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -47,7 +62,6 @@ impl Membership {
 
     /// Fails if an answer of this endpoint names another cluster. Logs each change.
     pub(crate) fn check(&self, header: Option<&ResponseHeader>) -> Result<(), Failure> {
-        // etcd's gRPC proxy leaves the id out when it confirms a watch (etcd-io/etcd#19295).
         let Some(found) = header.map(ResponseHeader::cluster_id).filter(|id| *id != 0) else { return Ok(()) };
         let expected = *self.cluster.id.get_or_init(|| found);
         let was_refused = self.is_refused.swap(found != expected, Ordering::Relaxed);

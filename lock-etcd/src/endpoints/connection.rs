@@ -8,9 +8,13 @@ use etcd_client::{
     LeaseTimeToLiveResponse, ResponseHeader, TxnResponse, WatchClient,
 };
 use lock_core::backend::LossSignal;
+use tokio::sync::Semaphore;
 
 use super::cluster::Membership;
 use crate::error::Failure;
+
+/// Well below the 100 streams that a proxy should allow (RFC 9113, section 6.5.2).
+const WAITING_STREAMS: usize = 32;
 
 /// The parts of one client. They share one connection.
 pub(crate) struct Connection {
@@ -18,6 +22,8 @@ pub(crate) struct Connection {
     pub(crate) kv: KvClient,
     pub(crate) lease: LeaseClient,
     pub(crate) watch: WatchClient,
+    /// A permit for each stream that stays open while it waits for a later one. Such streams could use up all.
+    pub(crate) waiting_streams: Semaphore,
     /// Fired when this connection is replaced. None for a client that the program provided, because we cannot create it
     /// again.
     pub(crate) replaced: Option<LossSignal>,
@@ -33,7 +39,8 @@ impl Connection {
             // The keys of a large group exceed the library's limit of 4 MB.
             kv: kv.max_decoding_message_size(usize::MAX),
             lease,
-            watch,
+            watch: watch.max_decoding_message_size(usize::MAX),
+            waiting_streams: Semaphore::new(WAITING_STREAMS),
             replaced,
             is_wrong: AtomicBool::new(false),
             membership: Arc::clone(membership),
@@ -70,6 +77,13 @@ impl Connection {
     /// Whether the connection must not be used again, even if it answers.
     pub(crate) fn is_wrong(&self) -> bool {
         self.is_wrong.load(Ordering::Relaxed)
+    }
+
+    pub(crate) async fn until_replaced(&self) {
+        match &self.replaced {
+            Some(replaced) => replaced.fired().await,
+            None => std::future::pending().await,
+        }
     }
 
     pub(crate) fn is_replaced(&self) -> bool {

@@ -39,20 +39,39 @@ impl Answer for Reply {
 }
 
 pub(super) async fn send(connection: Arc<Connection>, probe_key: &str, id: i64) -> Result<Reply, ClientError> {
+    let reply = send_after_read(&connection, probe_key, id, 1).await?;
+    if reply.follows_read {
+        return Ok(reply);
+    }
+    let _permit = connection.waiting_streams.acquire().await;
+    send_after_read(&connection, probe_key, id, READS).await
+}
+
+async fn send_after_read(
+    connection: &Connection,
+    probe_key: &str,
+    id: i64,
+    tries: usize,
+) -> Result<Reply, ClientError> {
     let (mut kv, mut lease) = (connection.kv.clone(), connection.lease.clone());
     let count = || Some(GetOptions::new().with_count_only());
-    // The client library opens the stream with a keep-alive of its own, and does not return that reply.
-    let (opened, mut read) = join(lease.keep_alive(id), kv.get(probe_key, count())).await;
+    // The client library opens the stream with a keep-alive of its own, and does not return that reply. The read goes
+    // first, because it would wait for ever if that stream were the last one that the server allows.
+    let (mut read, opened) = join(kv.get(probe_key, count()), lease.keep_alive(id)).await;
     let (mut keeper, mut replies) = opened?;
     let mut reads = 1;
     loop {
         let reader = read?.header().map_or(0, ResponseHeader::member_id);
         keeper.keep_alive().await?;
-        let reply = replies.message().await?.filter(|reply| reply.ttl() > 0);
-        let header = reply.ok_or_else(|| ClientError::LeaseKeepAliveError("lease not found".to_owned()))?.take_header();
+        let failed = |message: &str| ClientError::LeaseKeepAliveError(message.to_owned());
+        let mut reply = replies.message().await?.ok_or_else(|| failed("the stream ended without a reply"))?;
+        if reply.ttl() <= 0 {
+            return Err(failed("lease not found"));
+        }
+        let header = reply.take_header();
         let member = header.as_ref().map_or(0, ResponseHeader::member_id);
         // No further read helps if the reply names no member.
-        if member == reader || member == 0 || reads == READS {
+        if member == reader || member == 0 || reads == tries {
             return Ok(Reply { header, follows_read: member == reader });
         }
         read = kv.get(probe_key, count()).await;

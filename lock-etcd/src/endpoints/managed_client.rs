@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use etcd_client::{Client, ConnectOptions, Error as ClientError};
+use etcd_client::{Client, ConnectOptions};
 use futures_util::FutureExt;
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, select, try_join};
 use lock_core::backend::{LossSignal, timeout};
 use tokio::runtime;
 use tokio::task::JoinHandle;
@@ -15,6 +15,7 @@ use super::channel;
 use super::client::ClientParts;
 use super::cluster::Membership;
 use super::connection::Connection;
+use crate::diagnosis::is_from_server;
 use crate::error::Failure;
 use crate::options::Limits;
 
@@ -107,13 +108,15 @@ impl Connector {
         self.await_answer(client).await.ok()
     }
 
-    /// Returns the client when the server has answered a request, even with an error.
+    /// Returns the client when a member has answered a request, even with an error.
     async fn await_answer(&self, client: Client) -> Result<Client, Failure> {
-        match self.membership.cluster.read_locally(&client).await {
-            // Only the errors of the transport have a source.
-            Err(ClientError::GRpcStatus(status)) if std::error::Error::source(&status).is_none() => Ok(client),
-            answer => answer.map(|_| client).map_err(Failure::Connect),
-        }
+        let cluster = &self.membership.cluster;
+        let read = cluster.read_locally(&client).map(|answer| match answer {
+            Err(error) if !is_from_server(&error) => Err(Failure::Connect(error)),
+            _ => Ok(()),
+        });
+        try_join(read, cluster.refuse_grpc_proxy(&client)).await?;
+        Ok(client)
     }
 
     fn existing(&self) -> Option<Arc<ClientParts>> {

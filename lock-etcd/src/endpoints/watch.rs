@@ -1,21 +1,66 @@
-//! Watches, and the heartbeat that checks whether their connection still answers. One request serves all waiters of an
-//! endpoint.
+//! The watches of a connection. They share one stream, because servers and proxies limit the number of streams, and
+//! all who watch the same keys share one watch.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use etcd_client::{Error as ClientError, ResponseHeader, WatchResponse, WatchStream};
+use etcd_client::{Error as ClientError, ResponseHeader, WatchFilterType, WatchOptions, WatchResponse};
 use lock_core::Moment;
-use lock_core::backend::timeout;
-use lock_core::backend::wait::{PROOF_INTERVAL, Signal};
+use lock_core::backend::wait::Signal;
+use tokio::runtime;
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tonic::Status;
 
 use super::connection::{Answer, Connection};
-use crate::error::explain;
+use crate::diagnosis::is_about_token;
 
-/// A watch that was requested.
+/// How many unread events a subscription may have. One more ends it.
+const BACKLOG: usize = 1_024;
+
+/// The keys whose deletions a watch reports.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Watched {
+    Key(Vec<u8>),
+    Prefix(String),
+    /// The events have the previous state of each key, because only that has its create revision.
+    Range {
+        start: Vec<u8>,
+        end: Vec<u8>,
+    },
+}
+
+impl Watched {
+    /// The watch has no start revision: if that revision were past when the request arrives, the server would treat the
+    /// watch as a late one and serve it in a pass every 100 ms.
+    fn request(self, id: i64) -> (Vec<u8>, Option<WatchOptions>) {
+        let options = WatchOptions::new().with_watch_id(id).with_filters([WatchFilterType::NoPut]);
+        match self {
+            Self::Key(key) => (key, Some(options)),
+            Self::Prefix(prefix) => (prefix.into_bytes(), Some(options.with_prefix())),
+            Self::Range { start, end } => (start, Some(options.with_range(end).with_prev_key())),
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum WatchEvent {
+    /// Each deletion after `revision` follows. The server has confirmed the request that was sent at `sent_at`.
+    Started {
+        revision: i64,
+        sent_at: Moment,
+    },
+    Deleted(Arc<WatchResponse>),
+    /// Nothing follows, but the same endpoint can serve a new watch.
+    Ended,
+    /// Nothing follows, because of the endpoint or the connection.
+    Failed(Option<Status>),
+}
+
+/// A watch that the server has answered.
 pub(crate) struct ActiveWatch {
-    pub(crate) events: WatchEvents,
+    pub(crate) events: Subscription,
     /// The endpoint that was current when the watch was requested.
     pub(crate) at: usize,
     /// Proves that the watch's connection is alive, for as long as this is held.
@@ -23,89 +68,260 @@ pub(crate) struct ActiveWatch {
 }
 
 impl Answer for ActiveWatch {
-    /// Each message has its own header, which [`WatchEvents::message`] checks.
+    /// Each message has its own header, which [`serve`] checks.
     fn origin(&self) -> Option<&ResponseHeader> {
         None
     }
 }
 
-/// The events of a watch.
-pub(crate) struct WatchEvents {
-    stream: WatchStream,
-    connection: Arc<Connection>,
+/// The stream of one connection, while it has subscriptions.
+#[derive(Default)]
+pub(crate) struct Watches {
+    /// By runtime, because several may share a provided client, and a task makes progress only while its own runs.
+    streams: Mutex<HashMap<runtime::Id, Weak<Stream>>>,
 }
 
-impl WatchEvents {
-    pub(crate) fn new(stream: WatchStream, connection: Arc<Connection>) -> Self {
-        Self { stream, connection }
+impl Watches {
+    /// Joins the watch on these keys, or requests one. A stream that has left a request unanswered for `limit` is
+    /// replaced.
+    pub(crate) fn subscribe(&self, connection: &Arc<Connection>, watched: &Watched, limit: Duration) -> Subscription {
+        let (mut streams, runtime) = (lock(&self.streams), runtime::Handle::current().id());
+        let current = streams.get(&runtime).and_then(Weak::upgrade);
+        let stream = current.filter(|stream| stream.end_unless_working(limit)).unwrap_or_else(|| {
+            let stream = Stream::open(Arc::clone(connection));
+            streams.retain(|_, stream| stream.strong_count() > 0);
+            streams.insert(runtime, Arc::downgrade(&stream));
+            stream
+        });
+        let (subscriber, events) = mpsc::channel(BACKLOG);
+        let id = lock(&stream.table).join(watched, subscriber);
+        Subscription { stream, id, first: None, events }
     }
-
-    /// Returns the next message, or none when the connection has ended, was replaced, or leads to another cluster.
-    pub(crate) async fn message(&mut self) -> Result<Option<WatchResponse>, ClientError> {
-        let message = match &self.connection.replaced {
-            None => self.stream.message().await?,
-            Some(replaced) => tokio::select! {
-                biased;
-                message = self.stream.message() => message?,
-                () = replaced.fired() => None,
-            },
-        };
-        Ok(message.filter(|message| self.connection.check(message.header()).is_ok()))
-    }
 }
 
-/// The proof that one connection is alive.
-#[derive(Debug, Default)]
-pub(crate) struct Heartbeat {
-    signal: Arc<Signal>,
-    task: Mutex<Option<JoinHandle<()>>>,
+/// One use of a watch. The watch ends with its last subscription, and so does the stream.
+pub(crate) struct Subscription {
+    stream: Arc<Stream>,
+    id: i64,
+    first: Option<WatchEvent>,
+    events: mpsc::Receiver<WatchEvent>,
 }
 
-impl Heartbeat {
-    /// Returns the signal that proves the connection, for one waiter. While a waiter holds it, a task renews the proof.
-    ///
-    /// Call this again for each watch, because the task ends with the runtime on which it was started. If the
-    /// connection does not answer, the task replaces it.
-    pub(crate) fn subscribe(&self, connection: &Arc<Connection>, limit: Duration) -> Arc<Signal> {
-        let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
-        if task.as_ref().is_none_or(JoinHandle::is_finished) {
-            let signal = Arc::downgrade(&self.signal);
-            *task = Some(tokio::spawn(prove_regularly(signal, Arc::clone(connection), limit)));
+impl Subscription {
+    /// Waits until there is a first event, and fails if the stream has failed before it.
+    pub(super) async fn answered(mut self) -> Result<Self, ClientError> {
+        match self.next().await {
+            WatchEvent::Failed(Some(status)) => return Err(status.into()),
+            first => self.first = Some(first),
         }
-        Arc::clone(&self.signal)
+        Ok(self)
+    }
+
+    /// Returns the next event. Cancel safe.
+    pub(crate) async fn next(&mut self) -> WatchEvent {
+        match self.first.take() {
+            Some(first) => first,
+            None => self.events.recv().await.unwrap_or(WatchEvent::Ended),
+        }
     }
 }
 
-impl Drop for Heartbeat {
+impl Drop for Subscription {
     fn drop(&mut self) {
-        if let Some(task) = self.task.get_mut().unwrap_or_else(PoisonError::into_inner) {
-            task.abort();
+        self.events.close();
+        lock(&self.stream.table).cancel_if_unused(self.id);
+    }
+}
+
+struct Stream {
+    table: Arc<Mutex<Table>>,
+    task: JoinHandle<()>,
+}
+
+impl Stream {
+    fn open(connection: Arc<Connection>) -> Arc<Self> {
+        let (requests, unsent) = mpsc::unbounded_channel();
+        let table = Arc::new(Mutex::new(Table { requests: Some(requests), ..Table::default() }));
+        let served = Arc::clone(&table);
+        let task = tokio::spawn(async move {
+            let last = tokio::select! {
+                biased;
+                last = serve(&connection, &served, unsent) => last,
+                () = connection.until_replaced() => Ok(WatchEvent::Failed(None)),
+            };
+            let last = last.unwrap_or_else(|error| {
+                tracing::debug!(%error, "the stream of the watches has failed");
+                WatchEvent::Failed(if let ClientError::GRpcStatus(status) = error { Some(status) } else { None })
+            });
+            lock(&served).end(&last);
+        });
+        Arc::new(Self { table, task })
+    }
+
+    /// Returns whether the stream works.
+    fn end_unless_working(&self, limit: Duration) -> bool {
+        let mut table = lock(&self.table);
+        let is_late = table.unanswered.front().is_some_and(|sent| sent.saturating_add(limit).remaining().is_zero());
+        if is_late || self.task.is_finished() {
+            self.task.abort();
+            table.end(&WatchEvent::Ended);
+        }
+        table.requests.is_some()
+    }
+}
+
+impl Drop for Stream {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+enum Request {
+    Create(i64, Watched),
+    Cancel(i64),
+}
+
+/// Sends the requests and delivers the messages, until the stream ends. Returns the last event of all its watches.
+async fn serve(
+    connection: &Connection,
+    table: &Mutex<Table>,
+    mut unsent: mpsc::UnboundedReceiver<Request>,
+) -> Result<WatchEvent, ClientError> {
+    // The library opens a stream only with a watch.
+    let Some(Request::Create(id, watched)) = unsent.recv().await else { return Ok(WatchEvent::Ended) };
+    let (key, options) = watched.request(id);
+    let (mut sender, mut messages) = connection.watch.clone().watch(key, options).await?.split();
+    let send = async {
+        while let Some(request) = unsent.recv().await {
+            match request {
+                Request::Create(id, watched) => {
+                    let (key, options) = watched.request(id);
+                    sender.watch(key, options).await?;
+                }
+                Request::Cancel(id) => sender.cancel(id).await?,
+            }
+        }
+        Ok(WatchEvent::Ended)
+    };
+    let receive = async {
+        while let Some(message) = messages.message().await?
+            && connection.check(message.header()).is_ok()
+        {
+            let last = lock(table).deliver(message);
+            if let Some(last) = last {
+                return Ok(last);
+            }
+        }
+        Ok(WatchEvent::Failed(None))
+    };
+    tokio::select! {
+        biased;
+        last = receive => last,
+        last = send => last,
+    }
+}
+
+/// The watches of one stream.
+#[derive(Default)]
+struct Table {
+    /// None when the stream has ended. The queue cannot grow for long, because a late answer ends the stream.
+    requests: Option<mpsc::UnboundedSender<Request>>,
+    /// When each watch without an answer was requested. The server answers in this order.
+    unanswered: VecDeque<Moment>,
+    has_confirmed: bool,
+    last_id: i64,
+    ids: HashMap<Watched, i64>,
+    watches: HashMap<i64, Watch>,
+}
+
+struct Watch {
+    watched: Watched,
+    sent_at: Moment,
+    /// The revision of the last message. A new subscription has missed all up to it.
+    revision: Option<i64>,
+    subscribers: Vec<mpsc::Sender<WatchEvent>>,
+}
+
+impl Watch {
+    fn publish(&mut self, event: &WatchEvent) {
+        self.subscribers.retain(|subscriber| subscriber.try_send(event.clone()).is_ok());
+    }
+}
+
+impl Table {
+    /// Returns the id of the watch. Drops the subscriber if the stream has ended.
+    fn join(&mut self, watched: &Watched, subscriber: mpsc::Sender<WatchEvent>) -> i64 {
+        let id = self.ids.get(watched).copied().unwrap_or_else(|| self.create(watched));
+        if let Some(watch) = self.watches.get_mut(&id) {
+            let started = watch.revision.map(|revision| WatchEvent::Started { revision, sent_at: watch.sent_at });
+            if started.is_none_or(|started| subscriber.try_send(started).is_ok()) {
+                watch.subscribers.push(subscriber);
+            }
+        }
+        id
+    }
+
+    fn create(&mut self, watched: &Watched) -> i64 {
+        self.last_id += 1;
+        let (id, sent_at) = (self.last_id, Moment::now());
+        if self.send(Request::Create(id, watched.clone())) {
+            self.unanswered.push_back(sent_at);
+            self.ids.insert(watched.clone(), id);
+            let watch = Watch { watched: watched.clone(), sent_at, revision: None, subscribers: Vec::new() };
+            self.watches.insert(id, watch);
+        }
+        id
+    }
+
+    fn cancel_if_unused(&mut self, id: i64) {
+        let Some(watch) = self.watches.get_mut(&id) else { return };
+        watch.subscribers.retain(|subscriber| !subscriber.is_closed());
+        if watch.subscribers.is_empty() {
+            self.ids.remove(&watch.watched);
+            self.watches.remove(&id);
+            self.send(Request::Cancel(id));
+        }
+    }
+
+    /// Returns false if the stream has ended.
+    fn send(&self, request: Request) -> bool {
+        self.requests.as_ref().is_some_and(|requests| requests.send(request).is_ok())
+    }
+
+    /// Passes a message to its subscribers. Returns the last event if the stream must end.
+    fn deliver(&mut self, message: WatchResponse) -> Option<WatchEvent> {
+        let watch = self.watches.get_mut(&message.watch_id());
+        // A refusal names no watch. A stream keeps its first login token, so only a new one can do better.
+        if message.canceled() && (message.created() || watch.is_some()) {
+            let reason = message.cancel_reason();
+            tracing::debug!(reason, "the server has cancelled a watch");
+            // Old servers call an expired token a missing permission.
+            let may_work = self.has_confirmed || is_about_token(reason);
+            return Some(if may_work { WatchEvent::Ended } else { WatchEvent::Failed(None) });
+        }
+        if message.created() {
+            self.unanswered.pop_front();
+            self.has_confirmed = true;
+        }
+        if let Some(watch) = watch {
+            let revision = message.header().map_or(i64::MAX, ResponseHeader::revision);
+            watch.revision = watch.revision.max(Some(revision));
+            if message.created() {
+                watch.publish(&WatchEvent::Started { revision, sent_at: watch.sent_at });
+            } else if !message.events().is_empty() {
+                watch.publish(&WatchEvent::Deleted(Arc::new(message)));
+            }
+        }
+        None
+    }
+
+    fn end(&mut self, last: &WatchEvent) {
+        for mut watch in std::mem::take(self).watches.into_values() {
+            watch.publish(last);
         }
     }
 }
 
-/// Probes the connection at regular intervals while there are waiters. The probe goes through the leader. So a member
-/// that has lost its leader, and sends no events to its watches, cannot prove anything.
-async fn prove_regularly(signal: Weak<Signal>, connection: Arc<Connection>, limit: Duration) {
-    while !connection.is_replaced() {
-        tokio::time::sleep(PROOF_INTERVAL).await;
-        let Some(signal) = signal.upgrade() else { return };
-        // One reference is the heartbeat's own, and one is this task's.
-        if Arc::strong_count(&signal) <= 2 {
-            continue;
-        }
-        let sent_at = Moment::now();
-        match timeout(limit, connection.probe()).await {
-            Ok(Ok(())) => signal.prove(sent_at, limit),
-            // The last proof expires when this answer is overdue.
-            Ok(Err(failure)) => {
-                let error = explain(failure, "watch");
-                tracing::debug!(%error, "a connection with watches does not answer");
-            }
-            Err(_elapsed) => {
-                tracing::debug!(?limit, "a connection with watches does not answer");
-                connection.mark_silent();
-            }
-        }
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,14 +4,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::{Event, EventType, ResponseHeader, WatchOptions, WatchResponse};
-use lock_core::Moment;
+use etcd_client::Event;
 use lock_core::backend::Stop;
 use lock_core::backend::wait::Pace;
 
 use super::answer::{Awaited, Predecessor};
-use crate::diagnosis::{EXPIRED, OUTDATED};
-use crate::endpoints::ActiveWatch;
+use crate::endpoints::{ActiveWatch, WatchEvent, Watched};
 use crate::error::Failure;
 use crate::lease::Lease;
 use crate::leases::Leases;
@@ -29,10 +27,7 @@ pub(super) struct PredecessorWatch<'a> {
 
 /// A watch on what is in our way.
 struct Watch {
-    /// The key, or the start of the range.
-    key: Vec<u8>,
-    /// Just before the watch was requested.
-    sent_at: Moment,
+    watched: Watched,
     active: ActiveWatch,
 }
 
@@ -54,22 +49,20 @@ impl<'a> PredecessorWatch<'a> {
 
     /// Watches `predecessor`, unless the last watch is on it, and waits until there is something to do.
     pub(super) async fn wait(&mut self, predecessor: &Predecessor, stop: &Stop) -> Result<NextStep, Failure> {
-        let (key, options) = match &predecessor.awaited {
-            Awaited::Key(key) => (&**key, WatchOptions::new()),
-            // Only the previous state of a deleted key has its create revision.
-            Awaited::Room { holds, .. } => (&*holds.start, WatchOptions::new().with_range(&*holds.end).with_prev_key()),
+        let watched = match &predecessor.awaited {
+            Awaited::Key(key) => Watched::Key(key.clone()),
+            Awaited::Room { holds, .. } => Watched::Range { start: holds.start.clone(), end: holds.end.clone() },
         };
-        let mut watch = match self.current.take().filter(|watch| watch.key == key) {
+        let mut watch = match self.current.take().filter(|watch| watch.watched == watched) {
             Some(watch) => watch,
             None => {
-                let sent_at = Moment::now();
                 let active = tokio::select! {
                     biased;
                     () = stop.fired() => return Ok(NextStep::Leave),
-                    active = self.leases.endpoints.watch_deletions(key, options) => active?,
+                    active = self.leases.endpoints.watch_deletions(&watched) => active?,
                 };
                 self.pace = Pace::new();
-                Watch { key: key.to_owned(), sent_at, active }
+                Watch { watched, active }
             }
         };
         let next = self.listen(&mut watch, predecessor, stop).await?;
@@ -98,60 +91,41 @@ impl<'a> PredecessorWatch<'a> {
         });
         let mut deleted = 0;
         loop {
-            let message = tokio::select! {
+            let event = tokio::select! {
                 biased;
                 () = stop.fired() => return Ok(NextStep::Leave),
-                message = watch.active.events.message() => message,
+                event = watch.active.events.next() => event,
                 () = self.lease.lost() => return Ok(NextStep::Check),
                 next = &mut due => return next,
             };
-            match message {
-                Ok(Some(message)) if deletions(&message).next().is_some() => {
+            match event {
+                WatchEvent::Deleted(message) => {
                     let Awaited::Room { before, deletions: needed, .. } = predecessor.awaited else {
                         return Ok(NextStep::CheckAndWatch);
                     };
                     // After a compaction, an event may lack the previous state. An early check does no harm.
                     let is_older = |event: &&Event| event.prev_kv().is_none_or(|kv| kv.create_revision() < before);
-                    deleted += deletions(&message).filter(is_older).count();
+                    deleted += message.events().iter().filter(is_older).count();
                     if deleted >= needed {
                         return Ok(NextStep::CheckAndWatch);
                     }
                     continue;
                 }
-                Ok(Some(message)) if message.canceled() => {
-                    tracing::debug!(
-                        reason = message.cancel_reason(),
-                        "the watch was cancelled; checking the queue again"
-                    );
-                    // The check replaces a token that the server refuses.
-                    if ![EXPIRED, OUTDATED].iter().any(|words| message.cancel_reason().contains(words)) {
-                        endpoints.rotate(watch.active.at);
-                    }
-                }
-                Ok(Some(message)) => {
-                    let begun_at = message.header().map_or(i64::MAX, ResponseHeader::revision);
-                    if message.created() {
-                        signal.prove(watch.sent_at, endpoints.limit());
-                    }
-                    if message.created() && begun_at > predecessor.seen_at {
+                WatchEvent::Started { revision, sent_at } => {
+                    signal.prove(sent_at, endpoints.limit());
+                    if revision > predecessor.seen_at {
                         // Something was written between the read and the start of the watch, and the watch does not
                         // report it.
                         return Ok(NextStep::Check);
                     }
                     continue;
                 }
-                Ok(None) => endpoints.rotate(watch.active.at),
-                Err(error) => {
-                    tracing::debug!(%error, "the watch ended; checking the queue again");
-                    endpoints.rotate(watch.active.at);
-                }
+                // The check replaces a token that the server refuses.
+                WatchEvent::Ended => {}
+                WatchEvent::Failed(_) => endpoints.rotate(watch.active.at),
             }
             tokio::time::sleep(PAUSE).await;
             return Ok(NextStep::CheckAndWatch);
         }
     }
-}
-
-fn deletions(message: &WatchResponse) -> impl Iterator<Item = &Event> {
-    message.events().iter().filter(|event| event.event_type() == EventType::Delete)
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use etcd_client::{Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
+use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, PutOptions, Txn, TxnOp};
 use futures_util::future::{join, join_all};
 use lock_core::backend::{Renew, Renewal};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result};
@@ -12,6 +12,7 @@ use super::answer::{read_answer, revision};
 use super::{GrantState, Holders};
 use crate::error::{Failure, NAME, explain};
 use crate::guarantees::whole_seconds;
+use crate::lease::{Lease, LeaseUse};
 use crate::leases::{Leases, fixed_lease_id};
 
 pub(super) type IndexedRenewal = (usize, Result<Renewal>);
@@ -133,7 +134,16 @@ impl Move<'_> {
                 let read = TxnOp::get(&*state.key, Some(GetOptions::new().with_keys_only()));
                 Txn::new().when([ours, unchanged]).and_then(puts).or_else([read])
             });
-            let answer = putting.await.inspect_err(|failure| {
+            let answer = match putting.await {
+                Err(full) if full.is_full() => {
+                    if let Some(modified) = self.attached_at(&new).await.map_err(Failure::after_write)? {
+                        return Ok(Some(self.finish(&old, new, modified).await));
+                    }
+                    Err(full)
+                }
+                answer => answer,
+            };
+            let answer = answer.inspect_err(|failure| {
                 if is_first && failure.had_no_effect() {
                     state.revert_possible_move(&new);
                 }
@@ -142,10 +152,7 @@ impl Move<'_> {
                 if puts_marker {
                     new.set_marked();
                 }
-                let renewal = Renewal::new(new.alive_since(), new.granted);
-                state.note_move(new, revision(&answer)?);
-                leases.revoke_fixed(&old).await;
-                return Ok(Some(renewal));
+                return Ok(Some(self.finish(&old, new, revision(&answer)?).await));
             }
             let found = answer.op_responses().into_iter().find_map(read_answer);
             let found = found.as_ref().and_then(|read| read.kvs().first());
@@ -155,5 +162,20 @@ impl Move<'_> {
             }
         }
         Err(Failure::UnexpectedAnswer("another client keeps writing the lock's key"))
+    }
+
+    /// The revision at which the key was attached to the `new` lease, if it was.
+    async fn attached_at(&self, new: &LeaseUse) -> Result<Option<i64>, Failure> {
+        let state = self.item.state;
+        let read = self.leases.endpoints.get(state.key.as_bytes(), GetOptions::new()).await?;
+        let found = read.kvs().first().filter(|kv| kv.create_revision() == state.revision && kv.lease() == new.id);
+        Ok(found.map(KeyValue::mod_revision))
+    }
+
+    async fn finish(&self, old: &Lease, new: LeaseUse, modified: i64) -> Renewal {
+        let renewal = Renewal::new(new.alive_since(), new.granted);
+        self.item.state.note_move(new, modified);
+        self.leases.revoke_fixed(old).await;
+        renewal
     }
 }

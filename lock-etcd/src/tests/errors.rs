@@ -56,7 +56,9 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
             "a new client",
         ),
         (status(Code::InvalidArgument, "etcdserver: request is too large"), K::InvalidInput, E::None, "label"),
-        (status(Code::InvalidArgument, "too many operations in txn"), K::Backend, E::None, "report it"),
+        (status(Code::InvalidArgument, "too many operations in txn"), K::Rejected, E::None, "--max-txn-ops"),
+        (status(Code::ResourceExhausted, "h2 protocol error: calm"), K::Unavailable, E::Unknown, "the connection to"),
+        (status(Code::Unavailable, "etcdserver: no leader").after_write(), K::Unavailable, E::Unknown, "a majority"),
         (Failure::NotConnected(Duration::from_secs(1)), K::Unavailable, E::None, "raise the connect limit"),
         (ClientError::InvalidUri(uri).into(), K::InvalidInput, E::None, "http://host:2379"),
         (ClientError::InvalidArgs("empty endpoints".into()).into(), K::InvalidInput, E::None, "http://host:2379"),
@@ -112,7 +114,6 @@ fn a_member_is_left_unless_every_member_would_refuse() {
         (Code::Internal, "words of a later version", K::Unavailable, E::Unknown),
         (Code::DataLoss, "words of a later version", K::Unavailable, E::Unknown),
         (Code::FailedPrecondition, "words of a later version", K::Backend, E::None),
-        (Code::InvalidArgument, "too many operations in txn request", K::Backend, E::None),
         (Code::Unimplemented, "unknown service", K::Unsupported, E::None),
     ];
     let of_all_members = [
@@ -131,6 +132,21 @@ fn a_member_is_left_unless_every_member_would_refuse() {
             assert_eq!((error.kind(), error.effect()), (kind, effect), "{code:?}: {error}");
             assert!(error.to_string().contains(words), "{error}");
         }
+    }
+}
+
+#[test]
+fn only_a_refusal_that_can_pass_is_temporary() {
+    for (code, words, can_pass) in [
+        (Code::ResourceExhausted, "mvcc: database space exceeded", true),
+        (Code::DataLoss, "corrupt cluster", true),
+        (Code::InvalidArgument, "revision of auth store is old", true),
+        (Code::Unauthenticated, "invalid auth token", true),
+        (Code::PermissionDenied, "permission denied", false),
+        (Code::InvalidArgument, "authentication failed", false),
+    ] {
+        let error = explain(status(code, &format!("etcdserver: {words}")).after(Vec::new(), &"a:1".into()), "acquire");
+        assert_eq!((error.kind(), error.is_temporary()), (lock_core::ErrorKind::Rejected, can_pass), "{error}");
     }
 }
 

@@ -1,16 +1,17 @@
 //! Errors of failed connections: they name the member, the reason, and what to do.
 
+use std::process::Stdio;
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions};
 use lock_core::backend::{Backend, Renew};
 use lock_core::{Effect, Error, ErrorKind};
 use lock_etcd::{Etcd, EtcdOptions};
-use lock_testkit::RedisServer;
 use lock_testkit::fault::{Proxy, WrongAddress};
-use lock_testkit::support::{TEST_LIMIT, acquire, renewed_claim};
+use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim};
+use lock_testkit::{Process, RedisServer};
 
-use crate::fixture::{SHORT_LIMIT, admin, one, patient, secs, url};
+use crate::fixture::{SHORT_LIMIT, admin, one, patient, renew, secs, url};
 
 /// Part of the given endpoints and options, and of no error message.
 const PASSWORD: &str = "hunter2";
@@ -86,6 +87,29 @@ async fn another_kind_of_server_at_the_port_is_recognized() {
     let both = [format!("http://{http}"), cluster.members()[0].url()];
     let etcd = Etcd::connect_with(both, within(TEST_LIMIT)).await.unwrap();
     acquire(&etcd, &renewed_claim("a", secs(30))).await;
+}
+
+#[tokio::test]
+async fn the_grpc_proxy_is_refused() {
+    let (cluster, port) = (one(), WrongAddress::closed().unwrap());
+    let mut command = Process::command(std::env::var_os("HASP_ETCD").unwrap_or_else(|| "etcd".into()));
+    // Without a URL of its own, the proxy even lists the real members.
+    command.args(["grpc-proxy", "start", "--advertise-client-url="]).stderr(Stdio::null());
+    command.args([format!("--endpoints={}", cluster.member(0).addr()), format!("--listen-addr={port}")]);
+    let _process = Process::spawn(command).unwrap();
+    let (proxy, member) = (format!("http://{port}"), cluster.member(0).url());
+    let client = Client::connect([&proxy], None).await.unwrap();
+    eventually("the proxy answers", async || client.kv_client().get("a", None).await.is_ok()).await;
+    for refused in [
+        Etcd::connect_with([&proxy], patient()).await,
+        Etcd::connect_with([&proxy, &member], patient()).await,
+        Etcd::from_client(client, patient()).await,
+    ] {
+        check(&refused.unwrap_err(), ErrorKind::Rejected, Effect::None, &["grpc-proxy", "connect to the members"]);
+    }
+    // Beside a majority of members, it is left out.
+    let etcd = Etcd::connect_with([&proxy, &member, &member], patient()).await.unwrap();
+    renew(&etcd, &acquire(&etcd, &renewed_claim("a", secs(600))).await).await.unwrap();
 }
 
 #[tokio::test]

@@ -1,18 +1,29 @@
-//! A member that answers every request with an error is left, whatever its words are.
+//! Members that answer every request with an error, or end a stream too early.
 
+use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
 
 use lock_core::backend::Backend;
 use lock_core::{ErrorKind, LockKey};
 use lock_etcd::Etcd;
-use lock_testkit::fault::Proxy;
-use lock_testkit::support::eventually;
+use lock_testkit::fault::{Proxy, Request};
+use lock_testkit::support::{acquire, eventually, renewed_claim};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::Code;
 
-use crate::fixture::{one, patient, url};
+use crate::fixture::{etcd_at, one, patient, proxy, renew, secs, url};
+
+// The types and flags of frames in RFC 9113.
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const SETTINGS: u8 = 4;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+/// The header fields with which each answer begins.
+const START: [(&str, &str); 2] = [(":status", "200"), ("content-type", "application/grpc")];
 
 #[tokio::test]
 async fn a_member_that_keeps_failing_is_left() {
@@ -51,43 +62,81 @@ async fn a_member_that_keeps_failing_is_left() {
     }
 }
 
+#[tokio::test]
+async fn a_keep_alive_whose_stream_ends_without_a_reply_is_no_loss() {
+    /// A message with a ttl of 30 s, which is also a valid answer to a read.
+    const REPLY: &[u8] = &[0, 0, 0, 0, 2, 0x18, 30];
+
+    let cluster = one();
+    let proxy = proxy(&cluster);
+    let etcd = etcd_at(url(&proxy)).await;
+    // The watch on the leases would not find their markers.
+    let _watches = proxy.when(Request::command("Watch")).every_time().hold_request();
+    let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
+    let mut answered = HashSet::new();
+    let answer_once = move |kind, flags, stream| {
+        let mut frames = Vec::new();
+        let is_first = kind == DATA && answered.insert(stream);
+        if is_first {
+            frames.extend([frame(HEADERS, END_HEADERS, stream, &fields(&START)), frame(DATA, 0, stream, REPLY)]);
+        }
+        if kind == DATA && (!is_first || flags & END_STREAM != 0) {
+            frames.push(frame(HEADERS, END_HEADERS | END_STREAM, stream, &fields(&[("grpc-status", "0")])));
+        }
+        frames.concat()
+    };
+    proxy.set_server(member(answer_once).await);
+    proxy.cut_connections();
+    eventually("the stream has ended", async || {
+        let error = renew(&etcd, &held).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        error.to_string().contains("without a reply")
+    })
+    .await;
+}
+
 /// Starts a gRPC server that answers each call with this status.
 async fn failing_member(code: Code, words: &'static str) -> SocketAddr {
+    let status = fields(&[START, [("grpc-status", &(code as i32).to_string()), ("grpc-message", words)]].concat());
+    member(
+        move |kind, _, stream| {
+            if kind == HEADERS { frame(HEADERS, END_HEADERS | END_STREAM, stream, &status) } else { Vec::new() }
+        },
+    )
+    .await
+}
+
+/// Starts an HTTP/2 server. `answer` gets the type, the flags and the stream of each frame.
+async fn member(answer: impl FnMut(u8, u8, u32) -> Vec<u8> + Clone + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let addr = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            tokio::spawn(refuse_calls(stream, code, words));
+            tokio::spawn(serve(stream, answer.clone()));
         }
     });
     addr
 }
 
-/// The frames are those of RFC 9113, and the header fields are literals of RFC 7541.
-async fn refuse_calls(mut stream: TcpStream, code: Code, words: &str) -> io::Result<()> {
-    const HEADERS: u8 = 1;
-    const SETTINGS: u8 = 4;
-    const ENDS_HEADERS_AND_STREAM: u8 = 5;
-
-    let length = |bytes: &[u8]| u8::try_from(bytes.len()).unwrap();
-    let code = (code as i32).to_string();
-    let mut fields = Vec::new();
-    for (name, value) in
-        [(":status", "200"), ("content-type", "application/grpc"), ("grpc-status", &code), ("grpc-message", words)]
-    {
-        let (name, value) = (name.as_bytes(), value.as_bytes());
-        fields.extend([&[0, length(name)], name, &[length(value)], value].concat());
-    }
+async fn serve(mut stream: TcpStream, mut answer: impl FnMut(u8, u8, u32) -> Vec<u8> + Send) -> io::Result<()> {
     stream.read_exact(&mut [0; b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".len()]).await?;
     // Our settings, and the acknowledgement of the client's.
-    stream.write_all(&[[0, 0, 0, SETTINGS, 0, 0, 0, 0, 0], [0, 0, 0, SETTINGS, 1, 0, 0, 0, 0]].concat()).await?;
+    stream.write_all(&[frame(SETTINGS, 0, 0, &[]), frame(SETTINGS, 1, 0, &[])].concat()).await?;
     loop {
         let mut head = [0; 9];
         stream.read_exact(&mut head).await?;
-        stream.read_exact(&mut vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))]).await?;
-        if head[3] == HEADERS {
-            let start = [0, 0, length(&fields), HEADERS, ENDS_HEADERS_AND_STREAM];
-            stream.write_all(&[&start, &head[5..], &fields[..]].concat()).await?;
-        }
+        let [_, high, low, kind, flags, id @ ..] = head;
+        stream.read_exact(&mut vec![0; usize::from(u16::from_be_bytes([high, low]))]).await?;
+        stream.write_all(&answer(kind, flags, u32::from_be_bytes(id))).await?;
     }
+}
+
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&[0, 0, u8::try_from(payload.len()).unwrap(), kind, flags][..], &stream.to_be_bytes(), payload].concat()
+}
+
+/// Header fields as literals of RFC 7541.
+fn fields(fields: &[(&str, &str)]) -> Vec<u8> {
+    let text = |text: &str| [&[u8::try_from(text.len()).unwrap()], text.as_bytes()].concat();
+    fields.iter().flat_map(|(name, value)| [vec![0], text(name), text(value)].concat()).collect()
 }

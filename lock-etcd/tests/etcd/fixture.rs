@@ -1,6 +1,5 @@
 //! Fixtures: clusters, clients, and functions that read the store.
 
-use std::future::poll_fn;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -8,15 +7,29 @@ use etcd_client::{Client, GetOptions};
 use lock_core::backend::{Backend, Claim, Grant, Renew, Renewal, Stop};
 use lock_core::{ErrorKind, Locks, Options, Result};
 use lock_etcd::{Etcd, EtcdOptions};
-use lock_testkit::fault::Proxy;
+use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{TEST_LIMIT, eventually, soon};
 use lock_testkit::{EtcdCluster, EtcdClusterBuilder};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 
 /// The request limit of a test in which one request must exceed it, and another must succeed at its first try. It
 /// outlasts a stall of a busy machine.
 pub(crate) const SHORT_LIMIT: Duration = secs(4);
+
+/// A runtime whose clock stands still.
+pub(crate) static FROZEN: LazyLock<Handle> = LazyLock::new(|| {
+    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let handle = runtime.handle().clone();
+    // A paused clock does not jump while a blocking task runs.
+    let endless = runtime.spawn_blocking(|| {
+        loop {
+            std::thread::park();
+        }
+    });
+    std::thread::spawn(move || runtime.block_on(endless));
+    handle
+});
 
 pub(crate) const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -60,6 +73,11 @@ pub(crate) async fn etcd_at(url: String) -> Arc<Etcd> {
     Arc::new(Etcd::connect_with([url], patient()).await.unwrap())
 }
 
+/// A client whose connection stays on the test's runtime.
+pub(crate) async fn provided(proxy: &Proxy) -> Arc<Etcd> {
+    Arc::new(Etcd::from_client(Client::connect([url(proxy)], None).await.unwrap(), patient()).await.unwrap())
+}
+
 /// A client whose requests give up after `limit`.
 pub(crate) async fn limited(urls: &[String], limit: Duration) -> Arc<Etcd> {
     Arc::new(answered(|| Etcd::connect_with(urls, patient().with_request_limit(limit))).await)
@@ -89,20 +107,22 @@ pub(crate) async fn renew(etcd: &Etcd, grant: &Grant) -> Result<Renewal> {
     etcd.renew(&[Renew::new(grant, grant.ttl)]).await.remove(0)
 }
 
-/// Starts a waiter that only a message can wake, and returns when it is in the queue. Its timers and background tasks
-/// belong to a runtime that never runs, so it makes no regular check and does not watch its leases.
-pub(crate) async fn wait_without_timers(proxy: &Proxy, claim: Claim) -> JoinHandle<Grant> {
-    static IDLE: LazyLock<Runtime> = LazyLock::new(|| Builder::new_current_thread().enable_time().build().unwrap());
+/// A request to watch keys of the lock `a`.
+pub(crate) fn watch_of_a() -> Request {
+    Request::command("Watch").with_part("hasp/a/")
+}
 
-    // The connection of a provided client stays on the test's runtime.
-    let etcd = Etcd::from_client(Client::connect([url(proxy)], None).await.unwrap(), patient()).await.unwrap();
+pub(crate) fn count(proxy: &Proxy, request: &Request) -> usize {
+    proxy.recent().iter().filter(|words| request.matches(words)).count()
+}
+
+/// Starts a waiter that only a message can wake, and returns when it is in the queue. The clock of its runtime stands
+/// still, so it makes no regular check.
+pub(crate) async fn wait_without_timers(proxy: &Proxy, claim: Claim) -> JoinHandle<Grant> {
+    let etcd = provided(proxy).await;
     let stop = Stop::new();
     let reported = stop.clone();
-    let mut wait = Box::pin(async move { etcd.acquire(&claim, &stop).await.unwrap().unwrap() });
-    let wait = tokio::spawn(poll_fn(move |context| {
-        let _idle = IDLE.enter();
-        wait.as_mut().poll(context)
-    }));
+    let wait = FROZEN.spawn(async move { etcd.acquire(&claim, &stop).await.unwrap().unwrap() });
     eventually("the claim waits", async || reported.is_waiting()).await;
     wait
 }

@@ -10,7 +10,7 @@ use lock_testkit::fault::Request;
 use lock_testkit::support::{Waiter, acquire, eventually, renewed_claim, soon};
 use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{SHORT_LIMIT, etcd, etcd_at, limited, one, proxy, secs, url};
+use crate::fixture::{SHORT_LIMIT, count, etcd, etcd_at, limited, one, proxy, secs, url, watch_of_a};
 
 /// The requests of a client's start: two reads in `connect`, and one by the watch on its leases.
 const FIRST_READS: u64 = 3;
@@ -84,7 +84,7 @@ async fn a_regular_check_finds_a_release_whose_event_was_lost() {
     // While this check waits for its reply, no other can overtake the event.
     let check = proxy.when(Request::command("Txn")).hold_reply();
     soon(check.seen()).await;
-    let lost = proxy.when_pushed(Request::command("Watch").with_part("hasp/a/")).discard();
+    let lost = proxy.when_pushed(watch_of_a()).discard();
     assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
     soon(lost.seen()).await;
     check.release();
@@ -98,9 +98,9 @@ async fn a_waiter_watches_again_after_an_unanswered_heartbeat() {
     let (proxy, holder) = (proxy(&cluster), etcd(&cluster).await);
     let held = acquire(&holder, &renewed_claim("a", secs(600))).await;
     let waiter = Waiter::start(limited(&[url(&proxy)], SHORT_LIMIT).await, renewed_claim("a", secs(600))).await;
-    eventually("it watches", async || proxy.count("Watch") >= 2 && proxy.count("Range") >= FIRST_READS).await;
+    eventually("it watches", async || count(&proxy, &watch_of_a()) > 0 && proxy.count("Range") >= FIRST_READS).await;
     let heartbeat = proxy.when(Request::command("Range")).hold_reply();
-    let watch = proxy.when(Request::command("Watch").with_part("hasp/a/")).hold_request();
+    let watch = proxy.when(watch_of_a()).hold_request();
     soon(watch.seen()).await;
     assert_eq!(heartbeat.times_seen(), 1);
     watch.release();

@@ -1,11 +1,14 @@
 //! Slow logins and refused connections: neither may cost a lock while a connection works.
 
+use std::sync::Arc;
+
 use etcd_client::{Client, ConnectOptions};
+use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Result};
 use lock_etcd::Etcd;
 use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::support::{acquire_with_retries, eventually, renewed_claim};
+use lock_testkit::support::{Waiter, acquire_with_retries, eventually, renewed_claim};
 
 use crate::fixture::{SHORT_LIMIT, admin, one, patient, renew, secs, url};
 
@@ -67,6 +70,26 @@ async fn a_connection_that_was_slow_once_serves_while_no_login_succeeds() {
         renew(&etcd, &held).await.unwrap();
     };
     tokio::join!(play(1), play(5));
+}
+
+/// A stream keeps the token with which it was opened.
+#[tokio::test]
+async fn watches_move_to_a_new_stream_when_its_token_has_expired() {
+    let cluster = with_users().await;
+    let etcd = Arc::new(Etcd::connect_with(cluster.urls(), patient().with_client(root())).await.unwrap());
+    let watches = || cluster.member(0).metric("etcd_debugging_mvcc_watcher_total").unwrap();
+    let mut waits = Vec::new();
+    for (key, expected) in [("a", 2.0), ("b", 3.0)] {
+        let mut root = Client::connect(cluster.urls(), Some(root())).await.unwrap();
+        root.user_change_password("root", "r").await.unwrap();
+        let held = acquire_with_retries(&etcd, &renewed_claim(key, secs(600))).await;
+        waits.push((held, Waiter::start(Arc::clone(&etcd), renewed_claim(key, secs(600))).await));
+        eventually("the leases and each key are watched", async || watches() >= expected).await;
+    }
+    for (held, waiter) in waits {
+        etcd.release(&held).await.unwrap();
+        waiter.granted().await;
+    }
 }
 
 async fn with_users() -> EtcdCluster {

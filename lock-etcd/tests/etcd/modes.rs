@@ -12,7 +12,7 @@ use lock_testkit::EtcdCluster;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim, renewed_claim};
 
-use crate::fixture::{admin, etcd, etcd_at, keys, one, secs, url};
+use crate::fixture::{admin, count, etcd, etcd_at, keys, one, secs, url, watch_of_a};
 
 const QUEUE: &str = "hasp/a/";
 
@@ -171,9 +171,8 @@ async fn a_writer_waits_for_a_group_that_ends_from_its_newest_hold() {
     held.push(acquire(&group, &claim(permit(3))).await);
     let writer = Waiter::start(etcd, claim(Mode::Exclusive)).await;
     while let Some(newest) = held.pop() {
-        // One watch is on the leases.
-        let watches = 4 - held.len() as u64;
-        eventually("the writer watches the next hold", async || proxy.count("Watch") >= watches).await;
+        let watches = 3 - held.len();
+        eventually("the writer watches the next hold", async || count(&proxy, &watch_of_a()) >= watches).await;
         assert!(!writer.is_finished());
         release(&group, &newest).await;
     }

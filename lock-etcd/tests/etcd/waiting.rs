@@ -4,12 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::{Backend, Claim, Stop};
-use lock_core::{Effect, ErrorKind, Lease, Locks, Moment, Options, Release};
+use lock_core::{Effect, ErrorKind, Lease, Locks, Mode, Moment, Options, Release};
+use lock_etcd::Etcd;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, renewed_claim, soon};
 use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{admin, etcd, etcd_at, keys, locks, one, proxy, revoke, secs, url, wait_without_timers};
+use crate::fixture::{
+    FROZEN, admin, answered, count, etcd, etcd_at, keys, locks, one, patient, provided, proxy, revoke, secs, url,
+    wait_without_timers, watch_of_a,
+};
 
 /// S57: B's lease is revoked while B waits, C enters the queue, and A releases. B must not get the lock.
 #[tokio::test]
@@ -248,11 +252,10 @@ async fn a_hand_over_in_a_busy_store_takes_one_watch_without_a_start_revision() 
     let (proxy, holder, mut admin) = (proxy(&cluster), etcd(&cluster).await, admin(&cluster).await);
     let held = acquire(&holder, &renewed_claim("a", secs(600))).await;
     let (key, _) = keys(&admin, "hasp/a/").await.remove(0);
-    let watch = proxy.when(Request::command("Watch")).hold_request();
+    let watch = proxy.when(watch_of_a()).hold_request();
     let waiter = wait_without_timers(&proxy, renewed_claim("a", secs(600))).await;
     soon(watch.seen()).await;
-    let request = proxy.recent().pop().unwrap();
-    assert!(request[1].ends_with(&[key.as_bytes(), FILTERS].concat()), "{request:?}");
+    assert_eq!(count(&proxy, &watch_of_a().with_part([key.as_bytes(), FILTERS].concat())), 1);
 
     admin.put("other", "x", None).await.unwrap();
     let check = proxy.when(Request::command("Txn")).hold_reply();
@@ -262,7 +265,7 @@ async fn a_hand_over_in_a_busy_store_takes_one_watch_without_a_start_revision() 
     assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
     soon(waiter).await.unwrap();
     // The entry, the check after the write, and the check after the event.
-    assert_eq!((proxy.count("Watch"), proxy.count("Txn")), (1, 3));
+    assert_eq!((count(&proxy, &watch_of_a()), proxy.count("Txn")), (1, 3));
 }
 
 /// A watch does not report events from before its start.
@@ -271,10 +274,57 @@ async fn a_release_between_the_read_and_the_watch_is_noticed_at_once() {
     let cluster = one();
     let (proxy, holder) = (proxy(&cluster), etcd(&cluster).await);
     let held = acquire(&holder, &renewed_claim("a", secs(600))).await;
-    let watch = proxy.when(Request::command("Watch")).hold_request();
+    let watch = proxy.when(watch_of_a()).hold_request();
     let waiter = wait_without_timers(&proxy, renewed_claim("a", secs(600))).await;
     soon(watch.seen()).await;
     assert_eq!(holder.release(&held).await.unwrap(), Release::Released);
     watch.release();
     soon(waiter).await.unwrap();
+}
+
+/// The watch has reported the release to another waiter, before this one joins it.
+#[tokio::test]
+async fn a_waiter_that_joins_a_watch_notices_the_release_that_it_has_missed() {
+    let cluster = one();
+    let (proxy, holder) = (proxy(&cluster), etcd(&cluster).await);
+    let permit = |of| renewed_claim("a", secs(600)).with_mode(Mode::permit(of).unwrap());
+    let held = [acquire(&holder, &permit(2)).await, acquire(&holder, &permit(2)).await];
+    let (etcd, watch) = (provided(&proxy).await, proxy.when(watch_of_a()).hold_reply());
+    let wait = |claim: Claim| {
+        let etcd = Arc::clone(&etcd);
+        FROZEN.spawn(async move { etcd.acquire(&claim, &Stop::new()).await.unwrap().unwrap() })
+    };
+    let first = wait(permit(1));
+    soon(watch.seen()).await;
+    watch.release();
+    let entry = proxy.when(Request::command("Txn").with_part("~3.")).hold_reply();
+    let second = wait(permit(3));
+    soon(entry.seen()).await;
+    let event = proxy.when_pushed(watch_of_a()).hold();
+    holder.release(&held[0]).await.unwrap();
+    soon(event.seen()).await;
+    event.release();
+    // A round trip in which the event arrives.
+    etcd.inspect(&held[0].claim.key).await.unwrap();
+    entry.release();
+    soon(second).await.unwrap();
+    assert_eq!(count(&proxy, &watch_of_a()), 1);
+    first.abort();
+}
+
+/// The connection of a provided client cannot be replaced.
+#[tokio::test]
+async fn a_stream_that_leaves_a_watch_unanswered_is_replaced() {
+    let cluster = one();
+    let (proxy, holder) = (proxy(&cluster), etcd(&cluster).await);
+    let held = acquire(&holder, &renewed_claim("a", secs(600))).await;
+    let client = etcd_client::Client::connect([url(&proxy)], None).await.unwrap();
+    let etcd = answered(|| Etcd::from_client(client.clone(), patient().with_request_limit(secs(1)))).await;
+    let _lost = proxy.when(watch_of_a()).hold_request();
+    let lock = locks(Arc::new(etcd)).lock("a").unwrap();
+    let (guard, ()) = tokio::join!(lock.acquire(), async {
+        eventually("another watch arrives", async || count(&proxy, &watch_of_a()) > 1).await;
+        holder.release(&held).await.unwrap();
+    });
+    assert!(guard.unwrap().is_held());
 }

@@ -7,11 +7,10 @@ use etcd_client::{Client, DeleteOptions, GetOptions, KeyValue, WatchFilterType, 
 use lock_core::Mode;
 use lock_core::backend::Predecessors;
 use lock_testkit::EtcdCluster;
-use lock_testkit::fault::Request;
 use lock_testkit::support::{TEST_LIMIT, Waiter, soon};
 
 use super::{QUEUE, acquire_many, claim, permit, release};
-use crate::fixture::{admin, etcd, one, proxy, wait_without_timers};
+use crate::fixture::{admin, etcd, one, proxy, wait_without_timers, watch_of_a};
 
 /// How long a flawed copy gets to show that it is not woken.
 const A_WHILE: Duration = Duration::from_millis(500);
@@ -106,7 +105,7 @@ async fn our_waiter_is_woken_in_each_case() {
         let proxy = proxy(&cluster);
         #[allow(clippy::async_yields_async, reason = "the rest of the wait follows the release")]
         let start = async {
-            let watch = proxy.when(Request::command("Watch")).hold_reply();
+            let watch = proxy.when(watch_of_a()).hold_reply();
             let waiter = wait_without_timers(&proxy, claim(case.waiter)).await;
             soon(watch.seen()).await;
             watch.release();
@@ -122,7 +121,7 @@ async fn a_permit_notices_at_once_a_release_between_its_read_and_its_watch() {
     let cluster = one();
     let (others, proxy) = (etcd(&cluster).await, proxy(&cluster));
     let held = acquire_many(&others, permit(2), 2).await;
-    let watch = proxy.when(Request::command("Watch")).hold_request();
+    let watch = proxy.when(watch_of_a()).hold_request();
     let waiter = wait_without_timers(&proxy, claim(permit(2))).await;
     soon(watch.seen()).await;
     release(&others, &held[1]).await;
