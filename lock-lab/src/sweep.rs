@@ -103,7 +103,7 @@ pub fn run(subjects: Vec<Subject>, mut sweep: Sweep) -> impl Stream<Item = Resul
         if sweep.is_aimed && subject.way != "direct" {
             // The other ways run the same scripts, and differ only in their connections.
             sweep.plot.get_or_insert_with(|| "queue".to_owned());
-            sweep.disturbances = &["lost", "cut", "reply-lost", "event"];
+            sweep.disturbances = &["lost", "cut", "reply-lost", "torn", "event"];
         } else if sweep.is_aimed && subject.strategy.kind() == Kind::TokenWatch {
             // It differs from `Token` only in its release.
             sweep.plot.get_or_insert_with(|| "queue".to_owned());

@@ -1,4 +1,5 @@
 //! Disturbs each message of a backend in each way, and checks that its lock never has a holder too many.
+//! After a short disturbance, each call that may retry must also succeed.
 //!
 //! The sweep plays a few short *plots* on real servers, and records their requests and pushes: the *positions*. Then it
 //! plays each plot again for each position and each *disturbance*, such as a lost reply or a late request. A rival
@@ -26,6 +27,8 @@
 //! | `shared-fence`, `shared-late-fence` | as `fence` and `late-fence`, with a reader's transaction |
 //! | `permits` | three clients want two permits; the first waiter gives up, and the later holder releases first |
 //! | `permit-expiry` | one of two permits expires, a waiter takes it, and its former holder releases too late |
+//! | `elect` | one candidate leads for a lease, and then the other |
+//! | `tasks` | one client holds a permit, briefly waits for another, and later waits in all modes at once |
 //!
 //! `missing-vote` needs a target [with votes](Target::has_votes), and the fences need its
 //! [transactions](Target::transactions). The two plots with a job need a store that
@@ -38,6 +41,10 @@
 //! | `lost`, `cut` | the message never arrives; the connection stays silent, or is closed |
 //! | `late:STEP` | the message arrives after this step |
 //! | `reply-lost`, `reply-late:STEP` | the request is applied; the connection is closed, or the reply is late |
+//! | `torn` | the connection ends in the middle of the reply or the push |
+//! | `pause` | from this write on, the client's writes wait for one and a half request limits; reads are answered |
+//! | `outage` | from this write on, and for the same time, each request of the client ends its connection |
+//! | `error:full` | in `elect`, the store refuses the write because it has no room |
 //! | `error:NAME` | the request is not applied, and gets a transient error of its protocol |
 //! | `refused:COMMAND` | Redis runs the script, and refuses this command in it |
 //! | `cancel` | the caller drops its future while the message travels |

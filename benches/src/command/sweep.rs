@@ -16,6 +16,9 @@ use crate::exit::Misuse;
 /// each message and each disturbance: the message or its reply is lost or late, the server refuses it, the connection
 /// is cut, the caller is cancelled, or a planned failover happens. A rival tries to acquire the lock all the time.
 ///
+/// A reply may also end in its middle, and the server may briefly pause writes or be away. Each call that may retry
+/// must succeed all the same, and a job must run once.
+///
 /// A failure prints its time line, and the command that repeats it. The exit code is then 1.
 #[derive(Debug, Args)]
 pub(crate) struct Sweep {
@@ -26,11 +29,11 @@ pub(crate) struct Sweep {
     /// also pooler.
     #[arg(long, value_name = "WAY")]
     via: Option<String>,
-    /// Only this plot: free, queue, extend, cancel, release-after, expiry, force, batch or all (a set of two keys);
-    /// except for zookeeper and postgres-advisory also at-most-once or at-least-once; for postgres-lease also fence or
-    /// late-fence; for Redlock also missing-vote; for redis-reentrant also re-entry. With semaphores also permits,
-    /// permit-expiry or permit-force; with shared locks also shared, shared-queue or shared-extend, and for
-    /// postgres-lease shared-fence or shared-late-fence.
+    /// Only this plot: free, queue, extend, cancel, release-after, expiry, force, batch, elect or all (a set of two
+    /// keys); except for zookeeper and postgres-advisory also at-most-once or at-least-once; for postgres-lease also
+    /// fence or late-fence; for Redlock also missing-vote; for redis-reentrant also re-entry. With semaphores also
+    /// permits, permit-expiry, permit-force or tasks; with shared locks also shared, shared-queue or shared-extend, and
+    /// for postgres-lease shared-fence or shared-late-fence.
     #[arg(long, value_name = "NAME", conflicts_with = "case")]
     plot: Option<Case>,
     /// How many disturbances a run has at most: 1 or 2 [default: 1].

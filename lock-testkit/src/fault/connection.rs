@@ -247,6 +247,10 @@ impl Connection {
                     Next::Hold(rule) => held.push(HeldFrame::new(frame, rule)),
                     Next::Drop => {}
                     Next::Cut => return End::Cut,
+                    Next::Tear => {
+                        self.send(direction, onward, frame.bytes.slice(..frame.bytes.len() / 2)).await;
+                        return End::Cut;
+                    }
                 }
             }
         }
@@ -336,12 +340,19 @@ impl Connection {
                 rule.see();
                 Next::Cut
             }
+            Action::TearReply if !rule.is_released() => {
+                self.shared.report_fault("cuts the connection inside the server's message");
+                rule.see();
+                Next::Tear
+            }
             Action::Discard if !rule.is_released() => {
                 self.shared.report_fault("drops the server's message");
                 rule.see();
                 Next::Drop
             }
-            Action::HoldRequest | Action::LoseReply | Action::Discard | Action::Cut => Next::Forward,
+            Action::HoldRequest | Action::LoseReply | Action::TearReply | Action::Discard | Action::Cut => {
+                Next::Forward
+            }
         }
     }
 
@@ -409,6 +420,8 @@ enum Next {
     Hold(Arc<Rule>),
     Drop,
     Cut,
+    /// Forward its first half, and cut.
+    Tear,
 }
 
 /// Reads more bytes. Returns false at the end of the stream or after a reset of the connection.

@@ -55,6 +55,7 @@ pub(super) enum Action {
     HoldRequest,
     HoldReply,
     LoseReply,
+    TearReply,
     Discard,
     Cut,
     Refuse(Refusal),

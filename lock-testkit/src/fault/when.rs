@@ -45,6 +45,11 @@ impl When<'_> {
         self.arm(Action::LoseReply)
     }
 
+    /// As [`lose_reply`](When::lose_reply), but the first half of the reply arrives.
+    pub(crate) fn tear_reply(self) -> Armed {
+        self.arm(Action::TearReply)
+    }
+
     /// Cuts the connection instead of forwarding the request. Earlier requests have been forwarded.
     pub fn cut(self) -> Armed {
         self.arm(Action::Cut)
@@ -88,6 +93,11 @@ impl WhenPushed<'_> {
     /// Drops the push and nothing else. The connection stays open, because no request waits for a push.
     pub fn discard(self) -> Armed {
         self.arm(Action::Discard)
+    }
+
+    /// Forwards the first half of the push, and cuts the connection.
+    pub(crate) fn tear(self) -> Armed {
+        self.arm(Action::TearReply)
     }
 
     /// Drops the push and everything after it, and cuts the connection.

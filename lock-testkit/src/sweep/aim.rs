@@ -1,6 +1,8 @@
 //! The cases of the aimed sweep. They follow from the plots and not from a recording, so every run has the same ones.
 
-use super::case::Disturbance::{Cancel, Cut, Error, Event, Late, Lost, Refused, ReplyLate, ReplyLost};
+use super::case::Disturbance::{
+    Cancel, Cut, Error, Event, Late, Lost, Outage, Pause, Refused, ReplyLate, ReplyLost, Torn,
+};
 use super::case::{Case, Position};
 use super::plot::{Plot, Step};
 use crate::fault::{Kind, Refusal};
@@ -31,7 +33,12 @@ const AIMS: &[(&str, &str, usize, usize)] = &[
     ("force", "a", 2, 1),
     ("permit-force", "a", 2, 1),
     ("re-entry", "a", 4, 1),
+    ("elect", "b", 2, 1),
+    ("tasks", "a", 2, 1),
 ];
+
+/// One plot for each loop that retries. Only these get the disturbances that test its patience.
+const RETRYING: &[&str] = &["queue", "all", "at-most-once", "at-least-once", "elect", "tasks"];
 
 /// Each kind of disturbance at the plot's aim.
 pub(super) fn cases(plot: &'static Plot, protocol: Kind, events: &[&str]) -> Vec<Case> {
@@ -41,6 +48,12 @@ pub(super) fn cases(plot: &'static Plot, protocol: Kind, events: &[&str]) -> Vec
 
     let mut disturbances = vec![Lost, Cut, Cancel, ReplyLost, ReplyLate(step), Late((step + 1).min(last)), Late(last)];
     disturbances.dedup();
+    if RETRYING.contains(&plot.name) {
+        disturbances.extend([Torn, Pause, Outage]);
+    }
+    if plot.has_election() && Refusal::full(protocol).is_some() {
+        disturbances.push(Error(Refusal::FULL.to_owned()));
+    }
     // The plots take turns with the errors of the protocol.
     let error = Refusal::transient(protocol).iter().cycle().nth(index);
     disturbances.extend(error.map(|&(name, _)| Error(name.to_owned())));

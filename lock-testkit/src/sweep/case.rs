@@ -98,6 +98,12 @@ pub(super) enum Disturbance {
     ReplyLost,
     /// The reply arrives after this step.
     ReplyLate(usize),
+    /// The connection ends inside the reply or the push.
+    Torn,
+    /// The servers pause the client's writes from this one on, for longer than a request may take.
+    Pause,
+    /// For the same time, each request of the client ends its connection.
+    Outage,
     /// The server answers with this transient error.
     Error(String),
     /// Redis refuses this command inside the script.
@@ -117,6 +123,9 @@ impl Disturbance {
             ("late", step) => Self::Late(step.parse().ok()?),
             ("reply-lost", "") => Self::ReplyLost,
             ("reply-late", step) => Self::ReplyLate(step.parse().ok()?),
+            ("torn", "") => Self::Torn,
+            ("pause", "") => Self::Pause,
+            ("outage", "") => Self::Outage,
             ("error", name) => Self::Error(name.to_owned()),
             ("refused", name) if is_command(name) => Self::Refused(name.to_owned()),
             ("cancel", "") => Self::Cancel,
@@ -134,6 +143,9 @@ impl fmt::Display for Disturbance {
             Self::Late(step) => write!(f, "late:{step}"),
             Self::ReplyLost => f.write_str("reply-lost"),
             Self::ReplyLate(step) => write!(f, "reply-late:{step}"),
+            Self::Torn => f.write_str("torn"),
+            Self::Pause => f.write_str("pause"),
+            Self::Outage => f.write_str("outage"),
             Self::Error(name) => write!(f, "error:{name}"),
             Self::Refused(name) => write!(f, "refused:{name}"),
             Self::Cancel => f.write_str("cancel"),
@@ -148,7 +160,8 @@ mod tests {
 
     #[test]
     fn a_case_is_read_as_it_is_printed() {
-        for disturbance in "lost cut late:2 reply-lost reply-late:3 error:a refused:SET cancel event:b".split(' ') {
+        let all = "lost cut late:2 reply-lost reply-late:3 torn pause outage error:a refused:SET cancel event:b";
+        for disturbance in all.split(' ') {
             let text = format!("queue,a/push/1/cut,c/EVALSHA/2/{disturbance}");
             assert_eq!(text.parse::<Case>().unwrap().to_string(), text);
         }

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::slice;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use lock_core::backend::Backend;
 use tokio::time::sleep;
 
 use super::case::{Case, Disturbance, Position};
-use super::plot::Step;
+use super::plot::{Plot, Step};
 use super::target::Target;
 use super::timeline::{Timeline, lock, readable};
 use crate::fault::{Armed, Kind, Message, Proxy, Refusal, Request, Scripts};
@@ -28,6 +29,8 @@ pub(super) struct Network {
 pub(super) struct Fault {
     pub(super) client: &'static str,
     server: usize,
+    /// Its place among the disturbances of the case.
+    index: usize,
     pub(super) disturbance: Disturbance,
     pub(super) armed: Armed,
 }
@@ -35,22 +38,38 @@ pub(super) struct Fault {
 impl Network {
     pub(super) fn start(target: &dyn Target, case: &Case, scripts: &Scripts, timeline: &Timeline) -> io::Result<Self> {
         let kind = target.protocol().kind();
-        let traffic = Traffic { timeline: timeline.clone(), step: None, messages: Vec::new(), last: None };
+        let traffic = Traffic {
+            timeline: timeline.clone(),
+            step: None,
+            messages: Vec::new(),
+            replies: BTreeMap::new(),
+            last: None,
+        };
         let mut network = Self { proxies: BTreeMap::new(), faults: Vec::new(), traffic: Arc::new(Mutex::new(traffic)) };
         network.proxies.extend(case.plot.steps.iter().filter_map(|step| Some((step.client()?, Vec::new()))));
+        let begun: Vec<Arc<AtomicBool>> = case.faults.iter().map(|_| Arc::default()).collect();
         for (&client, proxies) in &mut network.proxies {
             for (server, addr) in target.servers().into_iter().enumerate() {
                 let proxy = Proxy::start_with(addr, kind)?;
                 // A proxy reports a message just before it looks for a fault, so these are the names of that message.
                 let current = Arc::new(Mutex::new(Vec::new()));
-                for (position, disturbance) in case.faults.iter().filter(|(at, _)| at.client == client).cloned() {
+                let faults = case.faults.iter().cloned().enumerate();
+                for (index, (position, disturbance)) in faults.filter(|(_, (at, _))| at.client == client) {
                     let (current, is_push) = (Arc::clone(&current), position.command == Position::PUSH);
-                    let (needs_script, known) = (matches!(disturbance, Disturbance::Refused(_)), scripts.clone());
+                    let (how, known, begun) = (disturbance.clone(), scripts.clone(), Arc::clone(&begun[index]));
                     let message = Request::matching(move |words| {
-                        lock(&current).contains(&position) && (!needs_script || known.text(words).is_some())
+                        let current = lock(&current);
+                        let is_here = current.contains(&position);
+                        let has_begun = begun.fetch_or(is_here, Ordering::SeqCst);
+                        match how {
+                            Disturbance::Refused(_) => is_here && known.text(words).is_some(),
+                            Disturbance::Pause => is_here || has_begun && current.iter().any(Position::is_essential),
+                            Disturbance::Outage => is_here || has_begun,
+                            _ => is_here,
+                        }
                     });
                     let armed = arm(&proxy, message, is_push, &disturbance, kind, scripts)?;
-                    network.faults.push(Fault { client, server, disturbance, armed });
+                    network.faults.push(Fault { client, server, index, disturbance, armed });
                 }
                 let (traffic, scripts) = (Arc::clone(&network.traffic), scripts.clone());
                 proxy.on_message(move |message| {
@@ -109,9 +128,24 @@ impl Network {
         for fault in self.happened() {
             match fault.disturbance {
                 Disturbance::Lost => self.proxies[fault.client][fault.server].cut_connections(),
-                _ => fault.armed.release(),
+                _ => self.end(fault),
             }
         }
+    }
+
+    /// Ends a disturbance on all proxies.
+    pub(super) fn end(&self, fault: &Fault) {
+        self.faults.iter().filter(|other| other.index == fault.index).for_each(|other| other.armed.release());
+    }
+
+    /// Whether all disturbances have happened.
+    pub(super) fn has_reached(&self, case: &Case) -> bool {
+        (0..case.faults.len()).all(|index| self.happened().any(|fault| fault.index == index))
+    }
+
+    /// How many replies the servers have sent to this client during the steps.
+    pub(super) fn replies_to(&self, client: &str) -> usize {
+        lock(&self.traffic).replies.get(client).copied().unwrap_or(0)
     }
 
     pub(super) fn happened(&self) -> impl Iterator<Item = &Fault> {
@@ -155,19 +189,26 @@ fn arm(
     kind: Kind,
     scripts: &Scripts,
 ) -> io::Result<Armed> {
-    use Disturbance::{Cancel, Cut, Error, Event, Late, Lost, Refused, ReplyLate, ReplyLost};
+    use Disturbance::{Cancel, Cut, Error, Event, Late, Lost, Outage, Pause, Refused, ReplyLate, ReplyLost, Torn};
 
     let impossible = || io::Error::new(io::ErrorKind::InvalidInput, format!("`{how}` cannot happen to this message"));
     Ok(match (is_push, how) {
         (true, Lost) => proxy.when_pushed(message).discard(),
         (true, Cut) => proxy.when_pushed(message).lose(),
         (true, Late(_) | Cancel | Event(_)) => proxy.when_pushed(message).hold(),
+        (true, Torn) => proxy.when_pushed(message).tear(),
         (true, _) => return Err(impossible()),
         (_, Lost | Late(_) | Cancel | Event(_)) => proxy.when(message).hold_request(),
         (_, Cut) => proxy.when(message).cut(),
         (_, ReplyLost) => proxy.when(message).lose_reply(),
         (_, ReplyLate(_)) => proxy.when(message).hold_reply(),
         (_, Refused(command)) => proxy.when(message).refuse(Refusal::InScript(command.clone(), scripts.clone())),
+        (_, Torn) => proxy.when(message).tear_reply(),
+        (_, Pause) => proxy.when(message).every_time().hold_request(),
+        (_, Outage) => proxy.when(message).every_time().cut(),
+        (_, Error(error)) if error == Refusal::FULL => {
+            proxy.when(message).refuse(Refusal::full(kind).ok_or_else(impossible)?)
+        }
         (_, Error(error)) => {
             let (_, refusal) =
                 Refusal::transient(kind).iter().find(|(name, _)| name == error).ok_or_else(impossible)?;
@@ -186,10 +227,10 @@ pub(super) struct Recorded {
 }
 
 impl Recorded {
-    /// All that can happen to this message in a plot of so many steps.
-    pub(super) fn disturbances(&self, steps: usize, target: &dyn Target, scripts: &Scripts) -> Vec<Disturbance> {
-        let mut all = vec![Disturbance::Lost, Disturbance::Cut, Disturbance::Cancel];
-        all.extend((self.step..=steps).map(Disturbance::Late));
+    /// All that can happen to this message in this plot.
+    pub(super) fn disturbances(&self, plot: &Plot, target: &dyn Target, scripts: &Scripts) -> Vec<Disturbance> {
+        let mut all = vec![Disturbance::Lost, Disturbance::Cut, Disturbance::Torn, Disturbance::Cancel];
+        all.extend((self.step..=plot.steps.len()).map(Disturbance::Late));
         all.extend(target.events().iter().map(|&event| Disturbance::Event(event.to_owned())));
         if self.position.command != Position::PUSH {
             all.extend([Disturbance::ReplyLost, Disturbance::ReplyLate(self.step)]);
@@ -197,6 +238,13 @@ impl Recorded {
             if Refusal::applies_to(&self.words[0]) {
                 let errors = Refusal::transient(target.protocol().kind()).iter();
                 all.extend(errors.map(|&(name, _)| Disturbance::Error(name.to_owned())));
+            }
+        }
+        if self.is_essential {
+            all.extend([Disturbance::Pause, Disturbance::Outage]);
+            // Only a candidate waits for room.
+            if plot.has_election() && Refusal::full(target.protocol().kind()).is_some() {
+                all.push(Disturbance::Error(Refusal::FULL.to_owned()));
             }
         }
         all
@@ -207,6 +255,7 @@ struct Traffic {
     timeline: Timeline,
     step: Option<usize>,
     messages: Vec<Recorded>,
+    replies: BTreeMap<&'static str, usize>,
     /// When a server sent the last message, unless a client has sent one since.
     last: Option<Moment>,
 }
@@ -223,6 +272,7 @@ impl Traffic {
             Message::Push(words) => ("<-", Position::PUSH.to_owned(), words),
             Message::Reply { reply, .. } => {
                 self.last = Some(Moment::now());
+                *self.replies.entry(client).or_default() += 1;
                 self.timeline.note(client, format_args!("  <- {server}  {}", readable(slice::from_ref(reply), 90)));
                 return None;
             }

@@ -3,9 +3,9 @@ use std::num::NonZeroU16;
 use lock_core::Mode::{self, Exclusive, Shared};
 
 use self::Step::{
-    Acquire, AcquireFixed, AtLeastOnce, AtMostOnce, DropEach, Enter, Expire, Extend, Fail, Finish, Force, GiveUp,
-    Notice, Occupy, Outlast, Release, ReleaseAfter, ReleaseAll, ReleaseEach, ReleaseNewest, ReleaseNewestAfter, Serve,
-    ServeAll, Try, TryEach, Vacate, Wait, WaitForAll, Write,
+    Acquire, AcquireFixed, AtLeastOnce, AtMostOnce, DropEach, Elect, Enter, Expire, Extend, Fail, Finish, Force,
+    GiveUp, Notice, Occupy, Outlast, Release, ReleaseAfter, ReleaseAll, ReleaseEach, ReleaseNewest, ReleaseNewestAfter,
+    Serve, ServeAll, Try, TryEach, Vacate, Visit, Wait, WaitForAll, WaitInEachMode, Write,
 };
 
 /// What a few clients do with one lock, one set of locks or one job.
@@ -42,6 +42,15 @@ impl Plot {
             _ if self.mode.is_exclusive() => Topic::Lock,
             _ => Topic::Group,
         }
+    }
+
+    pub(super) const fn has_election(&self) -> bool {
+        matches!(self.steps[0], Elect(_))
+    }
+
+    /// Whether several tasks of one client wait at once.
+    pub(super) fn has_tasks(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, WaitInEachMode(_)))
     }
 
     /// Whether it leaves the record of a job in the store.
@@ -118,6 +127,9 @@ pub(super) const PLOTS: &[Plot] = &[
         &[AcquireFixed("a"), Acquire("b"), Wait("c"), Expire, ServeAll, Release, Release, Release],
     ),
     Plot::new("permit-force", ONE_OF_TWO, &[Acquire("a"), Force("a"), Try("b"), Notice, Release]),
+    Plot::new("elect", Exclusive, &[Elect("a"), Elect("b"), Expire, Finish]),
+    // The first hold keeps the key in the client's memory, until a failure of `Visit` is older than its patience.
+    Plot::new("tasks", ONE_OF_TWO, &[Acquire("a"), Visit("a"), Outlast, WaitInEachMode("a"), Release, ServeAll]),
 ];
 
 /// A step that names no client uses the oldest guard. It does nothing if a disturbance has left no guard.
@@ -168,6 +180,12 @@ pub(super) enum Step {
     AtMostOnce(&'static str),
     /// Starts the call, and goes on in the background. The job lasts until `Fail` or `Finish`, and has this result.
     AtLeastOnce(&'static str, Result<(), ()>),
+    /// Starts to stand for election, and goes on in the background. The leader's job lasts until `Finish`.
+    Elect(&'static str),
+    /// Acquires within a short limit, and releases.
+    Visit(&'static str),
+    /// Starts two readers, a permit and a writer, as far as the backend has these modes. Each releases by itself.
+    WaitInEachMode(&'static str),
     /// Lets the jobs end that fail.
     Fail,
     /// Lets all jobs end, and lasts until their calls have returned.
@@ -182,7 +200,7 @@ impl Step {
         match self {
             Acquire(client) | AcquireFixed(client) | Try(client) | TryEach(client) | Wait(client) => Some(client),
             WaitForAll(client, _) | AtMostOnce(client) | AtLeastOnce(client, _) => Some(client),
-            Enter(client) | Force(client) => Some(client),
+            Enter(client) | Force(client) | Elect(client) | Visit(client) | WaitInEachMode(client) => Some(client),
             _ => None,
         }
     }
@@ -190,5 +208,6 @@ impl Step {
     /// Whether the requests that it causes are still to come when it returns.
     pub(super) const fn is_in_background(self) -> bool {
         matches!(self, Wait(_) | WaitForAll(..) | AtMostOnce(_) | AtLeastOnce(..) | Fail | DropEach)
+            || matches!(self, Elect(_) | WaitInEachMode(_))
     }
 }

@@ -3,8 +3,10 @@
 mod batch;
 mod force;
 mod once;
+mod progress;
 mod set;
 mod steps;
+mod tasks;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::{self, Display};
@@ -24,7 +26,7 @@ use self::set::HeldSet;
 use self::steps::Held;
 use super::case::{Case, Disturbance};
 use super::checks::Checks;
-use super::network::{Network, Recorded, reserve_ports};
+use super::network::{Fault, Network, Recorded, reserve_ports};
 use super::plot::Topic;
 use super::target::Target;
 use super::timeline::{Timeline, lock};
@@ -32,6 +34,9 @@ use crate::fault::Scripts;
 
 /// How long a step or the clean-up may take. The entries of waiters end by themselves within half of this time.
 const LIMIT: Duration = Duration::from_secs(40);
+
+/// For how long a client retries. No disturbance and no slow machine takes so long.
+const PATIENCE: Duration = Duration::from_secs(35);
 
 /// The pause between two attempts of the rival.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -95,6 +100,8 @@ impl Run {
         let ttl = ttl.max(rival.backend().guarantees().min_ttl);
         let timeline = Timeline::new();
         let network = Network::start(&*target, &case, scripts, &timeline)?;
+        // This plot must outlast the patience.
+        let patience = if case.plot.has_tasks() { ttl } else { PATIENCE };
         let mut clients = BTreeMap::new();
         for (&name, proxies) in &network.proxies {
             let limit = Moment::now().saturating_add(LIMIT);
@@ -107,7 +114,7 @@ impl Run {
                 sleep(PAUSE).await;
             };
             reserve_ports(proxies, &backend);
-            let locks = Locks::with_options(backend, Options::new().with_label(name));
+            let locks = Locks::with_options(backend, Options::new().with_label(name).with_unavailable_after(patience));
             clients.insert(name, Client { locks, owner: Owner::random(), cancel: Notify::new() });
         }
         // All keys have one hash tag, so that one event in a Redis Cluster meets all runs.
@@ -148,14 +155,7 @@ impl Run {
 
     /// Plays the plot beside the rival.
     pub(super) async fn play(self: Arc<Self>) {
-        let cancels = self.network.faults.iter().filter(|fault| fault.disturbance == Disturbance::Cancel);
-        let cancels = join_all(cancels.map(|fault| async {
-            fault.armed.seen().await;
-            self.clients[fault.client].cancel.notify_waiters();
-            // An undo that does not wait for the request overtakes it now.
-            self.network.settle().await;
-            fault.armed.release();
-        }));
+        let faults = join_all(self.network.faults.iter().map(|fault| self.accompany(fault)));
         let done = Notify::new();
         let rival = async {
             while timeout(PAUSE, done.notified()).await.is_err() {
@@ -165,11 +165,27 @@ impl Run {
         let steps = async {
             tokio::select! {
                 () = self.steps() => done.notify_one(),
-                _ = async { tokio::join!(cancels, std::future::pending::<()>()) } => {}
+                _ = async { tokio::join!(faults, std::future::pending::<()>()) } => {}
             }
         };
         tokio::join!(steps, rival);
         self.network.heal();
+    }
+
+    /// Plays the part of a disturbance that its proxy cannot.
+    async fn accompany(&self, fault: &Fault) {
+        fault.armed.seen().await;
+        match fault.disturbance {
+            Disturbance::Cancel => {
+                self.clients[fault.client].cancel.notify_waiters();
+                // An undo that does not wait for the request overtakes it now.
+                self.network.settle().await;
+            }
+            // One and a half request limits, which a renewed lease can survive.
+            Disturbance::Pause | Disturbance::Outage => sleep(self.ttl * 3 / 8).await,
+            _ => return,
+        }
+        self.network.end(fault);
     }
 
     /// Checks the end of the run while its clients still live, because their sessions may keep what they have left.
@@ -182,6 +198,12 @@ impl Run {
         join_all(self.keys().map(|checks| self.check_cleared(checks, limit))).await;
         let run = Arc::clone(&self);
         spawn_blocking(move || run.check_store()).await??;
+        // This comes last, because a new grant could repair what the plot has left.
+        if self.keys().all(|checks| checks.violations().is_empty()) {
+            self.check_recovery().await;
+            let run = Arc::clone(&self);
+            spawn_blocking(move || run.check_leftovers([&run.checks])).await??;
+        }
         for (name, client) in &self.clients {
             if let Err(error) = client.locks.shutdown_within(self.ttl).await {
                 self.timeline.note(name, error);
@@ -189,7 +211,7 @@ impl Run {
         }
         Ok(Outcome {
             case: self.case.clone(),
-            is_reached: self.network.happened().count() == self.case.faults.len(),
+            is_reached: self.network.has_reached(&self.case),
             violations: self.keys().flat_map(Checks::violations).collect(),
             timeline: self.timeline.text(),
             errors: *lock(&self.errors),
@@ -217,15 +239,20 @@ impl Run {
         }
     }
 
-    fn check_store(&self) -> io::Result<()> {
+    fn check_leftovers<'a>(&self, keys: impl IntoIterator<Item = &'a Checks>) -> io::Result<()> {
         // The second key begins with the first, so a target may report its leftovers for both.
         let mut leftovers = BTreeSet::new();
-        for checks in self.keys() {
+        for checks in keys {
             leftovers.extend(self.target.leftovers(checks.key.as_str())?);
         }
         for left in leftovers {
             self.checks.violated(format_args!("{left} stays in the store for ever"));
         }
+        Ok(())
+    }
+
+    fn check_store(&self) -> io::Result<()> {
+        self.check_leftovers(self.keys())?;
         if let Some((transactions, &is_stale)) = self.target.transactions().zip(self.is_write_stale.get()) {
             match (is_stale, transactions.is_written(self.checks.key.as_str())?) {
                 (true, true) => self.checks.violated("a fenced transaction committed after the next grant"),
@@ -275,10 +302,10 @@ impl Run {
         attempt.await.inspect_err(|error| self.timeline.note("rival", error)).unwrap_or(false)
     }
 
-    /// Runs a call of a client until it ends or is cancelled. An error is no violation.
-    async fn call<T, E: Display>(&self, client: &str, call: impl Future<Output = Result<T, E>> + Send) -> Option<T> {
+    /// Runs a call of a client until it ends or is cancelled.
+    async fn cancellable<T>(&self, client: &str, call: impl Future<Output = T> + Send) -> Option<T> {
         tokio::select! {
-            answer = call => answer.inspect_err(|error| self.failed(client, error)).ok(),
+            answer = call => Some(answer),
             () = self.clients[client].cancel.notified() => {
                 self.timeline.note(client, "is cancelled");
                 None

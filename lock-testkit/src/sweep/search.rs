@@ -241,9 +241,9 @@ impl Search<'_> {
             let cases = aim::cases(outcome.case.plot, target.protocol().kind(), target.events());
             self.next.extend((0..).zip(cases).filter(|(_, case)| self.sweep.selects(case)));
         } else if outcome.case.faults.len() < self.sweep.depth {
-            let (Runner { target, scripts, .. }, steps) = (&**self.runner, outcome.case.plot.steps.len());
+            let Runner { target, scripts, .. } = &**self.runner;
             for (distance, message) in (1..).zip(&outcome.later) {
-                for disturbance in message.disturbances(steps, &**target, scripts) {
+                for disturbance in message.disturbances(outcome.case.plot, &**target, scripts) {
                     let mut case = outcome.case.clone();
                     case.faults.push((message.position.clone(), disturbance));
                     let rank = u64::from(fastrand::u32(..)) * distance * distance;

@@ -19,6 +19,19 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
+    /// The name of [`full`](Self::full).
+    pub(crate) const FULL: &str = "full";
+
+    /// The error of a store that has no room, if the protocol has one.
+    pub(crate) const fn full(kind: Kind) -> Option<Self> {
+        match kind {
+            Kind::Opaque | Kind::Turns | Kind::ZooKeeper => None,
+            Kind::Redis => Some(Self::Redis("OOM")),
+            Kind::Etcd => Some(Self::Etcd("8", "etcdserver: mvcc: database space exceeded")),
+            Kind::Postgres => Some(Self::Postgres("53100")),
+        }
+    }
+
     /// The transient errors of a protocol, each with its name.
     pub(crate) fn transient(kind: Kind) -> &'static [(&'static str, Self)] {
         match kind {

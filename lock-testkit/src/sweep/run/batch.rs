@@ -3,6 +3,7 @@
 use futures_util::future::join_all;
 use lock_core::{Lease, LockGuard, Mode, Moment};
 
+use super::progress::Retry;
 use super::{Run, lock_of};
 use crate::sweep::checks::Checks;
 use crate::sweep::timeline::lock;
@@ -27,9 +28,9 @@ impl Run {
         let wanted = lock_of(&self.clients[client].locks, &checks.key, Lease::renewed(self.ttl));
         // A cancellation meets one caller of the batch, and the others go on.
         let granted = if key == 1 {
-            self.call(client, wanted.try_acquire()).await
+            self.call(client, Retry::Never, wanted.try_acquire()).await
         } else {
-            wanted.try_acquire().await.inspect_err(|error| self.failed(client, error)).ok()
+            self.judged(client, Retry::Never, wanted.try_acquire()).await
         };
         if let Some(guard) = granted.flatten() {
             let number = checks.granted(client, Mode::Exclusive, &guard);
@@ -38,7 +39,8 @@ impl Run {
     }
 
     pub(super) async fn release_each(&self) {
-        join_all(self.end_each().into_iter().map(|held| self.call(held.client, held.guard.release()))).await;
+        let release = |held: HeldOfBatch| self.call(held.client, Retry::while_held(&held.guard), held.guard.release());
+        join_all(self.end_each().into_iter().map(release)).await;
     }
 
     /// Takes the guards, on which their clients no longer rely.

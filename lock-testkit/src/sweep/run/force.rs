@@ -5,6 +5,7 @@ use std::mem;
 use lock_core::Moment;
 use tokio::time::{sleep, timeout};
 
+use super::progress::Retry;
 use super::{PAUSE, Run};
 use crate::sweep::timeline::lock;
 
@@ -15,7 +16,8 @@ impl Run {
             lock(&self.forced).push(held);
         }
         let key = &self.checks.key;
-        if let Some(answer) = self.call(client, self.clients[client].locks.backend().force_release(key)).await {
+        let force = self.clients[client].locks.backend().force_release(key);
+        if let Some(answer) = self.call(client, Retry::Never, force).await {
             return self.timeline.note(client, format_args!("{answer:?}"));
         }
         while let Err(error) = self.rival.backend().force_release(key).await {

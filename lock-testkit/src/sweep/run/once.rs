@@ -1,16 +1,19 @@
-//! What the clients do with a job that is to run once, and the checks of its record.
+//! What the clients do with a job that is to run once or under a leader, and the checks of its record.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::{Lease, LockGuard, LockKey, Locks, Mode, Moment, Once, Result, Run as Answer};
+use futures_util::FutureExt;
+use lock_core::{Lease, LockGuard, LockKey, Locks, LossReason, Mode, Moment, Once, Result, Run as Answer, Watch};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::progress::Retry;
 use super::{LIMIT, PAUSE, Run, lock_of};
 use crate::sweep::checks::Checks;
 use crate::sweep::plot::Topic;
+use crate::sweep::timeline::lock;
 
 /// The jobs of a run. All have the same id.
 pub(super) struct Jobs {
@@ -18,7 +21,17 @@ pub(super) struct Jobs {
     /// How long a record lasts: much longer than a lease, so that a request that shortens it to one shows.
     pub(super) keep: Duration,
     stage: watch::Sender<Stage>,
-    successes: AtomicUsize,
+    successes: Mutex<Vec<Success>>,
+    /// Whether a call of `at_most_once` has said that the run may be missed.
+    may_be_missed: AtomicBool,
+}
+
+struct Success {
+    at: Moment,
+    /// The earliest end of its record.
+    until: Moment,
+    /// That of the job's lock, if it has one.
+    watch: Option<Watch>,
 }
 
 /// Which jobs may end.
@@ -31,7 +44,13 @@ pub(super) enum Stage {
 
 impl Jobs {
     pub(super) fn new(ttl: Duration) -> Self {
-        Self { ttl, keep: ttl * 3, stage: watch::Sender::new(Stage::Starting), successes: AtomicUsize::new(0) }
+        Self {
+            ttl,
+            keep: ttl * 3,
+            stage: watch::Sender::new(Stage::Starting),
+            successes: Mutex::default(),
+            may_be_missed: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn once(&self, locks: &Locks, key: &LockKey) -> Once {
@@ -43,13 +62,32 @@ impl Jobs {
     }
 
     fn successes(&self) -> usize {
-        self.successes.load(Ordering::SeqCst)
+        lock(&self.successes).len()
+    }
+
+    /// Whether each success but the last has lost its lock, or its record had ended before the next one.
+    fn is_each_repetition_due(&self) -> bool {
+        lock(&self.successes).windows(2).all(|pair| {
+            let loss = pair[0].watch.as_ref().and_then(|watch| watch.lost().now_or_never());
+            loss == Some(LossReason::Expired) || pair[0].until <= pair[1].at
+        })
+    }
+
+    /// The earliest end of a record that is written from now on. The store's clock may be 1 % faster than ours.
+    fn end_of_record(&self) -> Moment {
+        Moment::now().saturating_add(self.keep - self.keep / 100)
+    }
+
+    async fn reached(&self, stage: Stage) {
+        self.stage.subscribe().wait_for(|now| *now >= stage).await.map(drop).expect("the run has the sender");
     }
 }
 
 impl Run {
     pub(super) async fn call_at_most_once(self: Arc<Self>, client: &'static str) {
-        if let Some(answer) = self.call(client, self.at_most_once(client, &self.clients[client].locks)).await {
+        // The record is a lease until it is confirmed. On a store with sessions, a part of it may have passed already.
+        let retry = Retry::WhileHeld(Moment::now().saturating_add(self.ttl / 2));
+        if let Some(answer) = self.call(client, retry, self.at_most_once(client, &self.clients[client].locks)).await {
             self.timeline.note(client, format_args!("{answer:?}"));
         }
     }
@@ -63,7 +101,17 @@ impl Run {
     }
 
     pub(super) async fn call_at_least_once(self: Arc<Self>, client: &'static str, result: Result<(), ()>) {
-        self.call(client, self.at_least_once(client, &self.clients[client].locks, result)).await;
+        self.call(client, Retry::Always, self.at_least_once(client, &self.clients[client].locks, result)).await;
+    }
+
+    /// Each candidate must lead in the end.
+    pub(super) async fn elect(self: Arc<Self>, client: &'static str) {
+        let run = Arc::clone(&self);
+        let job = async move |guard: &LockGuard| {
+            let _running = Running(&run.checks, run.checks.granted(client, Mode::Exclusive, guard));
+            run.jobs.reached(Stage::Finishing).await;
+        };
+        self.call(client, Retry::Always, self.wanted_by(client, Lease::renewed(self.ttl)).elect(job)).await;
     }
 
     /// Checks that `at_least_once` has a record only after a success.
@@ -77,15 +125,28 @@ impl Run {
         }
     }
 
-    /// Checks that an undisturbed client brings `at_least_once` to its end.
+    /// Checks that the job has succeeded once.
     pub(super) async fn finish_jobs(&self) {
-        // A disturbance may cause a missed or a repeated job. Without one, the plot would prove nothing.
-        if self.jobs.successes() != 1 {
-            self.failed("", format_args!("the job has succeeded {} times", self.jobs.successes()));
+        if self.case.plot.topic() == Topic::AtLeastOnce {
+            self.rival_calls_at_least_once().await;
         }
-        if self.case.plot.topic() != Topic::AtLeastOnce {
-            return;
+        let count = self.jobs.successes();
+        let is_explained = match count {
+            0 => self.jobs.may_be_missed.load(Ordering::SeqCst),
+            1 => return,
+            _ => self.jobs.is_each_repetition_due(),
+        };
+        let what = format!("the job has succeeded {count} times");
+        if is_explained || self.is_job_excused() {
+            // As a recording, this run would prove nothing.
+            self.failed("", what);
+        } else {
+            self.checks.violated(what);
         }
+    }
+
+    /// Checks that an undisturbed client brings `at_least_once` to its end.
+    async fn rival_calls_at_least_once(&self) {
         self.jobs.enter(Stage::Finishing);
         let ended = timeout(LIMIT, async {
             while let Err(error) = self.at_least_once("rival", &self.rival, Ok(())).await {
@@ -100,11 +161,10 @@ impl Run {
     }
 
     async fn at_most_once(&self, client: &'static str, locks: &Locks) -> Result<Answer<()>> {
-        // The store's clock may be 1 % faster than ours.
-        let until = Moment::now().saturating_add(self.jobs.keep - self.jobs.keep / 100);
+        let until = self.jobs.end_of_record();
         let job = async || {
             self.timeline.note(client, "runs the job");
-            self.jobs.successes.fetch_add(1, Ordering::SeqCst);
+            lock(&self.jobs.successes).push(Success { at: Moment::now(), until, watch: None });
             let record = self.second();
             if let Some(first) = record.holders().first() {
                 let (other, left) = (first.client, first.deadline.remaining());
@@ -114,22 +174,17 @@ impl Run {
             }
             record.recorded(client, until);
         };
-        self.jobs.once(locks, &self.checks.key).at_most_once(job).await
+        let answer = self.jobs.once(locks, &self.checks.key).at_most_once(job).await;
+        answer.inspect_err(|_| self.jobs.may_be_missed.store(true, Ordering::SeqCst))
     }
 
     async fn at_least_once(&self, client: &'static str, locks: &Locks, result: Result<(), ()>) -> Result<()> {
         let job = async |guard: &LockGuard| {
             let _running = Running(&self.checks, self.checks.granted(client, Mode::Exclusive, guard));
-            let end = if result.is_ok() { Stage::Finishing } else { Stage::Failing };
-            self.jobs
-                .stage
-                .subscribe()
-                .wait_for(|stage| *stage >= end)
-                .await
-                .map(drop)
-                .expect("the run has the sender");
+            self.jobs.reached(if result.is_ok() { Stage::Finishing } else { Stage::Failing }).await;
             self.timeline.note(client, format_args!("ends the job with {result:?}"));
-            self.jobs.successes.fetch_add(result.is_ok().into(), Ordering::SeqCst);
+            let success = Success { at: Moment::now(), until: self.jobs.end_of_record(), watch: Some(guard.watch()) };
+            lock(&self.jobs.successes).extend(result.is_ok().then_some(success));
             result
         };
         let answer = self.jobs.once(locks, &self.checks.key).at_least_once(job).await?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use lock_core::{Lease, LockGuard, LockSetGuard, Mode, Moment};
 
+use super::progress::Retry;
 use super::{Run, lock_of};
 use crate::sweep::timeline::lock;
 
@@ -18,7 +19,9 @@ impl Run {
     pub(super) async fn acquire_all(self: Arc<Self>, client: &'static str, order: [usize; 2]) {
         let (locks, keys) = (&self.clients[client].locks, [&self.checks.key, &self.second().key]);
         let set = locks.all(order.map(|at| lock_of(locks, keys[at], Lease::renewed(self.ttl))));
-        let Some(guard) = self.call(client, set.expect("the set is valid").acquire()).await else { return };
+        let Some(guard) = self.call(client, Retry::Always, set.expect("the set is valid").acquire()).await else {
+            return;
+        };
         let mut numbers = Vec::new();
         for checks in self.keys() {
             match guard.guards().iter().find(|guard| *guard.key() == checks.key) {
@@ -35,7 +38,8 @@ impl Run {
     pub(super) async fn release_all(&self) -> Option<()> {
         let HeldSet { client, numbers, guard } = lock(&self.sets).pop_front()?;
         self.keys().zip(numbers).for_each(|(checks, number)| checks.ends(number, Moment::now()));
-        if let Some(answer) = self.call(client, guard.release()).await {
+        let retry = Retry::while_held(guard.guards().iter().min_by_key(|guard| guard.remaining())?);
+        if let Some(answer) = self.call(client, retry, guard.release()).await {
             self.timeline.note(client, format_args!("{answer:?}"));
         }
         Some(())

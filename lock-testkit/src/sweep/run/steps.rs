@@ -7,6 +7,7 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
 use super::once::Stage;
+use super::progress::Retry;
 use super::{LIMIT, PAUSE, Run, lock_of};
 use crate::sweep::plot::{Step, Topic};
 use crate::sweep::timeline::lock;
@@ -60,11 +61,12 @@ impl Run {
             Step::AcquireFixed(client) => Arc::clone(self).acquire(client, Lease::fixed(self.ttl)).await,
             Step::Wait(client) => drop(waiters.spawn(Arc::clone(self).acquire(client, renewed))),
             Step::Try(client) => {
-                self.keep(client, self.call(client, self.wanted_by(client, renewed).try_acquire()).await??);
+                let wanted = self.wanted_by(client, renewed);
+                self.keep(client, self.call(client, Retry::Never, wanted.try_acquire()).await??);
             }
             Step::Enter(client) => {
                 let wanted = self.wanted_by(client, renewed).with_owner(&self.clients[client].owner);
-                self.keep(client, self.call(client, wanted.acquire()).await?);
+                self.keep(client, self.call(client, Retry::Always, wanted.acquire()).await?);
             }
             Step::Force(client) => self.force(client).await,
             Step::Notice => self.notice().await,
@@ -81,7 +83,7 @@ impl Run {
             }
             Step::Extend => {
                 let held = self.oldest()?;
-                self.call(held.client, held.guard.extend(self.ttl * 2)).await;
+                self.call(held.client, Retry::Never, held.guard.extend(self.ttl * 2)).await;
                 lock(&self.guards).push_front(held);
             }
             Step::Expire => sleep(self.checks.holders().first()?.deadline.remaining()).await,
@@ -107,6 +109,9 @@ impl Run {
             Step::AtLeastOnce(client, result) => {
                 waiters.spawn(Arc::clone(self).call_at_least_once(client, result));
             }
+            Step::Elect(client) => drop(waiters.spawn(Arc::clone(self).elect(client))),
+            Step::Visit(client) => self.visit(client).await,
+            Step::WaitInEachMode(client) => drop(waiters.spawn(Arc::clone(self).wait_in_each_mode(client))),
             Step::Fail => self.jobs.enter(Stage::Failing),
             Step::Finish => {
                 self.jobs.enter(Stage::Finishing);
@@ -120,14 +125,15 @@ impl Run {
     }
 
     async fn acquire(self: Arc<Self>, client: &'static str, lease: Lease) {
-        if let Some(guard) = self.call(client, self.wanted_by(client, lease).acquire()).await {
+        let retry = if self.case.plot.has_tasks() { Retry::within(self.ttl) } else { Retry::Always };
+        if let Some(guard) = self.call(client, retry, self.wanted_by(client, lease).acquire()).await {
             self.keep(client, guard);
         }
     }
 
     pub(super) async fn release(&self, Held { client, number, guard }: Held) {
         self.checks.ends(number, Moment::now());
-        if let Some(answer) = self.call(client, guard.release()).await {
+        if let Some(answer) = self.call(client, Retry::while_held(&guard), guard.release()).await {
             self.timeline.note(client, format_args!("{answer:?}"));
         }
     }
@@ -137,7 +143,7 @@ impl Run {
         // The store's clock may be 1 % faster than ours.
         let end = Moment::now().saturating_add(delay - delay / 100);
         self.checks.ends(number, end.min(guard.deadline()));
-        if self.call(client, guard.release_after(delay)).await == Some(Release::Released) {
+        if self.call(client, Retry::while_held(&guard), guard.release_after(delay)).await == Some(Release::Released) {
             self.checks.ends(number, end);
         }
     }
@@ -149,14 +155,16 @@ impl Run {
             self.is_write_stale.get_or_init(|| self.checks.has_writer_after(held.number));
         });
         let write = transactions.write(self.network.addrs(held.client), &held.guard, pause);
-        if let Some(answer) = self.call(held.client, timeout(self.ttl * 2, write)).await {
-            self.timeline.note(held.client, format_args!("the transaction ends with {answer:?}"));
+        match self.cancellable(held.client, timeout(self.ttl * 2, write)).await {
+            Some(Ok(answer)) => self.timeline.note(held.client, format_args!("the transaction ends with {answer:?}")),
+            Some(Err(error)) => self.failed(held.client, error),
+            None => {}
         }
         lock(&self.guards).push_front(held);
         Some(())
     }
 
-    fn wanted_by(&self, client: &str, lease: Lease) -> Lock {
+    pub(super) fn wanted_by(&self, client: &str, lease: Lease) -> Lock {
         lock_of(&self.clients[client].locks, &self.checks.key, lease).with_mode(self.case.plot.mode_of(client))
     }
 

@@ -1,0 +1,123 @@
+//! The rule of progress: a short disturbance changes only how long a call takes.
+//!
+//! A slow machine makes calls longer, and lets leases expire. So a call is judged by whether it gave up too early, and
+//! by the kind of its error. `docs/testing.md` lists the exceptions with their reasons.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lock_core::{Error, ErrorKind, Lease, LockGuard, Moment, Result};
+
+use super::{LIMIT, Run, lock_of};
+use crate::fault::Refusal;
+use crate::sweep::case::Disturbance;
+
+/// For how long a call must retry.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Retry {
+    /// It makes one attempt.
+    Never,
+    /// Its patience is longer than any disturbance.
+    Always,
+    /// Until this limit of its caller.
+    Until(Moment),
+    /// Until this deadline of its lease.
+    WhileHeld(Moment),
+}
+
+impl Retry {
+    pub(super) fn within(limit: Duration) -> Self {
+        Self::Until(Moment::now().saturating_add(limit))
+    }
+
+    pub(super) fn while_held(guard: &LockGuard) -> Self {
+        Self::WhileHeld(Moment::now().saturating_add(guard.remaining()))
+    }
+
+    /// Whether a call that has run for so long may give up now.
+    fn is_over(self, elapsed: Duration) -> bool {
+        match self {
+            Self::Never => true,
+            Self::Always => false,
+            Self::Until(limit) => limit.remaining().is_zero(),
+            // It does not begin a pause that ends after the deadline, and its pauses double.
+            Self::WhileHeld(deadline) => deadline.remaining() <= elapsed * 2 + Duration::from_millis(100),
+        }
+    }
+}
+
+impl Run {
+    /// Runs a call of a client until it ends or is cancelled, and judges its error.
+    pub(super) async fn call<T>(
+        &self,
+        client: &str,
+        retry: Retry,
+        call: impl Future<Output = Result<T>> + Send,
+    ) -> Option<T> {
+        self.cancellable(client, self.judged(client, retry, call)).await?
+    }
+
+    pub(super) async fn judged<T>(
+        &self,
+        client: &str,
+        retry: Retry,
+        call: impl Future<Output = Result<T>> + Send,
+    ) -> Option<T> {
+        let (start, replies) = (Moment::now(), self.network.replies_to(client));
+        let error = match call.await {
+            Ok(answer) => return Some(answer),
+            Err(error) => error,
+        };
+        let elapsed = Moment::now().saturating_duration_since(start);
+        self.failed(client, &error);
+        let wrong = match error.kind() {
+            _ if self.is_excused(&error) => return None,
+            ErrorKind::TimedOut if self.network.replies_to(client) == replies => "blames a holder without an answer",
+            ErrorKind::Unavailable | ErrorKind::TimedOut if retry.is_over(elapsed) => return None,
+            _ if error.is_temporary() => "gives up",
+            _ => "names a wrong cause",
+        };
+        self.checks.violated(format_args!("{client} {wrong} after {elapsed:.1?}: {error:?}"));
+        None
+    }
+
+    /// Whether this error is right, however patient its call is.
+    fn is_excused(&self, error: &Error) -> bool {
+        let may_end = !self.case.plot.has_election();
+        match error.kind() {
+            ErrorKind::Lost => may_end,
+            ErrorKind::Rejected if error.is_temporary() => {
+                may_end && self.has_met(|how| matches!(how, Disturbance::Error(name) if name == Refusal::FULL))
+            }
+            ErrorKind::Rejected | ErrorKind::Unsupported | ErrorKind::Backend => {
+                self.has_met(|how| matches!(how, Disturbance::Refused(_)))
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a job may have been missed or repeated, although each call has done what it could.
+    pub(super) fn is_job_excused(&self) -> bool {
+        self.has_met(|how| matches!(how, Disturbance::Cancel | Disturbance::Refused(_)))
+    }
+
+    fn has_met(&self, is_meant: impl Fn(&Disturbance) -> bool) -> bool {
+        self.network.happened().any(|fault| is_meant(&fault.disturbance))
+    }
+
+    /// Checks that each disturbed client gets the free lock from the healthy store.
+    pub(super) async fn check_recovery(&self) {
+        let disturbed = self.clients.iter().filter(|(name, _)| self.network.happened().any(|at| at.client == **name));
+        join_all(disturbed.map(|(name, client)| async move {
+            self.timeline.note(name, "acquires the free lock");
+            let wanted = lock_of(&client.locks, &self.checks.key, Lease::renewed(self.ttl));
+            match wanted.acquire_within(LIMIT).await {
+                Ok(guard) => {
+                    self.judged(name, Retry::while_held(&guard), guard.release()).await;
+                }
+                Err(error) => self.checks.violated(format_args!("{name} has not recovered: {error:?}")),
+            }
+        }))
+        .await;
+    }
+}

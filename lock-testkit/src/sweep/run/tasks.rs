@@ -1,0 +1,45 @@
+//! What several tasks of one client do with one key. They share what their `Locks` remembers of the store.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use lock_core::{Lease, LockGuard, Mode};
+use tokio::time::sleep;
+
+use super::progress::Retry;
+use super::steps::Held;
+use super::{PAUSE, Run, lock_of};
+
+impl Run {
+    /// Waits for less time than an outage lasts, so that a failure can be the last thing that this call sees.
+    pub(super) async fn visit(&self, client: &'static str) {
+        let (wanted, limit) = (self.wanted_by(client, Lease::renewed(self.ttl)), self.ttl / 4);
+        if let Some(guard) = self.call(client, Retry::within(limit), wanted.acquire_within(limit)).await {
+            self.hold_briefly(client, self.case.plot.mode, guard).await;
+        }
+    }
+
+    pub(super) async fn wait_in_each_mode(self: Arc<Self>, client: &'static str) {
+        let (run, locks) = (&*self, &self.clients[client].locks);
+        // The tasks share their patience. Only a renewal proves that an earlier outage has ended.
+        let retry = if self.checks.holders().iter().any(|holder| holder.client == client) {
+            Retry::within(self.ttl)
+        } else {
+            Retry::Never
+        };
+        let modes = [Mode::Shared, Mode::Shared, self.case.plot.mode, Mode::Exclusive];
+        let tasks = modes.into_iter().filter(|mode| locks.backend().supports(*mode)).map(|mode| async move {
+            let wanted = lock_of(locks, &run.checks.key, Lease::renewed(run.ttl)).with_mode(mode);
+            if let Some(guard) = run.call(client, retry, wanted.acquire()).await {
+                run.hold_briefly(client, mode, guard).await;
+            }
+        });
+        join_all(tasks).await;
+    }
+
+    async fn hold_briefly(&self, client: &'static str, mode: Mode, guard: LockGuard) {
+        let number = self.checks.granted(client, mode, &guard);
+        sleep(PAUSE / 4).await;
+        self.release(Held { client, number, guard }).await;
+    }
+}
