@@ -1,12 +1,13 @@
 //! The aimed sweep finds nothing in the sound strategies, and the sweep finds the flaws of others.
 
+use std::fmt::Debug;
 use std::io::ErrorKind;
 use std::sync::Arc;
 
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
-use lock_core::backend::{Claim, Grant, async_trait};
-use lock_core::{Mode, Release, Result};
+use lock_core::backend::{Claim, Grant, Stop, async_trait};
+use lock_core::{Error, Mode, Release, Result};
 use lock_lab::mutation;
 use lock_lab::named;
 use lock_lab::sweep::{self, Subject};
@@ -203,8 +204,40 @@ impl Flaw for GroupFlaw {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_plots_detect_a_call_that_does_not_survive_a_short_disturbance() {
+    tokio::join!(
+        detects(FinalErrors, "elect,b/step-2/1/outage", "b names a wrong cause"),
+        detects(FinalErrors, "elect,b/step-2/1/error:full", "b names a wrong cause"),
+        detects(FinalErrors, "free,a/step-1/1/torn", "a names a wrong cause"),
+        // The first request of the step reads the record.
+        detects(FinalErrors, "at-least-once,b/step-5/2/pause", "the job has succeeded 2 times"),
+    );
+}
+
+/// No error of an acquisition is retried.
+#[derive(Clone, Copy, Debug)]
+struct FinalErrors;
+
+impl FinalErrors {
+    fn of(error: Error) -> Error {
+        Error::new(lock_core::ErrorKind::Backend, error.effect(), "mutant", "acquire", "it failed").with_source(error)
+    }
+}
+
+#[async_trait]
+impl Flaw for FinalErrors {
+    async fn try_acquire(&self, inner: &SharedBackend, claim: &Claim) -> Result<Option<Grant>> {
+        inner.try_acquire(claim).await.map_err(Self::of)
+    }
+
+    async fn acquire(&self, inner: &SharedBackend, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        inner.acquire(claim, stop).await.map_err(Self::of)
+    }
+}
+
 /// Plays a case on `Fair` with a flaw, and expects a violation with this text.
-async fn detects(flaw: GroupFlaw, case: &str, text: &str) {
+async fn detects(flaw: impl Flaw + Copy + Debug, case: &str, text: &str) {
     let server = RedisServer::start().expect("the server starts");
     let target = on_servers(Protocol::Redis, vec![server.addr()], move |at, request_limit| async move {
         let endpoint = Endpoint::new(vec![format!("redis://{}", at[0])], &lock_memory::Memory::new());

@@ -14,6 +14,7 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use lock_core::{ErrorKind, Lease, Lock, LockKey, Locks, Mode, Moment, Options, Owner};
 use tokio::sync::Notify;
@@ -35,8 +36,8 @@ use crate::fault::Scripts;
 /// How long a step or the clean-up may take. The entries of waiters end by themselves within half of this time.
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// For how long a client retries. No disturbance and no slow machine takes so long.
-const PATIENCE: Duration = Duration::from_secs(35);
+/// For how long a client retries. No disturbance takes so long.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts of the rival.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -82,6 +83,8 @@ pub(super) struct Run {
     batch: Mutex<Vec<HeldOfBatch>>,
     jobs: Jobs,
     errors: Mutex<usize>,
+    /// For how long in total the rival was served promptly.
+    healthy: Mutex<Duration>,
     /// Whether a later writer had been granted the lock when the fenced transaction began to commit.
     is_write_stale: OnceLock<bool>,
 }
@@ -149,6 +152,7 @@ impl Run {
             sets: Mutex::default(),
             batch: Mutex::default(),
             errors: Mutex::default(),
+            healthy: Mutex::default(),
             is_write_stale: OnceLock::new(),
         })
     }
@@ -156,20 +160,36 @@ impl Run {
     /// Plays the plot beside the rival.
     pub(super) async fn play(self: Arc<Self>) {
         let faults = join_all(self.network.faults.iter().map(|fault| self.accompany(fault)));
-        let done = Notify::new();
-        let rival = async {
-            while timeout(PAUSE, done.notified()).await.is_err() {
-                self.rival_acts().await;
-            }
-        };
         let steps = async {
             tokio::select! {
-                () = self.steps() => done.notify_one(),
+                () = self.steps() => {}
                 _ = async { tokio::join!(faults, std::future::pending::<()>()) } => {}
             }
         };
-        tokio::join!(steps, rival);
+        self.beside_rival(steps, || self.rival_acts()).await;
         self.network.heal();
+    }
+
+    /// Lets the rival act again and again during `work`. Nothing disturbs it, so it shows how fast the machine is.
+    async fn beside_rival<F: Future + Send>(
+        &self,
+        work: impl Future<Output = ()> + Send,
+        act: impl Fn() -> F + Send + Sync,
+    ) {
+        let done = Notify::new();
+        let rival = async {
+            let mut start = Moment::now();
+            while timeout(PAUSE, done.notified()).await.is_err() {
+                act().await;
+                let round = Moment::now().saturating_duration_since(start);
+                start = start.saturating_add(round);
+                // Half of the clients' request limit.
+                if round < PAUSE + self.ttl / 8 {
+                    *lock(&self.healthy) += round;
+                }
+            }
+        };
+        tokio::join!(work.map(|()| done.notify_one()), rival);
     }
 
     /// Plays the part of a disturbance that its proxy cannot.
@@ -200,7 +220,7 @@ impl Run {
         spawn_blocking(move || run.check_store()).await??;
         // This comes last, because a new grant could repair what the plot has left.
         if self.keys().all(|checks| checks.violations().is_empty()) {
-            self.check_recovery().await;
+            self.beside_rival(self.check_recovery(), || self.rival_tries(&self.checks, Mode::Exclusive)).await;
             let run = Arc::clone(&self);
             spawn_blocking(move || run.check_leftovers([&run.checks])).await??;
         }

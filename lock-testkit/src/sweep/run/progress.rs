@@ -3,14 +3,16 @@
 //! A slow machine makes calls longer, and lets leases expire. So a call is judged by whether it gave up too early, and
 //! by the kind of its error. `docs/testing.md` lists the exceptions with their reasons.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::{Error, ErrorKind, Lease, LockGuard, Moment, Result};
 
-use super::{LIMIT, Run, lock_of};
+use super::{PATIENCE, Run, lock_of};
 use crate::fault::Refusal;
 use crate::sweep::case::Disturbance;
+use crate::sweep::timeline::lock;
 
 /// For how long a call must retry.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +65,7 @@ impl Run {
         retry: Retry,
         call: impl Future<Output = Result<T>> + Send,
     ) -> Option<T> {
-        let (start, replies) = (Moment::now(), self.network.replies_to(client));
+        let (start, healthy, replies) = (Moment::now(), *lock(&self.healthy), self.network.replies_to(client));
         let error = match call.await {
             Ok(answer) => return Some(answer),
             Err(error) => error,
@@ -74,11 +76,25 @@ impl Run {
             _ if self.is_excused(&error) => return None,
             ErrorKind::TimedOut if self.network.replies_to(client) == replies => "blames a holder without an answer",
             ErrorKind::Unavailable | ErrorKind::TimedOut if retry.is_over(elapsed) => return None,
+            ErrorKind::Unavailable if elapsed >= PATIENCE => {
+                self.overdue(healthy, format_args!("{client} still fails after {elapsed:.1?}: {error:?}"));
+                return None;
+            }
             _ if error.is_temporary() => "gives up",
             _ => "names a wrong cause",
         };
         self.checks.violated(format_args!("{client} {wrong} after {elapsed:.1?}: {error:?}"));
         None
+    }
+
+    /// Reports what has not ended in time. It is a violation if the rival was served promptly for most of that time,
+    /// which began when [`Run::healthy`] was `healthy`.
+    pub(super) fn overdue(&self, healthy: Duration, what: impl Display) {
+        if *lock(&self.healthy) >= healthy + PATIENCE * 2 / 3 {
+            self.checks.violated(what);
+        } else {
+            self.failed("", format_args!("the machine is overloaded: {what}"));
+        }
     }
 
     /// Whether this error is right, however patient its call is.
@@ -108,14 +124,18 @@ impl Run {
     /// Checks that each disturbed client gets the free lock from the healthy store.
     pub(super) async fn check_recovery(&self) {
         let disturbed = self.clients.iter().filter(|(name, _)| self.network.happened().any(|at| at.client == **name));
+        let healthy = *lock(&self.healthy);
         join_all(disturbed.map(|(name, client)| async move {
             self.timeline.note(name, "acquires the free lock");
             let wanted = lock_of(&client.locks, &self.checks.key, Lease::renewed(self.ttl));
-            match wanted.acquire_within(LIMIT).await {
+            match wanted.acquire_within(PATIENCE).await {
                 Ok(guard) => {
                     self.judged(name, Retry::while_held(&guard), guard.release()).await;
                 }
-                Err(error) => self.checks.violated(format_args!("{name} has not recovered: {error:?}")),
+                Err(error) if matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::TimedOut) => {
+                    self.overdue(healthy, format_args!("{name} has not recovered: {error:?}"));
+                }
+                Err(error) => self.checks.violated(format_args!("{name} fails on a healthy store: {error:?}")),
             }
         }))
         .await;

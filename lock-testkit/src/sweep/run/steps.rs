@@ -24,8 +24,9 @@ impl Run {
         for (number, &step) in (1..).zip(self.case.plot.steps) {
             self.timeline.note("", format_args!("STEP {number}: {step:?}"));
             self.network.begin(number, step);
+            let healthy = *lock(&self.healthy);
             if timeout(LIMIT, self.step(step, &mut waiters)).await.is_err() {
-                self.checks.violated(format_args!("step {number} did not end within {LIMIT:?}"));
+                self.overdue(healthy, format_args!("step {number} did not end within {LIMIT:?}"));
                 break;
             }
             self.network.settle().await;
