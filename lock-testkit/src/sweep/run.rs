@@ -220,7 +220,9 @@ impl Run {
         spawn_blocking(move || run.check_store()).await??;
         // This comes last, because a new grant could repair what the plot has left.
         if self.keys().all(|checks| checks.violations().is_empty()) {
-            self.beside_rival(self.check_recovery(), || self.rival_tries(&self.checks, Mode::Exclusive)).await;
+            // The target may have removed the source of the tokens, so these grants are not part of the history.
+            let unchecked = Checks::new(self.checks.key.clone(), self.checks.name, self.timeline.clone());
+            self.beside_rival(self.check_recovery(), || self.rival_tries(&unchecked, Mode::Exclusive)).await;
             let run = Arc::clone(&self);
             spawn_blocking(move || run.check_leftovers([&run.checks])).await??;
         }

@@ -86,7 +86,7 @@ impl Jobs {
 impl Run {
     pub(super) async fn call_at_most_once(self: Arc<Self>, client: &'static str) {
         // The record is a lease until it is confirmed. On a store with sessions, a part of it may have passed already.
-        let retry = Retry::WhileHeld(Moment::now().saturating_add(self.ttl / 2));
+        let retry = Retry::within(self.ttl / 2);
         if let Some(answer) = self.call(client, retry, self.at_most_once(client, &self.clients[client].locks)).await {
             self.timeline.note(client, format_args!("{answer:?}"));
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lock_core::{Error, ErrorKind, Lease, LockGuard, Moment, Result};
 
-use super::{PATIENCE, Run, lock_of};
+use super::{PATIENCE, PAUSE, Run, lock_of};
 use crate::fault::Refusal;
 use crate::sweep::case::Disturbance;
 use crate::sweep::timeline::lock;
@@ -21,10 +21,8 @@ pub(super) enum Retry {
     Never,
     /// Its patience is longer than any disturbance.
     Always,
-    /// Until this limit of its caller.
+    /// Until this limit of its caller or its lease.
     Until(Moment),
-    /// Until this deadline of its lease.
-    WhileHeld(Moment),
 }
 
 impl Retry {
@@ -33,17 +31,16 @@ impl Retry {
     }
 
     pub(super) fn while_held(guard: &LockGuard) -> Self {
-        Self::WhileHeld(Moment::now().saturating_add(guard.remaining()))
+        // It does not begin a pause that ends after the deadline.
+        Self::within(guard.remaining().saturating_sub(PAUSE))
     }
 
-    /// Whether a call that has run for so long may give up now.
-    fn is_over(self, elapsed: Duration) -> bool {
+    /// Whether the call may give up now.
+    fn is_over(self) -> bool {
         match self {
             Self::Never => true,
             Self::Always => false,
             Self::Until(limit) => limit.remaining().is_zero(),
-            // It does not begin a pause that ends after the deadline, and its pauses double.
-            Self::WhileHeld(deadline) => deadline.remaining() <= elapsed * 2 + Duration::from_millis(100),
         }
     }
 }
@@ -75,7 +72,7 @@ impl Run {
         let wrong = match error.kind() {
             _ if self.is_excused(&error) => return None,
             ErrorKind::TimedOut if self.network.replies_to(client) == replies => "blames a holder without an answer",
-            ErrorKind::Unavailable | ErrorKind::TimedOut if retry.is_over(elapsed) => return None,
+            ErrorKind::Unavailable | ErrorKind::TimedOut if retry.is_over() => return None,
             ErrorKind::Unavailable if elapsed >= PATIENCE => {
                 self.overdue(healthy, format_args!("{client} still fails after {elapsed:.1?}: {error:?}"));
                 return None;
