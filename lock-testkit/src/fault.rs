@@ -91,7 +91,7 @@ impl Proxy {
     /// longer key that begins with it.
     ///
     /// On a stream with many messages, the next message of the server or the end of the stream counts as the reply. A
-    /// message that arrives when no reply is pending is a push, such as the events of a watch. The command of such a
+    /// message that arrives when no reply is pending is a push, as is each event of a watch. The command of such a
     /// push is `Watch`.
     ///
     /// A held message delays only its own stream; other calls on the connection continue. Losing a message or cutting

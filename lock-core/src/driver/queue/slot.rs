@@ -211,7 +211,8 @@ impl Slot {
         if self.outage().is_none() {
             self.wake();
         }
-        let (since, retry) = self.crowd().outage.take().map_or((since, Arc::default()), |old| (old.since, old.retry));
+        let (since, retry) =
+            self.crowd().outage.take().map_or_else(|| (since, Arc::default()), |old| (old.since, old.retry));
         self.crowd().outage.insert(Outage { since, last_error: error.clone(), retry }).clone()
     }
 

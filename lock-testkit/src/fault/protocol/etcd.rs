@@ -13,7 +13,7 @@ const DEPTH: usize = 8;
 
 /// etcd's protocol: gRPC over HTTP/2. Each message of a client is a request, also on a stream with many messages. The
 /// next message on its stream, or the end of the stream, counts as its reply. A message that arrives when no reply is
-/// pending is a push.
+/// pending is a push, and so is an event of a watch, which can overtake the reply to another watch of its stream.
 pub(super) struct Etcd<T> {
     to_server: Http2,
     to_client: Http2,
@@ -62,7 +62,8 @@ impl<T: Send> Framing<T> for Etcd<T> {
         let (Part::Reply(message), Some(call)) = (&frame.part, self.calls.get_mut(&frame.lane)) else {
             return Ok(Reply::Further);
         };
-        if let Some(tag) = call.pending.pop_front() {
+        let is_event = call.method == "Watch" && has_events(message) == Some(true);
+        if !is_event && let Some(tag) = call.pending.pop_front() {
             return Ok(Reply::To(tag));
         }
         let mut words = vec![call.method.clone(), message.clone()];
@@ -77,6 +78,23 @@ impl<T: Send> Framing<T> for Etcd<T> {
     fn cancelled(&mut self, lane: u32) {
         self.calls.remove(&lane);
     }
+}
+
+/// Whether a `WatchResponse` has events; none if it is invalid. Each of its fields is a number or has a length.
+fn has_events(message: &[u8]) -> Option<bool> {
+    const EVENTS: u64 = 11;
+
+    let mut at = 0;
+    while at < message.len() {
+        let (key, value) = (varint(message, &mut at)?, varint(message, &mut at)?);
+        if key >> 3 == EVENTS {
+            return Some(true);
+        }
+        if key & 7 == 2 {
+            at = at.checked_add(usize::try_from(value).ok()?)?;
+        }
+    }
+    Some(false)
 }
 
 /// Adds the strings and byte strings in a protobuf message, at any depth. Without the schema a string looks like a
@@ -175,6 +193,8 @@ mod tests {
         let push = Reply::Push(vec!["Watch".into(), field(1, b"k").into(), "k".into()]);
         assert_eq!(etcd.match_reply(&reply(3)).unwrap(), Reply::To("b"));
         assert_eq!(etcd.match_reply(&reply(3)).unwrap(), push);
+        let event = frame(1, Part::Reply([field(1, b"header"), vec![0x10, 2], field(11, b"k")].concat().into()));
+        assert!(matches!(etcd.match_reply(&event).unwrap(), Reply::Push(_)));
         assert_eq!(etcd.match_reply(&reply(1)).unwrap(), Reply::To("a"));
         assert_eq!(etcd.match_reply(&frame(1, Part::End)).unwrap(), Reply::To("c"));
         assert_eq!(etcd.match_reply(&frame(3, Part::End)).unwrap(), Reply::Further);
