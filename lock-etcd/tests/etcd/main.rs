@@ -19,6 +19,9 @@ mod members;
 mod modes;
 mod names;
 mod recovery;
+#[allow(dead_code, reason = "other crates use the rest")]
+#[path = "../../../lock-redis/tests/redis/relay.rs"]
+mod relay;
 mod requests;
 mod stopping;
 mod waiting;

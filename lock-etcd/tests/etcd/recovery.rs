@@ -1,8 +1,6 @@
 //! A connection that ends is an outage, and nothing of an outage is left after it.
 
-use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
 
 use futures_util::future::join_all;
 use lock_core::backend::{Backend, Stop};
@@ -10,17 +8,16 @@ use lock_core::{Effect, ErrorKind, Result};
 use lock_etcd::Etcd;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, renewed_claim, soon};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
 
 use crate::fixture::{answered, etcd, etcd_at, one, patient, renew, secs, url};
+use crate::relay::Relay;
 
 #[tokio::test]
 async fn a_connection_that_ends_at_any_byte_of_its_start_is_an_outage() {
     let cluster = one();
-    let relay = Relay::start(cluster.member(0).addr()).await;
+    let (relay, url) = relay_to(cluster.member(0).addr()).await;
     for bytes in 0.. {
-        if !relay.cuts(bytes, Effect::None, Etcd::connect_with([&relay.url], patient())).await {
+        if !cuts(&relay, bytes, Effect::None, Etcd::connect_with([&url], patient())).await {
             break;
         }
     }
@@ -29,12 +26,12 @@ async fn a_connection_that_ends_at_any_byte_of_its_start_is_an_outage() {
 #[tokio::test]
 async fn a_connection_that_ends_at_any_byte_of_a_renewal_is_an_outage() {
     let cluster = one();
-    let relay = Relay::start(cluster.member(0).addr()).await;
-    let etcd = etcd_at(relay.url.clone()).await;
+    let (relay, url) = relay_to(cluster.member(0).addr()).await;
+    let etcd = etcd_at(url.clone()).await;
     let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
     for bytes in 0.. {
         answered(|| etcd.inspect(&held.claim.key)).await;
-        if !relay.cuts(bytes, Effect::Unknown, renew(&etcd, &held)).await {
+        if !cuts(&relay, bytes, Effect::Unknown, renew(&etcd, &held)).await {
             break;
         }
     }
@@ -52,8 +49,8 @@ async fn a_connection_that_ends_at_any_byte_of_a_watch_is_an_outage() {
     let holder = etcd(&cluster).await;
     let play = async |first: usize| {
         let proxy = Proxy::start_etcd(cluster.member(0).addr()).unwrap();
-        let relay = Relay::start(proxy.addr()).await;
-        let etcd = etcd_at(relay.url.clone()).await;
+        let (relay, url) = relay_to(proxy.addr()).await;
+        let etcd = etcd_at(url.clone()).await;
         let _session = acquire(&etcd, &renewed_claim(&format!("session {first}"), secs(600))).await;
         for bytes in (first..BYTES).step_by(WAITERS) {
             let (key, stop) = (bytes.to_string(), Stop::new());
@@ -72,7 +69,7 @@ async fn a_connection_that_ends_at_any_byte_of_a_watch_is_an_outage() {
                 watch.release();
                 wait.await
             };
-            relay.cuts(bytes, Effect::Unknown, rest).await;
+            cuts(&relay, bytes, Effect::Unknown, rest).await;
         }
     };
     join_all((0..WAITERS).map(play)).await;
@@ -99,61 +96,21 @@ async fn after_an_outage_and_one_answer_no_call_fails() {
     }
 }
 
-/// Forwards connections, and can close one between any two bytes of the server.
-struct Relay {
-    url: String,
-    /// How many bytes pass before the next cut.
-    left: Arc<Mutex<Option<usize>>>,
-}
-
-impl Relay {
-    async fn start(server: SocketAddr) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let relay = Self { url: format!("http://{}", listener.local_addr().unwrap()), left: Arc::default() };
-        let left = Arc::clone(&relay.left);
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(forward(client, server, Arc::clone(&left)));
-            }
-        });
-        relay
-    }
-
-    /// Cuts after so many `bytes`, and checks that `call` succeeds or reports an outage. Returns whether it got so far.
-    async fn cuts<T>(&self, bytes: usize, effect: Effect, call: impl Future<Output = Result<T>> + Send) -> bool {
-        *self.left.lock().unwrap() = Some(bytes);
-        if let Err(error) = soon(call).await {
+/// Cuts after so many `bytes`, and checks that `call` succeeds or reports an outage. Returns whether it got so far.
+async fn cuts<T>(relay: &Relay, bytes: usize, effect: Effect, call: impl Future<Output = Result<T>> + Send) -> bool {
+    let checked = async {
+        if let Err(error) = call.await {
             assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, effect), "byte {bytes}: {error}");
         }
-        let was_cut = self.left.lock().unwrap().take().is_none();
-        assert!(was_cut || bytes > 100, "the replies had fewer than {bytes} bytes");
-        was_cut
-    }
+    };
+    let was_cut = relay.cuts(bytes, checked).await;
+    assert!(was_cut || bytes > 100, "the replies had fewer than {bytes} bytes");
+    was_cut
 }
 
-async fn forward(mut client: TcpStream, server: SocketAddr, left: Arc<Mutex<Option<usize>>>) -> io::Result<()> {
-    let mut server = TcpStream::connect(server).await?;
-    client.set_nodelay(true)?;
-    server.set_nodelay(true)?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
-    let replies = async {
-        let mut bytes = [0; 1_024];
-        loop {
-            let read = from_server.read(&mut bytes).await?;
-            let passed = {
-                let mut left = left.lock().unwrap();
-                let passed = left.unwrap_or(read).min(read);
-                *left = left.and_then(|left| left.checked_sub(read));
-                passed
-            };
-            to_client.write_all(&bytes[..passed]).await?;
-            if read == 0 || passed < read {
-                return to_client.shutdown().await;
-            }
-        }
-    };
-    tokio::select! {
-        ended = tokio::io::copy(&mut from_client, &mut to_server) => ended.map(drop),
-        ended = replies => ended,
-    }
+/// Returns a relay in front of `server`, and its URL.
+async fn relay_to(server: SocketAddr) -> (Relay, String) {
+    let relay = Relay::default();
+    let url = format!("http://{}", relay.to(server).await);
+    (relay, url)
 }

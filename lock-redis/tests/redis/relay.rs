@@ -29,13 +29,19 @@ impl Relay {
     #[allow(clippy::future_not_send, reason = "a test is not spawned")]
     pub(crate) async fn cut_at_each(&self, step: usize, play: impl AsyncFn(usize)) {
         for bytes in (0..usize::MAX).step_by(step) {
-            *self.0.lock().expect("no panic") = Some(bytes);
-            soon(Box::pin(play(bytes))).await;
-            if self.0.lock().expect("no panic").take().is_some() {
+            if !self.cuts(bytes, play(bytes)).await {
                 assert!(bytes > 0, "nothing has passed the relay");
                 return;
             }
         }
+    }
+
+    /// Runs `play` with one cut after so many `bytes`. Returns whether it got that far.
+    #[allow(clippy::future_not_send, reason = "a test is not spawned")]
+    pub(crate) async fn cuts(&self, bytes: usize, play: impl Future<Output = ()>) -> bool {
+        *self.0.lock().expect("no panic") = Some(bytes);
+        soon(Box::pin(play)).await;
+        self.0.lock().expect("no panic").take().is_none()
     }
 
     async fn serve(self, mut client: TcpStream, server: SocketAddr) -> std::io::Result<()> {
