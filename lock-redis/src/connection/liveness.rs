@@ -1,6 +1,6 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Whether a connection has ended, and how many replies and messages have arrived on it.
+/// Whether a connection has ended, and how many replies have arrived on it.
 #[derive(Debug, Default)]
 pub(crate) struct Liveness {
     ended: AtomicBool,
@@ -17,12 +17,12 @@ impl Liveness {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Counts a reply or a message of the server.
+    /// Counts a reply of the server.
     pub(crate) fn answered(&self) {
         self.answers.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many replies and messages have been counted.
+    /// How many replies have been counted.
     pub(crate) fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }

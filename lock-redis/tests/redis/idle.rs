@@ -98,6 +98,19 @@ async fn a_silent_connection_is_noticed_without_an_attempt_of_its_waiter() {
     eventually("the client reconnects", async || fixture.proxy.connections() > connections).await;
 }
 
+#[tokio::test]
+async fn a_connection_that_answers_no_request_is_replaced_although_messages_arrive() {
+    let fixture = Fixture::new();
+    let _listener = listen(&open(&fixture.proxy_url(), millis(500)).await, "a").await;
+    let connections = fixture.proxy.connections();
+    let _stuck = fixture.proxy.when(Request::any()).hold_request();
+    eventually("the client reconnects", async || {
+        fixture.server.command::<()>(&["PUBLISH", "a", "0"]).unwrap();
+        fixture.proxy.connections() > connections
+    })
+    .await;
+}
+
 /// The connection is alive, but the subscription has ended, because the user has lost the right.
 #[tokio::test]
 async fn a_live_connection_without_the_subscription_proves_nothing() {

@@ -70,7 +70,10 @@ impl Pushes {
         if push.kind == PushKind::Disconnection {
             self.end();
         } else if !self.liveness.has_ended() {
-            self.liveness.answered();
+            // A message can arrive although no request reaches the server.
+            if !matches!(push.kind, PushKind::Message | PushKind::SMessage | PushKind::PMessage) {
+                self.liveness.answered();
+            }
             self.subscriptions.pushed(push);
         }
     }
