@@ -210,8 +210,9 @@ async fn the_plots_detect_a_call_that_does_not_survive_a_short_disturbance() {
         detects(FinalErrors, "elect,b/step-2/1/outage", "b names a wrong cause"),
         detects(FinalErrors, "elect,b/step-2/1/error:full", "b names a wrong cause"),
         detects(FinalErrors, "free,a/step-1/1/torn", "a names a wrong cause"),
+        detects(FinalErrors, "free,a/step-1/1/pause", "a names a wrong cause"),
         // The first request of the step reads the record.
-        detects(FinalErrors, "at-least-once,b/step-5/2/pause", "the job has succeeded 2 times"),
+        detects(FinalErrors, "at-least-once,b/step-5/2/error:loading", "the job has succeeded 2 times"),
     );
 }
 
