@@ -205,7 +205,7 @@ impl Once {
                 return Ok(false);
             }
             // It never waits, because it would then get the lock when the record ends.
-            if let Some(guard) = self.record.try_patiently(patience()).await? {
+            if let Some(guard) = self.record_outlasting(patience()).try_patiently(patience()).await? {
                 break guard;
             }
             // Either another client was faster, or several have split the votes of a majority.
@@ -222,6 +222,13 @@ impl Once {
         }
         let message = "the record of the run was not confirmed in time; check the store, or keep records for longer";
         Err(self.error(ErrorKind::Lost, message).with_effect(Effect::Unknown))
+    }
+
+    /// The lock of the record. Nothing renews it until it is confirmed, so its lease must outlast the retries of both
+    /// the write and the confirmation. Beyond `keep` they would be of no use.
+    fn record_outlasting(&self, patience: Duration) -> Lock {
+        let ttl = patience.saturating_mul(2).min(self.keep).max(self.job.lease.ttl());
+        Lock { lease: Lease::fixed(ttl), ..self.record.clone() }
     }
 
     async fn read(&self, patience: Duration) -> Result<bool> {

@@ -239,6 +239,32 @@ async fn a_success_is_recorded_after_any_outage_that_its_lease_survives() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_outage_that_is_longer_than_the_ttl_of_the_job_costs_no_record() {
+    for (operation, script) in [
+        ("try_acquire", vec![Step::Slow(Duration::ZERO, TTL * 3)]),
+        ("last_renewal", vec![Step::Slow(TTL * 3, Duration::ZERO)]),
+        ("last_renewal", vec![Step::RequestLost(TTL); 3]),
+    ] {
+        let (most, least) = (Store::new(), Store::new());
+        most.script(operation, script.clone());
+        least.script(operation, script.clone());
+        let first = once(&job(&most)).at_most_once(async || ()).await;
+        assert_eq!(at_least_once(&job(&least), &Body::default()).await.unwrap(), Run::Done(1));
+        pass(KEEP / 2).await;
+        assert!(least.holds(RECORD), "{operation} {script:?}");
+        assert!(first.unwrap() == Run::Done(()) && most.holds(RECORD), "{operation} {script:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_is_never_confirmed_ends_with_keep_however_patient_its_caller_is() {
+    let store = Store::new();
+    store.always("last_renewal", Step::Rejected);
+    assert_eq!(once(&job(&store)).record_within(Duration::MAX).await.unwrap_err().kind(), ErrorKind::Rejected);
+    assert_eq!(store.remaining(RECORD), Some(KEEP));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_machine_that_stalls_for_longer_than_keep_does_not_run() {
     for (operation, step) in [
         ("inspect", Step::Slow(Duration::ZERO, KEEP * 2)),
@@ -249,7 +275,7 @@ async fn a_machine_that_stalls_for_longer_than_keep_does_not_run() {
         store.script(operation, [step]);
         let (stalled, other) = (once(&job(&store)), once(&job(&store)));
         let (stalled, other) = tokio::join!(stalled.at_most_once(async || ()), async {
-            pass(TTL * 2).await;
+            pass(KEEP / 2).await;
             other.at_most_once(async || ()).await
         });
         assert!(stalled.is_err() && other.unwrap() == Run::Done(()), "{operation}: {stalled:?}");
