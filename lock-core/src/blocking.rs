@@ -27,7 +27,7 @@
 //!   too. So a return from `main` needs no [`Locks::shutdown`], but `process::exit` and a `static` do.
 //! - Sets, elections and `once` are only async.
 //! - **A child of `fork` must connect again**, because it lacks the thread. There, the calls of inherited handles fail
-//!   with `Unsupported`, inherited guards hold nothing, and dropping them leaves the parent's locks alone.
+//!   with `Unsupported`, inherited guards and watches hold nothing, and dropping them leaves the parent's locks alone.
 //!
 //! Inside an async runtime, a call blocks its thread but does not panic. While the store answers within 200 µs, the
 //! calling thread yields instead of sleeping, so it uses the processor for that time.
@@ -254,19 +254,19 @@ impl LockGuard {
     /// Returns the instant until which the holder may act. Renewals and extensions move it.
     #[must_use]
     pub fn deadline(&self) -> Moment {
-        if self.background.is_inherited() { Moment::now() } else { self.guard.deadline() }
+        self.watch().deadline()
     }
 
     /// Returns how long the holder may still act if no further renewal succeeds; zero once the lock is lost.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        if self.background.is_inherited() { Duration::ZERO } else { self.guard.remaining() }
+        self.watch().remaining()
     }
 
     /// Returns whether the lock is held now, without I/O.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        !self.background.is_inherited() && self.guard.is_held()
+        self.watch().is_held()
     }
 
     /// Fails if the lock is lost, without I/O. Call it with `?` before each effect that the lock guards.
@@ -275,14 +275,15 @@ impl LockGuard {
     ///
     /// As for [`crate::LockGuard::check`].
     pub fn check(&self) -> Result<()> {
-        self.background.check_process()?;
-        self.guard.check()
+        self.watch().check()
     }
 
     /// Returns a handle with which other threads can [check](Watch::check) the lock. It does not keep the lock.
     #[must_use]
     pub fn watch(&self) -> Watch {
-        self.guard.watch()
+        let mut watch = self.guard.watch();
+        watch.process = Some(self.background.process);
+        watch
     }
 
     /// Waits until the lock is lost, and returns the reason.
@@ -318,7 +319,7 @@ impl LockGuard {
     ///
     /// As for [`crate::LockGuard::run`], but only when `body` has ended.
     pub fn run<T>(self, body: impl FnOnce(&Self) -> T) -> Result<T> {
-        self.background.check_process()?;
+        self.background.process.check()?;
         self.guard.begin_work();
         self.check()?;
         let value = body(&self);
@@ -347,7 +348,7 @@ impl LockGuard {
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        self.background.check_process()?;
+        self.background.process.check()?;
         let (guard, background) = (Arc::clone(&self.guard), Arc::clone(&self.background));
         drop(self);
         background.wait(call(Arc::into_inner(guard).expect("a call drops its clone before it returns")))
@@ -357,7 +358,7 @@ impl LockGuard {
 impl Drop for LockGuard {
     fn drop(&mut self) {
         // The lock belongs to the parent.
-        if self.background.is_inherited() {
+        if self.background.process.is_inherited() {
             std::mem::forget(Arc::clone(&self.guard));
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::backend::Grant;
 use crate::driver::lease_state::Extended;
 use crate::driver::{self, Driver, HeldLease, KeeperRef, LATE, supervision};
+use crate::process::Process;
 use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result, lease};
 
 /// Proof that you hold a lock. Dropping the guard releases the lock.
@@ -44,7 +45,7 @@ pub struct LockGuard {
 
 impl LockGuard {
     pub(crate) fn new(handle: &Arc<KeeperRef>, held: Arc<HeldLease>) -> Self {
-        let watch = Watch { driver: Arc::downgrade(&handle.driver), held };
+        let watch = Watch { driver: Arc::downgrade(&handle.driver), held, process: None };
         Self { handle: Arc::clone(handle), watch: Some(watch) }
     }
 
@@ -370,13 +371,15 @@ impl fmt::Debug for LockGuard {
 pub struct Watch {
     driver: Weak<Driver>,
     pub(crate) held: Arc<HeldLease>,
+    /// Set for a blocking guard. A child of `fork` would not learn that its parent has released the lock.
+    pub(crate) process: Option<Process>,
 }
 
 impl Watch {
     /// Like [`LockGuard::is_held`]; also returns false after the guard is released.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.held.loss().is_none()
+        !self.is_inherited() && self.held.loss().is_none()
     }
 
     /// Like [`LockGuard::check`]; also fails after the guard is released.
@@ -385,13 +388,14 @@ impl Watch {
     ///
     /// As for [`LockGuard::check`].
     pub fn check(&self) -> Result<()> {
+        self.process.map_or(Ok(()), Process::check)?;
         self.check_in("check")
     }
 
     /// Like [`LockGuard::deadline`].
     #[must_use]
     pub fn deadline(&self) -> Moment {
-        self.held.deadline()
+        if self.is_inherited() { Moment::now() } else { self.held.deadline() }
     }
 
     /// Like [`LockGuard::remaining`].
@@ -406,7 +410,7 @@ impl Watch {
     ///
     /// Cancel safe: nothing is lost if the future is dropped.
     pub async fn lost(&self) -> LossReason {
-        supervision::lost(&self.driver, &self.held).await
+        if self.is_inherited() { LossReason::NotHeld } else { supervision::lost(&self.driver, &self.held).await }
     }
 
     /// Waits until at most `margin` is left before the [`deadline`](Watch::deadline), or the lock is lost. Use it to
@@ -420,7 +424,9 @@ impl Watch {
     ///
     /// Cancel safe: nothing is lost if the future is dropped.
     pub async fn expires_within(&self, margin: Duration) {
-        supervision::expires_within(&self.driver, &self.held, margin).await;
+        if !self.is_inherited() {
+            supervision::expires_within(&self.driver, &self.held, margin).await;
+        }
     }
 
     /// Returns why the last renewal failed, or `None` if it succeeded. Use it to explain why
@@ -428,6 +434,9 @@ impl Watch {
     /// with the loss, and [`check`](Watch::check) names it.
     #[must_use]
     pub fn renewal_error(&self) -> Option<Error> {
+        if self.is_inherited() {
+            return None;
+        }
         self.held.renewal_error().filter(|_| matches!(self.held.loss(), None | Some(LossReason::Released)))
     }
 
@@ -444,6 +453,10 @@ impl Watch {
             reason = self.lost() => Err(lost(reason)),
             never = driver.supervisor().supervise(Some(LATE)) => match never {},
         }
+    }
+
+    fn is_inherited(&self) -> bool {
+        self.process.is_some_and(Process::is_inherited)
     }
 
     fn check_in(&self, operation: &'static str) -> Result<()> {

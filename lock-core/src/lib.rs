@@ -99,6 +99,7 @@ mod loss;
 mod mode;
 mod options;
 mod owner;
+mod process;
 mod release;
 #[cfg(test)]
 mod tests;

@@ -2,13 +2,14 @@ use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
-use std::{fmt, io, process, thread};
+use std::{fmt, io, thread};
 
 use futures_util::FutureExt;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 use crate::backend::Backend;
+use crate::process::Process;
 use crate::{Effect, Error, ErrorKind, Options, Result};
 
 /// How long dropping the last handle waits for the store.
@@ -23,7 +24,7 @@ pub(super) struct Background {
     locks: Option<crate::Locks>,
     runtime: Handle,
     /// The process that has the thread.
-    process: u32,
+    pub(super) process: Process,
     /// Whether the last call took less than [`QUICK`].
     was_quick: AtomicBool,
     stop: Option<oneshot::Sender<()>>,
@@ -47,20 +48,7 @@ impl Background {
             connecting.map_err(refused)?.join().unwrap_or_else(|panic| resume_unwind(panic))
         })?;
         let locks = Some(crate::Locks::with_options(backend, options.with_keeper_on(runtime.clone())));
-        Ok(Self { locks, runtime, process: process::id(), was_quick: AtomicBool::new(false), stop: Some(stop) })
-    }
-
-    /// Whether this is a copy in a child of `fork`. Any of its mutexes may be locked for ever there.
-    pub(super) fn is_inherited(&self) -> bool {
-        self.process != process::id()
-    }
-
-    pub(super) fn check_process(&self) -> Result<()> {
-        if !self.is_inherited() {
-            return Ok(());
-        }
-        let message = "these locks were connected before `fork`, and belong to the parent; connect again in the child";
-        Err(Error::new(ErrorKind::Unsupported, Effect::None, "lock-core", "blocking call", message))
+        Ok(Self { locks, runtime, process: Process::current(), was_quick: AtomicBool::new(false), stop: Some(stop) })
     }
 
     pub(super) fn locks(&self) -> &crate::Locks {
@@ -69,7 +57,7 @@ impl Background {
 
     /// Runs `call` on the thread, and blocks until it has ended. A channel of tokio would panic inside a runtime.
     pub(super) fn wait<T: Send + 'static>(&self, call: impl Future<Output = Result<T>> + Send + 'static) -> Result<T> {
-        self.check_process()?;
+        self.process.check()?;
         let (sender, receiver) = mpsc::sync_channel(1);
         self.runtime.spawn(async move {
             let answer = AssertUnwindSafe(call).catch_unwind().await;
@@ -88,7 +76,7 @@ impl Background {
 
 impl Drop for Background {
     fn drop(&mut self) {
-        if self.is_inherited() {
+        if self.process.is_inherited() {
             // Their end would close connections that the parent still uses.
             return std::mem::forget((self.locks.take(), self.stop.take()));
         }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use lock_testkit::support::block_until;
 use tokio::runtime::Handle;
 
@@ -174,11 +175,20 @@ fn a_forked_child_gets_a_final_error_and_holds_nothing() {
     let store = Store::new();
     let locks = locks(&store);
     let (lock, guard) = (locks.lock("free").unwrap(), locks.lock("k").unwrap().acquire().unwrap());
+    let watch = guard.watch();
     let fork::Fork::Parent(child) = fork::fork().unwrap() else {
         let is_refused = |error: Option<Error>| {
             error.is_some_and(|error| error.kind() == ErrorKind::Unsupported && error.to_string().contains("`fork`"))
         };
+        let sees_no_lock = |watch: &crate::Watch| {
+            !watch.is_held()
+                && is_refused(watch.check().err())
+                && (watch.remaining() + watch.deadline().remaining()).is_zero()
+                && watch.lost().now_or_never() == Some(LossReason::NotHeld)
+                && watch.expires_within(Duration::ZERO).now_or_never().is_some()
+        };
         let is_right = !guard.is_held()
+            && [&watch, &guard.watch()].into_iter().all(sees_no_lock)
             && (guard.remaining(), guard.lost()) == (Duration::ZERO, LossReason::NotHeld)
             && [lock.acquire().err(), guard.check().err(), guard.release().err(), locks.shutdown().err()]
                 .into_iter()
