@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::{Error, ErrorKind, Lease, LockGuard, Moment, Result};
+use tokio::time::sleep;
 
-use super::{PATIENCE, PAUSE, Run, lock_of};
+use super::{LIMIT, PATIENCE, PAUSE, Run, lock_of};
 use crate::fault::Refusal;
 use crate::sweep::case::Disturbance;
 use crate::sweep::timeline::lock;
@@ -84,10 +85,25 @@ impl Run {
         None
     }
 
-    /// Reports what has not ended in time. It is a violation if the rival was served promptly for most of that time,
-    /// which began when [`Run::healthy`] was `healthy`.
-    pub(super) fn overdue(&self, healthy: Duration, what: impl Display) {
-        if *lock(&self.healthy) >= healthy + PATIENCE * 2 / 3 {
+    /// Waits for as long as a step may take, and returns that time. It is longer on an overloaded machine, but not
+    /// endless, because a client that hangs may be what slows the rival.
+    pub(super) async fn limit_of_step(&self) -> Duration {
+        let (healthy, mut limit) = (*lock(&self.healthy), Duration::ZERO);
+        while limit < LIMIT * 5 && !self.was_prompt_since(healthy) {
+            sleep(LIMIT).await;
+            limit += LIMIT;
+        }
+        limit
+    }
+
+    /// Whether the rival was served promptly for most of a call's patience since [`Run::healthy`] was `healthy`.
+    fn was_prompt_since(&self, healthy: Duration) -> bool {
+        *lock(&self.healthy) >= healthy + PATIENCE * 2 / 3
+    }
+
+    /// Reports a call that has run out of time. It began when [`Run::healthy`] was `healthy`.
+    fn overdue(&self, healthy: Duration, what: impl Display) {
+        if self.was_prompt_since(healthy) {
             self.checks.violated(what);
         } else {
             self.failed("", format_args!("the machine is overloaded: {what}"));

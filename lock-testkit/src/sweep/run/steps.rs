@@ -8,7 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::once::Stage;
 use super::progress::Retry;
-use super::{LIMIT, PAUSE, Run, lock_of};
+use super::{PAUSE, Run, lock_of};
 use crate::sweep::plot::{Step, Topic};
 use crate::sweep::timeline::lock;
 
@@ -24,10 +24,13 @@ impl Run {
         for (number, &step) in (1..).zip(self.case.plot.steps) {
             self.timeline.note("", format_args!("STEP {number}: {step:?}"));
             self.network.begin(number, step);
-            let healthy = *lock(&self.healthy);
-            if timeout(LIMIT, self.step(step, &mut waiters)).await.is_err() {
-                self.overdue(healthy, format_args!("step {number} did not end within {LIMIT:?}"));
-                break;
+            tokio::select! {
+                biased;
+                _ = self.step(step, &mut waiters) => {}
+                limit = self.limit_of_step() => {
+                    self.checks.violated(format_args!("step {number} did not end within {limit:?}"));
+                    break;
+                }
             }
             self.network.settle().await;
             self.check_entries().await;

@@ -21,16 +21,10 @@ impl Run {
 
     pub(super) async fn wait_in_each_mode(self: Arc<Self>, client: &'static str) {
         let (run, locks) = (&*self, &self.clients[client].locks);
-        // The tasks share their patience. Only a renewal proves that an earlier outage has ended.
-        let retry = if self.checks.holders().iter().any(|holder| holder.client == client) {
-            Retry::within(self.ttl)
-        } else {
-            Retry::Never
-        };
         let modes = [Mode::Shared, Mode::Shared, self.case.plot.mode, Mode::Exclusive];
         let tasks = modes.into_iter().filter(|mode| locks.backend().supports(*mode)).map(|mode| async move {
             let wanted = lock_of(locks, &run.checks.key, Lease::renewed(run.ttl)).with_mode(mode);
-            if let Some(guard) = run.call(client, retry, wanted.acquire()).await {
+            if let Some(guard) = run.call(client, Retry::within(run.ttl), wanted.acquire()).await {
                 run.hold_briefly(client, mode, guard).await;
             }
         });
