@@ -29,6 +29,7 @@
 //! | `permit-expiry` | one of two permits expires, a waiter takes it, and its former holder releases too late |
 //! | `elect` | one candidate leads for a lease, and then the other |
 //! | `tasks` | one client holds a permit, briefly waits for another, and later waits in all modes at once |
+//! | `crowd` | twelve readers of one client join a group and leave it at once, before a writer |
 //!
 //! `missing-vote` needs a target [with votes](Target::has_votes), and the fences need its
 //! [transactions](Target::transactions). The two plots with a job need a store that

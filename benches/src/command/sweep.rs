@@ -32,8 +32,8 @@ pub(crate) struct Sweep {
     /// Only this plot: free, queue, extend, cancel, release-after, expiry, force, batch, elect or all (a set of two
     /// keys); except for zookeeper and postgres-advisory also at-most-once or at-least-once; for postgres-lease also
     /// fence or late-fence; for Redlock also missing-vote; for redis-reentrant also re-entry. With semaphores also
-    /// permits, permit-expiry, permit-force or tasks; with shared locks also shared, shared-queue or shared-extend, and
-    /// for postgres-lease shared-fence or shared-late-fence.
+    /// permits, permit-expiry, permit-force or tasks; with shared locks also shared, shared-queue, shared-extend or
+    /// crowd, and for postgres-lease shared-fence or shared-late-fence.
     #[arg(long, value_name = "NAME", conflicts_with = "case")]
     plot: Option<Case>,
     /// How many disturbances a run has at most: 1 or 2 [default: 1].

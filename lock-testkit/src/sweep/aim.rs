@@ -35,6 +35,7 @@ const AIMS: &[(&str, &str, usize, usize)] = &[
     ("re-entry", "a", 4, 1),
     ("elect", "b", 2, 1),
     ("tasks", "a", 2, 1),
+    ("crowd", "a", 2, 2),
 ];
 
 /// One plot for each loop that retries. Only these get the disturbances that test its patience.

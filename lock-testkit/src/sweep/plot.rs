@@ -3,7 +3,7 @@ use std::num::NonZeroU16;
 use lock_core::Mode::{self, Exclusive, Shared};
 
 use self::Step::{
-    Acquire, AcquireFixed, AtLeastOnce, AtMostOnce, DropEach, Elect, Enter, Expire, Extend, Fail, Finish, Force,
+    Acquire, AcquireFixed, AtLeastOnce, AtMostOnce, Crowd, DropEach, Elect, Enter, Expire, Extend, Fail, Finish, Force,
     GiveUp, Notice, Occupy, Outlast, Release, ReleaseAfter, ReleaseAll, ReleaseEach, ReleaseNewest, ReleaseNewestAfter,
     Serve, ServeAll, Try, TryEach, Vacate, Visit, Wait, WaitForAll, WaitInEachMode, Write,
 };
@@ -130,6 +130,7 @@ pub(super) const PLOTS: &[Plot] = &[
     Plot::new("elect", Exclusive, &[Elect("a"), Elect("b"), Expire, Finish]),
     // The first hold keeps the key in the client's memory, until a failure of `Visit` is older than its patience.
     Plot::new("tasks", ONE_OF_TWO, &[Acquire("a"), Visit("a"), Outlast, WaitInEachMode("a"), Release, ServeAll]),
+    Plot::new("crowd", Shared, &[Acquire("b"), Crowd("a"), Release, Acquire(WRITER), Release]),
 ];
 
 /// A step that names no client uses the oldest guard. It does nothing if a disturbance has left no guard.
@@ -186,6 +187,8 @@ pub(super) enum Step {
     Visit(&'static str),
     /// Starts two readers, a permit and a writer, as far as the backend has these modes. Each releases by itself.
     WaitInEachMode(&'static str),
+    /// Many readers acquire at the same moment, and each releases by itself.
+    Crowd(&'static str),
     /// Lets the jobs end that fail.
     Fail,
     /// Lets all jobs end, and lasts until their calls have returned.
@@ -199,7 +202,7 @@ impl Step {
     pub(super) const fn client(self) -> Option<&'static str> {
         match self {
             Acquire(client) | AcquireFixed(client) | Try(client) | TryEach(client) | Wait(client) => Some(client),
-            WaitForAll(client, _) | AtMostOnce(client) | AtLeastOnce(client, _) => Some(client),
+            WaitForAll(client, _) | AtMostOnce(client) | AtLeastOnce(client, _) | Crowd(client) => Some(client),
             Enter(client) | Force(client) | Elect(client) | Visit(client) | WaitInEachMode(client) => Some(client),
             _ => None,
         }

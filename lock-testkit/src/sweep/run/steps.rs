@@ -114,6 +114,7 @@ impl Run {
                 waiters.spawn(Arc::clone(self).call_at_least_once(client, result));
             }
             Step::Elect(client) => drop(waiters.spawn(Arc::clone(self).elect(client))),
+            Step::Crowd(client) => self.crowd(client).await,
             Step::Visit(client) => self.visit(client).await,
             Step::WaitInEachMode(client) => drop(waiters.spawn(Arc::clone(self).wait_in_each_mode(client))),
             Step::Fail => self.jobs.enter(Stage::Failing),

@@ -10,6 +10,9 @@ use super::progress::Retry;
 use super::steps::Held;
 use super::{PAUSE, Run, lock_of};
 
+/// Enough readers that each backend shares a request among them, if it can.
+const CROWD: usize = 12;
+
 impl Run {
     /// Waits for less time than an outage lasts, so that a failure can be the last thing that this call sees.
     pub(super) async fn visit(&self, client: &'static str) {
@@ -29,6 +32,22 @@ impl Run {
             }
         });
         join_all(tasks).await;
+    }
+
+    pub(super) async fn crowd(&self, client: &'static str) {
+        let wanted = &self.wanted_by(client, Lease::renewed(self.ttl));
+        let readers = (0..CROWD).map(|number| async move {
+            // A cancellation meets every second reader, and the others go on.
+            let granted = if number % 2 == 0 {
+                self.call(client, Retry::Always, wanted.acquire()).await
+            } else {
+                self.judged(client, Retry::Always, wanted.acquire()).await
+            };
+            if let Some(guard) = granted {
+                self.hold_briefly(client, self.case.plot.mode, guard).await;
+            }
+        });
+        join_all(readers).await;
     }
 
     async fn hold_briefly(&self, client: &'static str, mode: Mode, guard: LockGuard) {
