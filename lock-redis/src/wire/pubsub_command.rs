@@ -84,6 +84,12 @@ impl PubSubCommand {
     }
 }
 
+/// Whether the server has accepted the MULTI before each SUNSUBSCRIBE. Otherwise that command may have run alone, and
+/// the client stays one reply behind.
+pub(crate) fn has_begun_each_transaction(answer: &Value) -> bool {
+    matches!(answer, Value::Array(answers) if answers.iter().step_by(3).all(|begun| *begun == Value::Okay))
+}
+
 fn refused(error: ServerError) -> Failure {
     RedisError::from(error).into()
 }

@@ -12,6 +12,7 @@ use lock_testkit::tier::quick_or_full;
 use lock_testkit::{RedisCluster, RedisServer};
 
 use crate::fixture::{LONG, SHORT_LIMIT, connections, key_of, long_limit, millis, start_cluster, token_at};
+use crate::relay::after_outages;
 
 async fn connect(cluster: &RedisCluster) -> Connection {
     Connection::connect_cluster(&cluster.urls(), long_limit()).await.unwrap()
@@ -213,6 +214,23 @@ async fn without_the_right_to_transactions_waiters_poll() {
             assert_eq!(token.guarantees().wake_up, wake_up, "{refused}");
         }
     }
+}
+
+/// SUNSUBSCRIBE then runs alone, and the client misses one reply.
+#[tokio::test]
+async fn subscriptions_work_again_after_a_refused_transaction() {
+    let cluster = start_cluster();
+    let node = &cluster[cluster.master_of(cluster.slot("hasp:a").unwrap()).unwrap()];
+    let options = ConnectionOptions::new().with_request_limit(SHORT_LIMIT);
+    let connect = async || Connection::connect_cluster(&cluster.urls(), options.clone()).await;
+    let connection = soon(after_outages(connect)).await;
+    let listener = connection.subscribe("hasp-released:{hasp:a}").unwrap();
+    eventually("it is subscribed", async || subscribers(node, "a") == 1).await;
+    node.command::<()>(&["ACL", "SETUSER", "default", "-multi"]).unwrap();
+    drop(listener);
+    eventually("it is unsubscribed", async || subscribers(node, "a") == 0).await;
+    node.command::<()>(&["ACL", "SETUSER", "default", "+multi"]).unwrap();
+    assert!(soon(after_outages(async || connection.test_channel("{hasp:a}").await)).await.pushes());
 }
 
 #[test]

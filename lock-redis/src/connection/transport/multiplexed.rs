@@ -23,7 +23,7 @@ use crate::connection::transport::link::Link;
 use crate::connection::transport::refusals::Refusals;
 use crate::connection::transport::shared::Shared;
 use crate::error::{Cause, Failure, blames_server};
-use crate::wire::pubsub_command::PubSubCommand;
+use crate::wire::pubsub_command::{PubSubCommand, has_begun_each_transaction};
 use crate::wire::request::{Request, bounded, bounded_by, from_replica, is_refused, typed};
 use crate::wire::role;
 
@@ -104,11 +104,14 @@ impl Multiplexed {
         let request = command.request(channels, is_sharded);
         let (mut connection, _in_flight) = link.session.for_request();
         let answer = bounded_by(left, limit, Request::Many(&request).on(&mut connection));
-        let outcomes = command.outcomes(self.observe(&link, answer).await?, channels);
+        let may_lack_reply = is_sharded && command == PubSubCommand::Unsubscribe;
+        let mut order = ReplyOrder { shared: self.shared(), link: &link, is_in_doubt: may_lack_reply };
+        let answer = self.observe(&link, answer).await?;
+        order.is_in_doubt &= !has_begun_each_transaction(&answer);
+        let outcomes = command.outcomes(answer, channels);
         let failures = || outcomes.iter().filter_map(|outcome| outcome.as_ref().err());
         if failures().any(|failure| !failure.is_refusal()) {
-            tracing::debug!(server = &*link.server, "replies are out of order; reconnecting");
-            self.shared().discard(&link);
+            order.is_in_doubt = true;
         } else if command == PubSubCommand::Unsubscribe && failures().any(Failure::is_redirect) {
             // A replica, or a master whose slot is moving, redirects the transaction and keeps the subscription.
             tracing::debug!(server = &*link.server, "only closing the connection ends the subscription");
@@ -255,5 +258,21 @@ impl Multiplexed {
 
     fn shared(&self) -> &Shared<Link> {
         &self.connector.shared
+    }
+}
+
+/// Discards a connection whose replies may belong to other requests, also if the call fails or is dropped.
+struct ReplyOrder<'a> {
+    shared: &'a Shared<Link>,
+    link: &'a Arc<Link>,
+    is_in_doubt: bool,
+}
+
+impl Drop for ReplyOrder<'_> {
+    fn drop(&mut self) {
+        if self.is_in_doubt {
+            tracing::debug!(server = &*self.link.server, "replies may be out of order; reconnecting");
+            self.shared.discard(self.link);
+        }
     }
 }
