@@ -48,9 +48,9 @@ impl Plot {
         matches!(self.steps[0], Elect(_))
     }
 
-    /// Whether several tasks of one client wait at once.
-    pub(super) fn has_tasks(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, WaitInEachMode(_)))
+    /// Whether the plot, or its confirmed record, must outlast the patience of its clients.
+    pub(super) fn outlasts_patience(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, WaitInEachMode(_) | AtMostOnce(_)))
     }
 
     /// Whether it leaves the record of a job in the store.

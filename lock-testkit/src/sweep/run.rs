@@ -103,8 +103,7 @@ impl Run {
         let ttl = ttl.max(rival.backend().guarantees().min_ttl);
         let timeline = Timeline::new();
         let network = Network::start(&*target, &case, scripts, &timeline)?;
-        // This plot must outlast the patience.
-        let patience = if case.plot.has_tasks() { ttl } else { PATIENCE };
+        let patience = if case.plot.outlasts_patience() { ttl } else { PATIENCE };
         let mut clients = BTreeMap::new();
         for (&name, proxies) in &network.proxies {
             let limit = Moment::now().saturating_add(LIMIT);

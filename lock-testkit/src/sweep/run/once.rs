@@ -18,7 +18,7 @@ use crate::sweep::timeline::lock;
 /// The jobs of a run. All have the same id.
 pub(super) struct Jobs {
     ttl: Duration,
-    /// How long a record lasts: much longer than a lease, so that it shows if it ends like one.
+    /// How long a record lasts: longer than its first lease in `at-most-once`, so that a shortened one shows.
     pub(super) keep: Duration,
     stage: watch::Sender<Stage>,
     successes: Mutex<Vec<Success>>,
@@ -85,8 +85,8 @@ impl Jobs {
 
 impl Run {
     pub(super) async fn call_at_most_once(self: Arc<Self>, client: &'static str) {
-        // It does not begin a pause that ends after the deadline of its record.
-        let retry = Retry::within(self.jobs.keep - self.ttl / 4);
+        // It does not begin a pause that ends after its patience.
+        let retry = Retry::within(self.ttl.saturating_sub(PAUSE));
         if let Some(answer) = self.call(client, retry, self.at_most_once(client, &self.clients[client].locks)).await {
             self.timeline.note(client, format_args!("{answer:?}"));
         }

@@ -130,7 +130,7 @@ impl Run {
     }
 
     async fn acquire(self: Arc<Self>, client: &'static str, lease: Lease) {
-        let retry = if self.case.plot.has_tasks() { Retry::within(self.ttl) } else { Retry::Always };
+        let retry = if self.case.plot.outlasts_patience() { Retry::within(self.ttl) } else { Retry::Always };
         if let Some(guard) = self.call(client, retry, self.wanted_by(client, lease).acquire()).await {
             self.keep(client, guard);
         }
