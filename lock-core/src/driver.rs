@@ -216,6 +216,14 @@ impl Driver {
         self.wake_keeper_at(&mut state, due);
     }
 
+    fn hurry_pending_releases(&self) {
+        let mut state = self.state();
+        state.pending_releases.hurry();
+        if let Some(due) = state.pending_releases.next_due() {
+            self.wake_keeper_at(&mut state, due);
+        }
+    }
+
     /// Takes over a call whose caller is gone.
     fn take_over_call(&self, orphaned: OrphanedCall) {
         let mut state = self.state();

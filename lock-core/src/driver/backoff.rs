@@ -34,6 +34,11 @@ impl Backoff {
         self.next
     }
 
+    /// Begins with short pauses again.
+    pub(crate) fn restart(&mut self) {
+        self.next = self.next.min(Self::HURRIED);
+    }
+
     /// Returns the next pause, and doubles the one after it.
     pub(crate) fn pause(&mut self) -> Duration {
         let pause = self.next;

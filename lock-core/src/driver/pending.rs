@@ -27,6 +27,7 @@ pub(super) struct PendingRelease {
     until: Moment,
     pub(super) due: Moment,
     backoff: Backoff,
+    is_hurried: bool,
     /// The entry in the local queue, which is kept until the first attempt has ended.
     queue_entry: Option<Arc<QueueEntry>>,
 }
@@ -79,6 +80,7 @@ impl PendingRelease {
             until: now.saturating_add(ttl),
             due: now,
             backoff: Backoff::of_pending_release(ttl),
+            is_hurried: false,
             queue_entry: None,
         }
     }
@@ -159,6 +161,14 @@ impl PendingRelease {
         Some(self)
     }
 
+    /// Forgets the pauses of a past outage, which can be longer than a shutdown waits. It does so only once.
+    fn hurry(&mut self) {
+        if self.is_unanswered() && !std::mem::replace(&mut self.is_hurried, true) {
+            self.due = self.due.min(Moment::now());
+            self.backoff.restart();
+        }
+    }
+
     fn claim(&self) -> &Claim {
         match &self.target {
             Target::Lease(held) => &held.grant.claim,
@@ -215,7 +225,10 @@ impl Drop for ReleaseAttempt {
                 .and_then(|pending| pending.retry_later(&self.driver, false, "the call was interrupted")),
         };
         let sent = state.pending_releases.remove(self.id);
-        if let Some(pending) = left {
+        if let Some(mut pending) = left {
+            if self.driver.closing.is_raised() {
+                pending.hurry();
+            }
             let due = pending.due;
             state.pending_releases.insert(self.id, pending);
             self.driver.wake_keeper_at(&mut state, due);
@@ -322,6 +335,16 @@ impl PendingReleases {
                 entry.due = Some(now);
                 self.due.insert((now, *id));
             }
+        }
+    }
+
+    /// [Hurries](PendingRelease::hurry) each release that is not being sent.
+    pub(super) fn hurry(&mut self) {
+        for (_, id) in std::mem::take(&mut self.due) {
+            let entry = self.entries.get_mut(&id).expect("every due release has an entry");
+            entry.pending.hurry();
+            entry.due = Some(entry.pending.due);
+            self.due.insert((entry.pending.due, id));
         }
     }
 

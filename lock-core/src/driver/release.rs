@@ -56,7 +56,7 @@ impl ReleaseCall<'_> {
         let is_expected = |now| planned_end.map_or(now < deadline, |end| end.at <= now);
         let mut backoff = Backoff::of_outage();
         let mut give_up_at = None;
-        let mut may_be_done = false;
+        let (mut may_be_done, mut is_hurried) = (false, false);
         loop {
             let error = match self.release_once().await {
                 Ok(Release::NotHeld) if was_held && may_be_done && is_expected(Moment::now()) => {
@@ -75,7 +75,15 @@ impl ReleaseCall<'_> {
                 let effect = if may_be_done { Effect::Unknown } else { Effect::None };
                 return Err(error.with_effect(effect));
             }
-            sleep_until(next).await;
+            tokio::select! {
+                biased;
+                // The pause can be longer than a shutdown waits.
+                () = self.driver.closing.raised(), if !is_hurried => {
+                    is_hurried = true;
+                    backoff.restart();
+                }
+                () = sleep_until(next) => {}
+            }
         }
     }
 

@@ -63,6 +63,7 @@ impl<'a> Shutdown<'a> {
     pub(crate) async fn begin(driver: &'a Arc<Driver>) -> Self {
         driver.closing.raise();
         driver.queue.wake_all();
+        driver.hurry_pending_releases();
         let mut shutdown = Self { driver, leases: driver.state().schedule.all() };
         while shutdown.end_some(BATCH) {
             tokio::task::yield_now().await;

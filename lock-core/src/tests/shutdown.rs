@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::store::{Step, Store};
 use super::{TTL, locks, ms, pass, settle, since};
-use crate::{ErrorKind, LossReason, Moment, Release};
+use crate::{ErrorKind, Lease, LossReason, Moment, Release};
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_waits_for_pending_releases_and_closes_the_backend_last() {
@@ -200,7 +200,7 @@ async fn shutdown_gives_up_without_answers_and_counts_what_is_left() {
     let locks = locks(&store);
     let mut guards = Vec::new();
     for key in ["a", "b", "c"] {
-        let lock = locks.lock(key).unwrap().with_lease(crate::Lease::renewed(TTL * 60));
+        let lock = locks.lock(key).unwrap().with_lease(Lease::renewed(TTL * 60));
         guards.push(lock.acquire().await.unwrap());
     }
     store.always("release", Step::RequestLost(TTL * 60));
@@ -222,7 +222,7 @@ async fn shutdown_waits_as_long_as_the_store_answers() {
     let locks = locks(&store);
     let mut guards = Vec::new();
     for key in 0..1_000 {
-        let lock = locks.lock(key.to_string()).unwrap().with_lease(crate::Lease::renewed(TTL * 60));
+        let lock = locks.lock(key.to_string()).unwrap().with_lease(Lease::renewed(TTL * 60));
         guards.push(lock.acquire().await.unwrap());
     }
     store.always("release", Step::Slow(ms(900), ms(0)));
@@ -281,7 +281,7 @@ async fn each_answer_restarts_the_limit_of_a_shutdown() {
     let store = Store::new().with_guarantees(|guarantees| guarantees.request_limit = ms(2_000));
     let locks = locks(&store);
     store.script("acquire", [Step::ReplyLost(ms(0))]);
-    let _guard = locks.lock("k").unwrap().with_lease(crate::Lease::renewed(TTL * 60)).acquire().await.unwrap();
+    let _guard = locks.lock("k").unwrap().with_lease(Lease::renewed(TTL * 60)).acquire().await.unwrap();
     store.always_all(Step::Slow(ms(1_900), ms(0)));
     pass(TTL * 20 + ms(10)).await;
     assert_eq!(store.operations().last(), Some(&"renew"));
@@ -315,4 +315,28 @@ async fn shutdown_within_ends_as_soon_as_everything_is_released() {
     locks.shutdown_within(TTL * 60).await.unwrap();
     assert!(since(start) < ms(100));
     assert!(store.is_empty());
+}
+
+/// The last attempt of the outage has either failed already, or is still on its way.
+#[tokio::test(start_paused = true)]
+async fn shutdown_does_not_wait_out_the_pause_of_a_past_outage() {
+    for (is_dropped, failures) in [(true, 9), (false, 6)] {
+        for last in [Step::Refused, Step::RequestLost(ms(100))] {
+            let store = Store::new();
+            let locks = locks(&store);
+            let guard = locks.lock("k").unwrap().with_lease(Lease::renewed(TTL * 600)).acquire().await.unwrap();
+            store.script("release", [vec![Step::Refused; failures - 1], vec![last, Step::Refused]].concat());
+            if is_dropped {
+                drop(guard);
+            } else {
+                tokio::spawn(guard.release());
+            }
+            while store.calls("release").len() < failures {
+                pass(ms(10)).await;
+            }
+            let start = Moment::now();
+            locks.shutdown().await.unwrap();
+            assert!(store.is_empty() && since(start) < ms(200), "{is_dropped} {last:?}: {:?}", since(start));
+        }
+    }
 }
