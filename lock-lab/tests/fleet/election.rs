@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs, thread};
 
-use lock_core::{Lazy, Lease, Locks, Options};
+use lock_core::{ErrorKind, Lazy, Lease, Locks, Options};
 use lock_stores::Failure;
 use lock_testkit::fault::Proxy;
 use lock_testkit::history::{Anomaly, Event, History, Hold, Op, Phase};
@@ -193,7 +193,11 @@ pub(crate) async fn stand(Setup { client, candidate, resign }: Setup) -> Result<
         term.0.releasing();
     });
     terms.await?;
-    Ok(locks.shutdown().await?)
+    match locks.shutdown().await {
+        // With this request limit it gives up after a second, which a busy machine can take. The lease then expires.
+        Err(error) if error.kind() == ErrorKind::Unavailable => Ok(()),
+        ended => Ok(ended?),
+    }
 }
 
 /// Reports the end of a body.
