@@ -20,7 +20,8 @@
 //! A release wakes one waiter, because otherwise each grant costs a statement for every waiter. Without a waiter it
 //! sends no message, because the server commits transactions that send messages one after another.
 //!
-//! Readers and permits have [their own steps](super::share).
+//! Readers and permits have [their own steps](super::share). A writer that can wait skips step 1 while one of them is
+//! before it in the queue. Otherwise busy writers would starve it, because they ask before its message arrives.
 //!
 //! Source: the conflicts in "Row-Level Locks", in the chapter "Explicit Locking" of PostgreSQL's documentation.
 
@@ -52,8 +53,8 @@ use crate::wire::value::Value;
 /// How often one attempt looks at a row that another transaction has locked for a moment.
 const LOOKS: u32 = 5;
 
-/// How soon a waiter tries again if the lock is free, but another transaction has locked its row. Nothing wakes the
-/// waiter when that transaction ends.
+/// How soon a waiter tries again if the lock is free, but another transaction has locked its row, or it is the turn of
+/// a reader. Nothing wakes the waiter when that transaction or turn ends.
 const LOCKED: Duration = Duration::from_millis(250);
 
 /// How many leases one statement renews, so that it ends well before its limit.
@@ -125,7 +126,7 @@ impl Table {
         Ok(attempt.unwrap_or(Attempt::Busy { remaining: Some(LOCKED) }))
     }
 
-    /// Returns `None` if the lock is free, but another transaction has locked its row.
+    /// Returns `None` if the lock is free, but another transaction seems to have locked its row.
     async fn take(&self, claim: &Claim, id: &str, waiter: Option<&Waiter>) -> Result<Option<Attempt>> {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
@@ -161,6 +162,14 @@ impl Table {
                     if !must_look {
                         return Ok(Some(Attempt::Busy { remaining: Some(remaining.min(heartbeat(ttl))) }));
                     }
+                }
+                Some(Reply::Behind { ticket: place }) => {
+                    if let Some(waiter) = waiter {
+                        waiter.listen(place);
+                    }
+                    self.wake_those_that_fit(&claim.key).await;
+                    // If this is not the first attempt, a transaction may keep the lock from the others too.
+                    return Ok((ticket == Some(0)).then_some(Attempt::Busy { remaining: Some(LOCKED) }));
                 }
                 // The other transaction may be the first request of this claim, which may still be granted.
                 Some(Reply::Locked) | None if looks == LOOKS && is_repeated => {

@@ -58,9 +58,9 @@ fn functions(statements: &Statements) -> String {
     let reply = "answer text, token bigint, remaining bigint, ticket bigint, is_first boolean";
     let inspection = "claim text, label text, token bigint, remaining bigint, waiters bigint";
     let inspect = format!("SELECT claim, label, token, remaining, waiters FROM ({}) AS found", inspect.template);
-    let acquire = acquire_of_0_1_1(&acquire.template);
+    let (acquire, release) = (acquire_of_0_1_1(&acquire.template), release_of_0_1_1(&release.template));
     let renew_claims = without(&renew.template, &[", $5 tokens", ", $5", ", token", " AND l.token = wanted.token"]);
-    let release_claim = without(&release.template, &[", $3 its token, or 0 for any", " AND $3 IN (0, token)"]);
+    let release_claim = without(&release, &[", $3 its token, or 0 for any", " AND $3 IN (0, token)"]);
     let functions = [
         function(
             "hasp_fence",
@@ -68,7 +68,7 @@ fn functions(statements: &Statements) -> String {
             include_str!("../sql/fence.sql"),
         ),
         query(ACQUIRE_FUNCTION, parameters, reply, &acquire),
-        query(RELEASE_FUNCTION, "text, text, bigint", "was_held boolean, woken bigint", &release.template),
+        query(RELEASE_FUNCTION, "text, text, bigint", "was_held boolean, woken bigint", &release),
         // For clients up to version 0.1.1.
         query("hasp_renew", "text[], text[], bigint[], boolean[]", "claim text, answer text", &renew_claims),
         query("hasp_release", "text, text", "was_held boolean, woken bigint", &release_claim),
@@ -87,10 +87,23 @@ fn functions(statements: &Statements) -> String {
 /// A function keeps its text, because only its owner could change it. This one lacks only what concerns the queue,
 /// which its callers behind a pooler do not enter.
 fn acquire_of_0_1_1(sql: &str) -> String {
-    let (before, rest) = sql.split_once("FROM least(").expect("the answer has the earliest of several ends");
-    let (_, after) = rest.split_once(") - clock_timestamp()").expect("it is counted from now");
-    format!("{before}FROM l.expires_at - clock_timestamp(){after}")
-        .replace("least(greatest($3, 2000000), 20000000) * interval '1 microsecond'", "interval '20 seconds'")
+    let sql = splice(sql, "ahead AS", "free AS", "");
+    let sql = splice(&sql, "    AND (NOT EXISTS (SELECT FROM ahead)", "FOR UPDATE", "");
+    let sql = splice(&sql, "least(greatest($3", "\n", "interval '20 seconds'");
+    let sql = splice(&sql, "\n        THEN coalesce(", " ELSE", " THEN 'locked'");
+    splice(&sql, "FROM least(", " - clock_timestamp()", "FROM l.expires_at")
+}
+
+/// This function keeps its text too. It takes any waiter that it wakes out of the queue.
+fn release_of_0_1_1(sql: &str) -> String {
+    splice(&splice(sql, "kept AS", "gone AS", ""), "\n        AND next.claim <", " RETURNING", "")
+}
+
+/// Replaces the text that begins with `start`, and ends before `end`.
+fn splice(sql: &str, start: &str, end: &str, replacement: &str) -> String {
+    let (before, rest) = sql.split_once(start).expect("the statement has the start of this part");
+    let (_, after) = rest.split_once(end).expect("the statement has the end of this part");
+    [before, replacement, end, after].concat()
 }
 
 fn without(sql: &str, parts: &[&str]) -> String {

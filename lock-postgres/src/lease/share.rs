@@ -113,6 +113,14 @@ impl Table {
         self.read_release(&self.connections.run_or(&share.release, &share.release_busy, &values).await?)
     }
 
+    /// Begins the turn of the first waiters for a free lock, in case they have missed their message or have stopped. A
+    /// claim that leaves the queue does that, also one that was not in it.
+    pub(super) async fn wake_those_that_fit(&self, key: &LockKey) {
+        let values = [Value::Text(key.as_str()), Value::Text("nobody")];
+        // If this fails, they ask again or their entries end.
+        drop(self.connections.run(&self.statements.share.leave, &values).await);
+    }
+
     /// The claims of the holds of the group with this token.
     pub(super) async fn holds(&self, key: &LockKey, token: FencingToken) -> Result<Vec<String>, Failure> {
         let values = [Value::Text(key.as_str()), Value::Integer(token.value().cast_signed())];

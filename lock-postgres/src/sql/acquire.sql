@@ -5,10 +5,16 @@
 --
 -- `free` locks the row first, and everything that depends on the time reads the clock after that. FOR UPDATE conflicts
 -- with the FOR KEY SHARE of a fence; FOR NO KEY UPDATE would not.
-WITH free AS MATERIALIZED (
+WITH ahead AS MATERIALIZED (
+    -- A writer that can wait leaves a free lock to an earlier reader or permit. Then the answer is `behind`.
+    SELECT FROM hasp_waiter
+    WHERE $5 AND name = $1 AND claim >= '~' AND ($6 = 0::bigint OR ticket < $6) AND until > clock_timestamp()
+    LIMIT 1
+), free AS MATERIALIZED (
     SELECT l.name, l.claim, l.released_at
     FROM hasp_lease l
     WHERE l.name = $1 AND (l.released_at IS NOT NULL OR l.expires_at <= clock_timestamp() OR l.claim = $2)
+        AND (NOT EXISTS (SELECT FROM ahead) OR l.claim = $2)
     FOR UPDATE SKIP LOCKED
 ), taken AS (
     UPDATE hasp_lease l
@@ -49,7 +55,8 @@ WITH free AS MATERIALIZED (
 )
 SELECT 'granted' AS answer, token, NULL::bigint AS remaining, NULL::bigint AS ticket, false AS is_first FROM granted
 UNION ALL
-SELECT CASE WHEN l.released_at IS NOT NULL OR l.expires_at <= clock_timestamp() THEN 'locked' ELSE 'held' END,
+SELECT CASE WHEN l.released_at IS NOT NULL OR l.expires_at <= clock_timestamp()
+        THEN coalesce((SELECT 'behind' FROM ahead), 'locked') ELSE 'held' END,
     l.token, (extract(epoch FROM least(
         l.expires_at,
         -- Nothing wakes this waiter if one before it has died, or if a hold of the group ends without a release.

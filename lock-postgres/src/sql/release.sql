@@ -13,8 +13,13 @@ WITH released AS (
     WHERE name = $1 AND until > clock_timestamp() AND EXISTS (SELECT FROM released)
     ORDER BY ticket LIMIT 1
     FOR UPDATE SKIP LOCKED
+), kept AS (
+    -- A reader or a permit stays for a moment, as in `share/wake.sql`, or the next writer would overtake it.
+    UPDATE hasp_waiter w SET until = least(until, clock_timestamp() + interval '700 ms')
+    FROM next WHERE w.name = next.name AND w.claim = next.claim AND next.claim >= '~'
 ), gone AS (
-    DELETE FROM hasp_waiter w USING next WHERE w.name = next.name AND w.claim = next.claim RETURNING w.claim
+    DELETE FROM hasp_waiter w USING next WHERE w.name = next.name AND w.claim = next.claim
+        AND next.claim < '~' RETURNING w.claim
 ), woken AS (
     -- An entry is locked if its waiter tries at this moment. That attempt does not see the release, so wake it too.
     SELECT pg_notify('hasp_waiter', string_agg(claim, ',' ORDER BY ticket) || ' ' || $1) IS NULL AS sent

@@ -22,6 +22,10 @@ pub(crate) enum Reply {
         remaining: Duration,
         entered: Option<(i64, bool)>,
     },
+    /// The lock is free, but it is the turn of an earlier reader or permit.
+    Behind {
+        ticket: i64,
+    },
     Locked,
 }
 
@@ -39,6 +43,7 @@ impl Reply {
                 let is_first: Option<bool> = row.try_get("is_first")?;
                 Self::Held { remaining: duration(row.try_get("remaining")?), entered: ticket.zip(is_first) }
             }
+            "behind" => Self::Behind { ticket: row.try_get("ticket")? },
             _ => Self::Locked,
         }))
     }

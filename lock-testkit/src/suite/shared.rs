@@ -1,13 +1,21 @@
 //! Shared locks: readers and writers wait in one queue, so neither starves.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use lock_core::Mode;
+use lock_core::backend::{Backend, Grant};
+use lock_core::{Mode, Moment, Result};
 
+use super::Fixture;
 use super::exclusion::contend_in_modes;
-use super::expect::release_held;
+use super::expect::{expect_so, release_held};
 use super::steps::{Waiter, assert_free, assert_holders, assert_refused, claim_as, hold, hold_as, key, permit};
 use super::trial::Suite;
+
+/// After this time, a strategy that is not fair may pass over a waiter that has not taken the free lock. It cannot tell
+/// a slow waiter from a dead one.
+const TURN: Duration = Duration::from_millis(500);
 
 pub(super) fn trials(suite: &mut Suite) {
     let &mut Suite { shared, permits, .. } = suite;
@@ -18,11 +26,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let writer = Waiter::start_in_place(Arc::clone(&theirs), claim_as(fixture, &key, Mode::Exclusive), 1).await;
         assert_refused(fixture, &*ours, &key, Mode::Shared, "behind a waiting writer").await?;
         let reader = Waiter::start_in_place(Arc::clone(&ours), claim_as(fixture, &key, Mode::Shared), 2).await;
-        release_held(&*ours, &first).await?;
-        let writer = writer.granted().await?;
-        reader.assert_waiting();
-        release_held(&*theirs, &writer).await?;
-        release_held(&*ours, &reader.granted().await?).await
+        serve_in_order(fixture, &*ours, &first, vec![(&*theirs, writer)], reader).await
     });
 
     suite.when(shared, "shared::a_reader_does_not_wait_for_a_later_writer", async |fixture| {
@@ -31,12 +35,7 @@ pub(super) fn trials(suite: &mut Suite) {
         let one = Waiter::start_in_place(Arc::clone(&theirs), claim_as(fixture, &key, Mode::Shared), 1).await;
         let two = Waiter::start_in_place(Arc::clone(&ours), claim_as(fixture, &key, Mode::Shared), 2).await;
         let writer = Waiter::start_in_place(Arc::clone(&ours), claim_as(fixture, &key, Mode::Exclusive), 3).await;
-        release_held(&*ours, &first).await?;
-        let (one, two) = (one.granted().await?, two.granted().await?);
-        writer.assert_waiting();
-        release_held(&*theirs, &one).await?;
-        release_held(&*ours, &two).await?;
-        release_held(&*ours, &writer.granted().await?).await
+        serve_in_order(fixture, &*ours, &first, vec![(&*theirs, one), (&*ours, two)], writer).await
     });
 
     suite.when(shared, "shared::a_reader_joins_when_the_writer_before_it_gives_up", async |fixture| {
@@ -80,4 +79,38 @@ pub(super) fn trials(suite: &mut Suite) {
     suite.when(shared, "shared::six_readers_and_two_writers_never_overlap", async |fixture| {
         contend_in_modes(fixture, &[[Mode::Shared; 6].as_slice(), &[Mode::Exclusive; 2]].concat()).await
     });
+}
+
+/// Releases `held`, and checks that the `earlier` waiters hold the lock together before the `later` one gets it. `held`
+/// and `later` belong to `client`.
+async fn serve_in_order(
+    fixture: &dyn Fixture,
+    client: &dyn Backend,
+    held: &Grant,
+    earlier: Vec<(&dyn Backend, Waiter)>,
+    later: Waiter,
+) -> Result<()> {
+    let (turn_ends, are_served) = (Moment::now().saturating_add(TURN), AtomicBool::new(false));
+    release_held(client, held).await?;
+    let serve_earlier = async {
+        let mut holds = Vec::new();
+        for (client, waiter) in earlier {
+            holds.push((client, waiter.granted().await?));
+        }
+        are_served.store(true, Ordering::Relaxed);
+        for (client, grant) in holds {
+            release_held(client, &grant).await?;
+        }
+        Ok(())
+    };
+    let serve_later = async {
+        let grant = later.granted().await?;
+        let were_slow = !fixture.guarantees().fair && turn_ends.remaining().is_zero();
+        let is_in_order = are_served.load(Ordering::Relaxed) || were_slow;
+        let step = format!("wait for `{}` ({})", grant.claim.key, grant.claim.mode);
+        expect_so(step, is_in_order, "a grant after those of the earlier waiters", "one before them");
+        release_held(client, &grant).await
+    };
+    // The later one is polled first, so that a grant beside the earlier ones is noticed.
+    tokio::try_join!(biased; serve_later, serve_earlier).map(drop)
 }

@@ -110,3 +110,17 @@ async fn a_dead_waiter_keeps_readers_out_only_for_its_lease() {
     assert_eq!(fixture.value(ending).unwrap(), "2");
     soon(lease.acquire(&reader("a"), &Stop::new())).await.unwrap().unwrap();
 }
+
+/// The reader's entry would never end by itself.
+#[tokio::test]
+async fn a_writer_wakes_an_earlier_reader_and_takes_the_free_lock_only_after_its_turn() {
+    let fixture = Fixture::start().await;
+    let lease = fixture.lease().await;
+    lease.release(&acquire(&lease, &writer("a")).await).await.unwrap();
+    let mut listener = PgListener::connect(&fixture.server.url()).await.unwrap();
+    listener.listen("hasp_waiter").await.unwrap();
+    enter(&fixture, "~0.r");
+    soon(lease.acquire(&writer("a"), &Stop::new())).await.unwrap().unwrap();
+    assert_eq!(fixture.value("SELECT count(*) FROM hasp_waiter WHERE until > now()").unwrap(), "0");
+    assert!(messages(&fixture, &mut listener).await[0].starts_with("~0.r"));
+}

@@ -55,6 +55,48 @@ async fn a_waiter_asks_again_when_a_hold_or_an_earlier_entry_ends() {
 }
 
 #[tokio::test]
+async fn a_waiting_writer_leaves_a_free_lock_to_earlier_readers_and_permits() {
+    let session = Session::migrated("yielding").await;
+    session.run("INSERT INTO hasp_lease VALUES ('b', 'former', 7, to_timestamp(90))").await;
+    for (entry, until, [claim, waits, ticket], expected) in [
+        ("'b', '~0.r', 4", 103, ["'n'", "true", "5"], "behind"),
+        ("'b', '~2.p', 4", 103, ["'n'", "true", "5"], "behind"),
+        ("'b', '~0.r', 4", 103, ["'n'", "true", "0"], "behind"),
+        ("'b', '~0.r', 5", 103, ["'n'", "true", "5"], "granted"), // this reader waits for the writer
+        ("'b', '~0.r', 4", 99, ["'n'", "true", "5"], "granted"),
+        ("'a', '~0.r', 4", 103, ["'n'", "true", "5"], "granted"),
+        ("'b', 'w', 4", 103, ["'n'", "true", "5"], "granted"),
+        ("'b', '~0.r', 4", 103, ["'n'", "false", "0"], "granted"),
+        ("'b', '~0.r', 4", 103, ["'former'", "true", "5"], "granted"),
+    ] {
+        let setup = format!("INSERT INTO hasp_waiter VALUES ({entry}, to_timestamp({until}))");
+        let values = ["'b'", claim, "1000000", "NULL", waits, ticket];
+        let request = statement(include_str!("../../../src/sql/acquire.sql"), &values);
+        let answer = session.answer_after(&setup, &request).await;
+        assert!(answer.starts_with(expected), "{values:?} after {setup}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_reader_that_a_writer_wakes_keeps_its_entry_for_a_moment() {
+    let session = Session::migrated("keeping").await;
+    session.run("INSERT INTO hasp_lease VALUES ('b', 'w', 7, to_timestamp(200))").await;
+    let release = statement(include_str!("../../../src/sql/release.sql"), &["'b'", "'w'", "7"]);
+    let state = "TABLE message; SELECT extract(epoch FROM until)::float FROM hasp_waiter ORDER BY ticket";
+    for (first, until, expected) in [
+        ("~0.r", 120.0, "~0.r,~0.s b, 100.7, 120, 120"),
+        ("~2.p", 100.5, "~2.p,~0.s b, 100.5, 120, 120"),
+        ("x", 120.0, "x,~0.s b, 120, 120"),
+    ] {
+        let setup = format!(
+            "INSERT INTO hasp_waiter VALUES ('b', '{first}', 1, to_timestamp({until})),
+                ('b', '~0.s', 2, to_timestamp(120)), ('a', '{first}', 3, to_timestamp(120)); {release}"
+        );
+        assert_eq!(session.answer_after(&setup, state).await, expected);
+    }
+}
+
+#[tokio::test]
 async fn arrivals_and_releases_need_the_turn_and_a_renewal_does_not() {
     let (session, other) = (Session::migrated("turns").await, Session::join("turns").await);
     let turn = statement(include_str!("../../../src/sql/hold/turn.sql"), &["'b'"]);
