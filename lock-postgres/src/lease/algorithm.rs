@@ -163,6 +163,8 @@ impl Table {
                         return Ok(Some(Attempt::Busy { remaining: Some(remaining.min(heartbeat(ttl))) }));
                     }
                 }
+                // The first request of this claim may have come before the reader, and may still be granted.
+                Some(Reply::Behind { .. }) if is_repeated => return Err(explain(Failure::Repeated(None))),
                 Some(Reply::Behind { ticket: place }) => {
                     if let Some(waiter) = waiter {
                         waiter.listen(place);

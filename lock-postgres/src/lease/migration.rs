@@ -72,7 +72,7 @@ fn functions(statements: &Statements) -> String {
         // For clients up to version 0.1.1.
         query("hasp_renew", "text[], text[], bigint[], boolean[]", "claim text, answer text", &renew_claims),
         query("hasp_release", "text, text", "was_held boolean, woken bigint", &release_claim),
-        query("hasp_leave", "text, text", "woken bigint", &leave.template),
+        query("hasp_leave", "text, text", "woken bigint", &leave_of_0_1_1(&leave.template)),
         query("hasp_list", "text", "name text", &list.template),
         query("hasp_oldest", "", "pid int, client text, age text, megabytes bigint", &oldest.template),
         // For clients of version 0.1.0.
@@ -97,6 +97,11 @@ fn acquire_of_0_1_1(sql: &str) -> String {
 /// This function keeps its text too. It takes any waiter that it wakes out of the queue.
 fn release_of_0_1_1(sql: &str) -> String {
     splice(&splice(sql, "kept AS", "gone AS", ""), "\n        AND next.claim <", " RETURNING", "")
+}
+
+/// Like [`release_of_0_1_1`].
+fn leave_of_0_1_1(sql: &str) -> String {
+    without(&splice(sql, "kept AS", "woken AS", ""), &[" AND next.claim < '~'"])
 }
 
 /// Replaces the text that begins with `start`, and ends before `end`.

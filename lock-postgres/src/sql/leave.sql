@@ -12,8 +12,13 @@ WITH left_queue AS (
         )
     ORDER BY ticket LIMIT 1
     FOR UPDATE SKIP LOCKED
+), kept AS (
+    -- A reader or a permit stays for a moment, as in `release.sql`.
+    UPDATE hasp_waiter w SET until = least(until, clock_timestamp() + interval '700 ms')
+    FROM next WHERE w.name = next.name AND w.claim = next.claim AND next.claim >= '~'
+    RETURNING pg_notify('hasp_waiter', w.claim || ' ' || w.name) IS NULL AS sent
 ), woken AS (
-    DELETE FROM hasp_waiter w USING next WHERE w.name = next.name AND w.claim = next.claim
+    DELETE FROM hasp_waiter w USING next WHERE w.name = next.name AND w.claim = next.claim AND next.claim < '~'
     RETURNING pg_notify('hasp_waiter', w.claim || ' ' || w.name) IS NULL AS sent
 )
 SELECT count(sent) AS woken FROM woken

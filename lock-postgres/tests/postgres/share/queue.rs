@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::Mode;
 use lock_core::backend::{Backend as _, Stop};
+use lock_core::{Effect, Mode};
+use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{Waiter, acquire, renewed_claim, soon};
 use sqlx::Executor as _;
 use sqlx::postgres::PgListener;
 
 use super::{id, is_granted, permit, reader, request, writer};
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, lease_at};
 
 /// Replaces the queue of `a` by entries whose waiters never ask.
 fn enter(fixture: &Fixture, entries: &str) {
@@ -123,4 +124,18 @@ async fn a_writer_wakes_an_earlier_reader_and_takes_the_free_lock_only_after_its
     soon(lease.acquire(&writer("a"), &Stop::new())).await.unwrap().unwrap();
     assert_eq!(fixture.value("SELECT count(*) FROM hasp_waiter WHERE until > now()").unwrap(), "0");
     assert!(messages(&fixture, &mut listener).await[0].starts_with("~0.r"));
+}
+
+/// The first request may have come before the reader, and still wait for its commit. So the driver must undo the claim.
+#[tokio::test]
+async fn a_writer_behind_a_reader_does_not_exclude_a_grant_after_a_lost_reply() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let lease = lease_at(&fixture.server.url_at(proxy.addr())).await.unwrap();
+    lease.release(&acquire(&lease, &writer("a")).await).await.unwrap();
+    enter(&fixture, "~0.r");
+    let _lost = proxy.when(Request::command("hasp acquire")).lose_reply();
+    let stop = Stop::new();
+    stop.fire();
+    assert_eq!(lease.acquire(&writer("a"), &stop).await.unwrap_err().effect(), Effect::Unknown);
 }

@@ -83,14 +83,19 @@ async fn a_reader_that_a_writer_wakes_keeps_its_entry_for_a_moment() {
     session.run("INSERT INTO hasp_lease VALUES ('b', 'w', 7, to_timestamp(200))").await;
     let release = statement(include_str!("../../../src/sql/release.sql"), &["'b'", "'w'", "7"]);
     let state = "TABLE message; SELECT extract(epoch FROM until)::float FROM hasp_waiter ORDER BY ticket";
-    for (first, until, expected) in [
-        ("~0.r", 120.0, "~0.r,~0.s b, 100.7, 120, 120"),
-        ("~2.p", 100.5, "~2.p,~0.s b, 100.5, 120, 120"),
-        ("x", 120.0, "x,~0.s b, 120, 120"),
+    let leave = statement(include_str!("../../../src/sql/leave.sql"), &["'b'", "'w'"]);
+    let leave = format!("DELETE FROM hasp_lease; {leave}");
+    for (request, first, until, expected) in [
+        (&release, "~0.r", 120.0, "~0.r,~0.s b, 100.7, 120, 120"),
+        (&release, "~2.p", 100.5, "~2.p,~0.s b, 100.5, 120, 120"),
+        (&release, "x", 120.0, "x,~0.s b, 120, 120"),
+        (&leave, "~0.r", 120.0, "~0.r b, 100.7, 120, 120"),
+        (&leave, "~2.p", 100.5, "~2.p b, 100.5, 120, 120"),
+        (&leave, "x", 120.0, "x b, 120, 120"),
     ] {
         let setup = format!(
             "INSERT INTO hasp_waiter VALUES ('b', '{first}', 1, to_timestamp({until})),
-                ('b', '~0.s', 2, to_timestamp(120)), ('a', '{first}', 3, to_timestamp(120)); {release}"
+                ('b', '~0.s', 2, to_timestamp(120)), ('a', '{first}', 3, to_timestamp(120)); {request}"
         );
         assert_eq!(session.answer_after(&setup, state).await, expected);
     }
