@@ -101,6 +101,7 @@ mod options;
 mod owner;
 mod process;
 mod release;
+mod secrets;
 #[cfg(test)]
 mod tests;
 
@@ -120,3 +121,4 @@ pub use mode::Mode;
 pub use options::Options;
 pub use owner::Owner;
 pub use release::Release;
+pub use secrets::{Login, Secrets};
