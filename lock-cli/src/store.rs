@@ -17,8 +17,11 @@ pub(crate) mod postgres;
 pub(crate) mod redis;
 #[cfg(feature = "redis")]
 mod redlock;
+mod regular;
+#[cfg(any(feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper"))]
+mod secrets;
 mod sources;
-#[cfg(any(feature = "etcd", feature = "postgres", feature = "redis"))]
+#[cfg(any(feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper"))]
 mod tls;
 mod url;
 #[cfg(feature = "zookeeper")]
@@ -88,9 +91,6 @@ impl Store {
                 *self = clean;
             }
         }
-        if let Some(warning) = self.kind.warning() {
-            tracing::warn!("{warning}");
-        }
         connected.map_err(|error| advice::explain(self, error))
     }
 
@@ -126,6 +126,9 @@ impl Store {
                 source = "PGPASSWORD";
                 url.password = env::var(source).unwrap_or_default();
             }
+            if let Some(file) = &mut url.password_file {
+                file.needs_cleaning |= input::clean(&url.password) != url.password;
+            }
             for (at, text) in url.login().enumerate().filter(|(_, text)| input::clean(text) != *text) {
                 let (what, source) = if at == 0 { ("the password", source) } else { ("a login", &*self.sources.url) };
                 found = found.or_else(|| Some(format!("{what} in {source} {}", input::extras(text)?)));
@@ -137,7 +140,7 @@ impl Store {
 
     /// Environment variables with which another process of `hasp` uses this store.
     pub(crate) fn environment(&self) -> [(&'static str, String); 2] {
-        [(STORE, self.text(Url::with_password)), (SOURCES, self.sources.variable())]
+        [(STORE, self.text(Url::for_child)), (SOURCES, self.sources.variable())]
     }
 
     /// The URL without the password.
@@ -216,15 +219,6 @@ impl Kind {
                 "this hasp was built without the feature `{feature}`, which the URL of the store needs; install it \
                  again, and add {feature} to --features"
             ))),
-        }
-    }
-
-    /// What the connection has shown that the user must know.
-    fn warning(&self) -> Option<&'static str> {
-        match self {
-            #[cfg(feature = "postgres")]
-            Self::Postgres(postgres) if postgres.is_checked_once => Some(postgres::CHECKED_ONCE),
-            _ => None,
         }
     }
 

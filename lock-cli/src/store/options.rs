@@ -7,6 +7,7 @@ use std::{env, fmt};
 use clap::Args;
 use tracing::subscriber::{NoSubscriber, with_default};
 
+use super::password::PasswordFile;
 use super::sources::{PASSWORD_FILE, STORE, Sources};
 use super::url::Url;
 use super::{Limits, Store, password};
@@ -33,9 +34,9 @@ Example: --store 'redis://app:PASSWORD@10.0.0.1/0?prefix=jobs:'
 Percent-encode special characters in a password. It is hidden from `ps` at once, but the shell's history keeps it, so \
 prefer HASP_STORE or --password-file.
 
-rediss://, rediss-cluster://, rediss-sentinel:// and etcds:// use TLS, and PostgreSQL needs ?sslmode=verify-full for \
-that. They trust the system's certificates. ?sslrootcert=FILE names a private authority, and \
-?sslcert=FILE&sslkey=FILE the certificate of the client.
+rediss://, rediss-cluster://, rediss-sentinel://, etcds:// and zookeepers:// use TLS, and PostgreSQL needs \
+?sslmode=verify-full for that. They trust the system's certificates. ?sslrootcert=FILE names a private authority, \
+and ?sslcert=FILE&sslkey=FILE the certificate of the client. Regular files are read again for each login.
 
 ?prefix=TEXT changes the beginning of the keys. On Redis, ?strategy=fair serves the waiters in order, and \
 ?strategy=reentrant shares Redisson's locks. ?strategy=plain is a Redlock without fencing tokens, \
@@ -54,7 +55,7 @@ pub(crate) struct StoreOptions {
     #[arg(long = "store", value_name = "URL", env = STORE, hide_env_values = true, long_help = HELP)]
     url: Option<String>,
     /// A file with the password for the store, if the URL has none. HASP_PASSWORD can contain the password itself. The
-    /// limit is 32 KiB.
+    /// limit is 32 KiB. A regular file is read again for each login.
     #[arg(long, value_name = "FILE", env = PASSWORD_FILE, hide_env_values = true)]
     password_file: Option<OsString>,
     /// How long to try to connect and log in. Raise it for a database that wakes up slowly.
@@ -81,8 +82,10 @@ impl StoreOptions {
         if urls.iter().any(Url::lacks_password)
             && let Some((password, source)) = password::read(self.password_file.as_deref())?
         {
+            let file = self.password_file.as_deref().and_then(PasswordFile::if_regular);
             for url in urls.iter_mut().filter(|url| url.lacks_password()) {
                 url.password.clone_from(&password);
+                url.password_file.clone_from(&file);
             }
             source.clone_into(&mut sources.password);
         }
@@ -90,10 +93,10 @@ impl StoreOptions {
         Store::new(urls, is_redlock, Limits { connect: self.connect_limit, request }, sources)
     }
 
-    /// Reads the store of the parent process, as [`Store::environment`] describes it. A file with a password is not
-    /// read again, because it may be a pipe: `--password-file <(vault read ...)`.
+    /// Reads the store of the parent process, as [`Store::environment`] describes it. That contains the password
+    /// if its file cannot be read again: `--password-file <(vault read ...)`.
     pub(crate) fn read_inherited(&self) -> Result<Store, Failure> {
-        let inherited = Self { url: env::var(STORE).ok(), password_file: None, ..*self };
+        let inherited = Self { url: env::var(STORE).ok(), ..self.clone() };
         // The parent has printed the warnings.
         with_default(NoSubscriber::new(), || inherited.read())
     }

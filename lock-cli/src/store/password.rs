@@ -3,14 +3,39 @@
 use std::env;
 use std::ffi::OsStr;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use super::regular::is_regular;
 use super::sources::{PASSWORD, PASSWORD_FILE};
 use crate::failure::Failure;
 use crate::input;
 
 /// The limit for the size of a password, in bytes. It has room for the tokens of cloud providers.
 pub(super) const LIMIT: usize = 32 * 1024;
+
+/// A file with a password that can be read again.
+#[derive(Clone)]
+pub(super) struct PasswordFile {
+    path: PathBuf,
+    /// Whether the store has accepted the password only [cleaned](input::clean).
+    pub(super) needs_cleaning: bool,
+}
+
+impl PasswordFile {
+    pub(super) fn if_regular(path: &OsStr) -> Option<Self> {
+        is_regular(path).then(|| Self { path: path.into(), needs_cleaning: false })
+    }
+
+    /// Returns `None` while there is no regular file.
+    pub(super) fn read_again(&self) -> Result<Option<String>, Failure> {
+        if !is_regular(&self.path) {
+            return Ok(None);
+        }
+        let written = read_file(&self.path, "the file")?;
+        let password = if self.needs_cleaning { input::clean(&written) } else { &written };
+        Ok((!password.is_empty()).then(|| password.to_owned()))
+    }
+}
 
 /// Reads the password from `file` or else from the environment, and returns it with the name of its source.
 pub(super) fn read(file: Option<&OsStr>) -> Result<Option<(String, &'static str)>, Failure> {

@@ -47,12 +47,18 @@ impl Files {
 
     /// Reads the files for a store whose scheme decides about TLS. `scheme` is the one with TLS.
     pub(super) fn read_for(self, is_tls: bool, scheme: &str) -> Result<Certificates, Failure> {
-        if !is_tls && self != Self::default() {
+        self.check_scheme(is_tls, scheme)?;
+        self.read().map_err(Failure::usage)
+    }
+
+    /// Fails if there are files, but the URL's scheme is not `scheme`, the one with TLS. It reads nothing.
+    pub(super) fn check_scheme(&self, is_tls: bool, scheme: &str) -> Result<(), Failure> {
+        if !is_tls && *self != Self::default() {
             return Err(Failure::usage(format!(
                 "the URL of the store names files for TLS, but does not ask for TLS; begin it with {scheme}://"
             )));
         }
-        self.read().map_err(Failure::usage)
+        Ok(())
     }
 
     /// Reads and checks the files, because the errors of the clients name neither the file nor the cause.

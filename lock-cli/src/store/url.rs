@@ -13,6 +13,7 @@ use std::time::Duration;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode};
 
 pub(crate) use self::scheme::Scheme;
+use super::password::PasswordFile;
 use crate::failure::Failure;
 use crate::{duration, input};
 
@@ -48,6 +49,8 @@ pub(crate) struct Url {
     /// Empty without a user, and so is the password.
     pub(crate) user: String,
     pub(crate) password: String,
+    /// Where the password came from, if it can be read there again.
+    pub(super) password_file: Option<PasswordFile>,
     /// Host and port of each server; none for a socket of Redis and for a folder.
     pub(crate) hosts: Vec<String>,
     /// With the slash at its beginning, if there is a path. It is not decoded.
@@ -139,13 +142,14 @@ impl Url {
     fn new(scheme: Scheme, is_tls: bool, name: &str) -> Self {
         // An earlier release in the command of `hasp run` does not know the other names.
         let name = match scheme {
-            Scheme::ZooKeeper => "zookeeper",
+            Scheme::ZooKeeper if !is_tls => "zookeeper",
             _ if name.starts_with("postgresql+") => "postgresql",
             _ => name,
         };
         let [user, password, path] = Default::default();
-        let (hosts, parameters, after_password) = Default::default();
-        Self { scheme, is_tls, name: name.to_owned(), user, password, hosts, path, parameters, after_password }
+        let (password_file, hosts, parameters, after_password) = Default::default();
+        let name = name.to_owned();
+        Self { scheme, is_tls, name, user, password, password_file, hosts, path, parameters, after_password }
     }
 
     fn read_query(&mut self, query: &str) -> Result<(), Failure> {
@@ -293,6 +297,15 @@ impl Url {
         let mut url = self.clone();
         url.password.clear();
         url.take(SENTINEL_PASSWORD);
+        url.with_password()
+    }
+
+    /// The URL for a process with the same options. It has the password, unless that process can read its file.
+    pub(super) fn for_child(&self) -> String {
+        let mut url = self.clone();
+        if url.password_file.is_some() {
+            url.password.clear();
+        }
         url.with_password()
     }
 

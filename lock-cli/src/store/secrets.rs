@@ -1,0 +1,83 @@
+//! The password and the certificates of a store, which may be replaced while `hasp` runs.
+
+use lock_core::{Login, Secrets};
+
+use super::password::PasswordFile;
+use super::regular::is_regular;
+use super::tls::Files;
+use super::url::Url;
+use crate::failure::Failure;
+
+/// The password of `url`, and what `files` contain. Regular files are read again for each login.
+pub(super) fn read(url: &Url, files: &Files) -> Result<Secrets, Failure> {
+    let login = if url.password.is_empty() { Login::new() } else { Login::new().with_password(&url.password) };
+    let login = with_files(login, files).map_err(Failure::usage)?;
+    let secrets = Secrets::new(login.clone());
+    let mut reader = Reader::new(url, files, login);
+    Ok(if reader.parts.is_empty() { secrets } else { secrets.with_reload(move || Ok(reader.read())) })
+}
+
+struct Reader {
+    /// Each with the problem of its last reading, so that a problem is reported once.
+    parts: Vec<(Part, Option<String>)>,
+    login: Login,
+}
+
+impl Reader {
+    fn new(url: &Url, files: &Files, login: Login) -> Self {
+        let authority = Files { authority: files.authority.clone(), ..Files::default() };
+        let client = Files { authority: None, ..files.clone() };
+        let tls = [authority, client].into_iter().filter(|files| *files != Files::default() && are_regular(files));
+        let parts = tls.map(Part::Tls).chain(url.password_file.clone().map(Part::Password));
+        Self { parts: parts.map(|part| (part, None)).collect(), login }
+    }
+
+    /// A part that cannot be used keeps its last value, because another program may be writing it.
+    fn read(&mut self) -> Login {
+        for (part, reported) in &mut self.parts {
+            let problem = part.read(self.login.clone()).map(|login| self.login = login).err();
+            if problem != *reported
+                && let Some(problem) = &problem
+            {
+                tracing::warn!("{problem} (its last content stays in use)");
+            }
+            *reported = problem;
+        }
+        self.login.clone()
+    }
+}
+
+/// What is replaced as a whole.
+enum Part {
+    Password(PasswordFile),
+    /// The authority, or the certificate with its key.
+    Tls(Files),
+}
+
+impl Part {
+    fn read(&self, login: Login) -> Result<Login, String> {
+        match self {
+            Self::Password(file) => {
+                let password = file.read_again().map_err(|failure| failure.message)?;
+                Ok(password.into_iter().fold(login, Login::with_password))
+            }
+            Self::Tls(files) if are_regular(files) => with_files(login, files),
+            Self::Tls(_) => Ok(login),
+        }
+    }
+}
+
+fn are_regular(files: &Files) -> bool {
+    [&files.authority, &files.certificate, &files.key].into_iter().flatten().all(is_regular)
+}
+
+fn with_files(mut login: Login, files: &Files) -> Result<Login, String> {
+    let certificates = files.read()?;
+    if let Some(authority) = certificates.authority {
+        login = login.with_authority(authority);
+    }
+    if let Some((certificate, key)) = certificates.client {
+        login = login.with_certificate(certificate, key);
+    }
+    Ok(login)
+}
