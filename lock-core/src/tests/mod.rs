@@ -24,6 +24,7 @@ mod release;
 mod run;
 mod runtimes;
 mod scale;
+mod secrets;
 mod set;
 mod shutdown;
 mod simulation;
