@@ -16,7 +16,7 @@ use sqlx::PgPool;
 
 use self::algorithm::SessionLocks;
 use crate::error::{self, explain};
-use crate::wire::login::Server;
+use crate::wire::server::{Server, Source};
 
 const NAME: &str = "postgres-advisory";
 
@@ -103,7 +103,7 @@ impl Advisory {
     ///
     /// Cancel safe: nothing is kept.
     pub async fn connect(url: &str) -> Result<Self> {
-        Self::new(Server::At(error::server(url, NAME)?.into())).await
+        Self::new(Source::parse(url, NAME)?).await
     }
 
     /// Keeps locks on the server of a pool that the program already has, over connections of their own.
@@ -116,12 +116,12 @@ impl Advisory {
     ///
     /// Cancel safe: nothing is kept.
     pub async fn from_pool(pool: &PgPool) -> Result<Self> {
-        Self::new(Server::Of(pool.clone())).await
+        Self::new(Source::Pool(pool.clone())).await
     }
 
-    async fn new(server: Server) -> Result<Self> {
-        let locks = SessionLocks { server, request_limit: REQUEST_LIMIT };
-        locks.open().await.map_err(|failure| error::explain_connect(failure, NAME, &locks.server.options()))?;
+    async fn new(source: Source) -> Result<Self> {
+        let locks = SessionLocks { server: Server::new(source, None), request_limit: REQUEST_LIMIT };
+        locks.open().await.map_err(|failure| error::explain_connect(failure, NAME, &locks.server))?;
         Ok(Self { locks })
     }
 
@@ -199,7 +199,6 @@ impl Backend for Advisory {
 
 impl fmt::Debug for Advisory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The options contain a password.
-        f.debug_struct("Advisory").field("host", &self.locks.server.options().get_host()).finish_non_exhaustive()
+        f.debug_struct("Advisory").field("host", &self.locks.server.to_string()).finish_non_exhaustive()
     }
 }

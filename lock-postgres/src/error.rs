@@ -1,13 +1,15 @@
+mod convert;
 mod diagnosis;
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind};
 use sqlx::Error as SqlError;
-use sqlx::postgres::PgConnectOptions;
 
+pub(crate) use self::convert::convert;
 pub(crate) use self::diagnosis::FENCE_LOST;
-use self::diagnosis::{Diagnosis, FULL_POOLER, PROTOCOL, diagnose};
+use self::diagnosis::{Diagnosis, FULL_POOLER, PROTOCOL, WRONG_DATABASE, diagnose};
 
 /// The name in the errors that concern no strategy.
 pub(crate) const NAME: &str = "postgres";
@@ -42,6 +44,12 @@ pub(crate) enum Failure {
     Pooler,
     /// The server is a replica.
     Replica,
+    /// Two of the hosts are different servers, and both accept writes.
+    TwoPrimaries,
+    /// What is wrong with the client's certificate, its key, or the certificates of the authorities.
+    Certificates(String),
+    /// The server refuses a login or a role that has worked, and a new one may arrive. It counts as an outage.
+    Outdated(Box<Self>),
 }
 
 /// Unless it is known that nothing was sent, an error of the client is one of the request.
@@ -61,6 +69,32 @@ impl Failure {
             Self::Repeated(failure) => failure.as_ref()?.sqlstate(),
             _ => None,
         }
+    }
+
+    /// Whether the error of a login has these words.
+    pub(crate) fn says(&self, words: &str) -> bool {
+        matches!(self, Self::Connect(error) if error.to_string().contains(words))
+    }
+
+    pub(crate) fn lacks_tls(&self) -> bool {
+        self.says("server does not support TLS")
+    }
+
+    /// Whether a login has found no server.
+    pub(crate) fn is_unreached(&self) -> bool {
+        matches!(self, Self::Connect(SqlError::Io(_))) && self.diagnosis().kind == ErrorKind::Unavailable
+    }
+
+    /// Whether a login might work with another user, password or certificate.
+    pub(crate) fn is_refused_secret(&self) -> bool {
+        let Diagnosis { kind, remedy, is_full, .. } = self.diagnosis();
+        kind == ErrorKind::Rejected && remedy != WRONG_DATABASE && !is_full
+    }
+
+    /// Whether the request may have failed for want of a right. Without the right to a schema, its tables are missing.
+    pub(crate) fn may_lack_right(&self) -> bool {
+        matches!(self, Self::Request(_))
+            && matches!(self.sqlstate().as_deref(), Some("42501" | "42704" | "42P01" | "42883" | "3F000"))
     }
 
     /// Whether the server had closed the connection. Its process has ended, so the request cannot be applied later.
@@ -147,6 +181,22 @@ impl Failure {
                 is_full: false,
             },
             Self::Replica => Diagnosis::outage(Effect::None, "the server is a replica", "connect to the primary"),
+            Self::TwoPrimaries => Diagnosis::outage(
+                Effect::None,
+                "two of the hosts are primaries, and each would grant the same lock",
+                "name only the servers of one cluster, and stop a former primary",
+            ),
+            Self::Certificates(problem) => Diagnosis::new(
+                ErrorKind::Rejected,
+                Effect::None,
+                problem,
+                "give `sslrootcert`, `sslcert` and `sslkey` as readable files in PEM",
+            ),
+            Self::Outdated(failure) => Diagnosis::outage(
+                Effect::None,
+                format!("a login that has worked fails now: {}", failure.diagnosis().problem),
+                "if its user, password or certificate has changed, give this client the new one",
+            ),
             Self::Pooler => Diagnosis::new(
                 ErrorKind::InvalidInput,
                 Effect::None,
@@ -160,6 +210,7 @@ impl Failure {
         match self {
             Self::Connect(source) | Self::Request(source) | Self::Partial(source) => Some(source),
             Self::Repeated(failure) => failure?.into_source(),
+            Self::Outdated(failure) => failure.into_source(),
             _ => None,
         }
     }
@@ -172,13 +223,9 @@ pub(crate) fn explain(failure: Failure, backend: &str, operation: &'static str) 
 }
 
 /// As [`explain`], for a constructor: names the server.
-pub(crate) fn explain_connect(failure: Failure, backend: &str, server: &PgConnectOptions) -> Error {
+pub(crate) fn explain_connect(failure: Failure, backend: &str, server: &dyn Display) -> Error {
     let Diagnosis { kind, problem, remedy, .. } = failure.diagnosis();
-    let address = match server.get_socket() {
-        Some(path) => path.display().to_string(),
-        None => format!("{}:{}", server.get_host(), server.get_port()),
-    };
-    let message = format!("{problem} ({address}); {remedy}");
+    let message = format!("{problem} ({server}); {remedy}");
     with_cause(Error::new(kind, Effect::None, backend, "connect", message), failure)
 }
 
@@ -190,17 +237,9 @@ fn with_cause(error: Error, failure: Failure) -> Error {
     }
 }
 
-/// Reads a URL. The client crate accepts every scheme, and connects to port 5432 of the host.
-pub(crate) fn server(url: &str, backend: &str) -> lock_core::Result<PgConnectOptions> {
-    if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
-        let message = "this is not a URL of PostgreSQL; use one such as postgres://user:password@host:5432/database";
-        return Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, "connect", message));
-    }
-    let options: PgConnectOptions =
-        url.parse().map_err(|error| explain(Failure::Connect(error), backend, "connect"))?;
-    // The client crate keeps the brackets of an IPv6 address, and TLS refuses them.
-    let host = options.get_host().trim_matches(['[', ']']).to_owned();
-    Ok(options.host(&host))
+pub(crate) fn no_url(backend: &str) -> Error {
+    let message = "this is not a URL of PostgreSQL; use one such as postgres://user:password@host:5432/database";
+    Error::new(ErrorKind::InvalidInput, Effect::None, backend, "connect", message)
 }
 
 /// An error about an argument of the caller.
@@ -211,11 +250,6 @@ pub(crate) fn invalid(operation: &'static str, message: impl Into<String>) -> Er
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_ipv6_address_is_a_name_that_tls_accepts() {
-        assert_eq!(server("postgres://[::1]:5432/shop", NAME).unwrap().get_host(), "::1");
-    }
 
     #[test]
     fn a_refused_certificate_is_no_outage() {

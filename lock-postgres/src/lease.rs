@@ -19,7 +19,7 @@ use lock_core::backend::{
     Stop, Undone, WakeUp, async_trait,
 };
 use lock_core::{LockKey, Mode, Release, Result};
-use sqlx::{PgPool, Row as _};
+use sqlx::PgPool;
 
 use self::algorithm::Table;
 use self::arrivals::Arrivals;
@@ -31,9 +31,9 @@ use crate::LeaseOptions;
 use crate::error::{self, Failure, explain, invalid};
 use crate::fence::FenceFunction;
 use crate::wire::connections::{Answer, Connections};
-use crate::wire::login::{Limits, Server};
 use crate::wire::names::Names;
 use crate::wire::row::{duration, token};
+use crate::wire::server::{Server, Source};
 use crate::wire::value::Value;
 
 pub(crate) const NAME: &str = "postgres-lease";
@@ -125,6 +125,9 @@ impl Lease {
 
     /// Connects to the server at `url` with `options`.
     ///
+    /// It takes the URLs, connection strings and variables of `psql`, and reads `.pgpass` and the files for TLS again
+    /// for each login. Of several hosts, it uses the primary.
+    ///
     /// # Errors
     ///
     /// - `InvalidInput` if the URL or an option is not valid, or if the address belongs to a pooler and
@@ -136,7 +139,7 @@ impl Lease {
     ///
     /// Cancel safe: nothing is kept.
     pub async fn connect_with(url: &str, options: LeaseOptions) -> Result<Self> {
-        Self::new(Server::At(error::server(url, NAME)?.into()), options).await
+        Self::new(Source::parse(url, NAME)?, options).await
     }
 
     /// Keeps locks on the server of a pool that the program already has. The locks get connections of their own with the
@@ -152,10 +155,10 @@ impl Lease {
     ///
     /// Cancel safe: nothing is kept.
     pub async fn from_pool(pool: &PgPool, options: LeaseOptions) -> Result<Self> {
-        Self::new(Server::Of(pool.clone()), options).await
+        Self::new(Source::Pool(pool.clone()), options).await
     }
 
-    async fn new(server: Server, options: LeaseOptions) -> Result<Self> {
+    async fn new(source: Source, options: LeaseOptions) -> Result<Self> {
         let LeaseOptions { request_limit, connect_limit, connections, pooler, poll_interval, retention, .. } = options;
         if request_limit.is_zero() || connect_limit.is_zero() || connections == 0 {
             let message = "`request_limit`, `connect_limit` or `connections` is zero; leave it out or set it higher";
@@ -165,18 +168,19 @@ impl Lease {
             let message = format!("a retention of {retention:?} is not valid; use one from a minute to a year");
             return Err(invalid("connect", message));
         }
-        let limits = Limits { request: request_limit, connect: connect_limit.max(request_limit) };
+        let server = Arc::new(Server::new(source, options.secrets));
+        let limits = server.limits(request_limit, connect_limit);
         let names = Names::new(&options.prefix, options.schema.as_deref())?;
         let statements = Arc::new(Statements::new(&names, str::to_owned));
         let fence = Arc::new(FenceFunction::new(&names));
-        let wake_ups = (!pooler).then(|| WakeUps::new(server.clone(), names.channel(), limits));
-        let connections = Arc::new(Connections::new(server.clone(), pooler, connections, limits));
-        connections.check().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
+        let wake_ups = (!pooler).then(|| WakeUps::new(Arc::clone(&server), names.channel(), limits));
+        let connections = Arc::new(Connections::new(Arc::clone(&server), pooler, connections, limits));
+        connections.check().await.map_err(|failure| error::explain_connect(failure, NAME, &server))?;
         let upkeep = Upkeep::new(Arc::clone(&connections), Arc::clone(&statements), retention);
         let arrivals = Arrivals::default();
         let table = Table { statements, connections, wake_ups, poll_interval, fence, upkeep, arrivals };
         let lease = Self { names, table };
-        lease.find_functions().await.map_err(|failure| error::explain_connect(failure, NAME, &server.options()))?;
+        lease.find_functions().await.map_err(|failure| error::explain_connect(failure, NAME, &server))?;
         lease.table.upkeep.run_at_start().await;
         Ok(lease)
     }

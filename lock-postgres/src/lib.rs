@@ -40,14 +40,18 @@
 //! # The client library
 //!
 //! Pools, connections and transactions are those of `sqlx` 0.8, which this crate re-exports. A program with another
-//! client or version gives [`Lease::connect`] a URL, and fences its transactions with [`FenceStatement`].
+//! client or version gives [`Lease::connect`] a URL, and fences its transactions with [`FenceStatement`]. With a
+//! URL, the locks connect as `psql` does, over `tokio-postgres`. The source of an error is a `sqlx::Error` either way.
 //!
 //! # Features
 //!
 //! `tls`: TLS connections, with rustls, ring and the system's certificates. To insist on it, add `?sslmode=verify-full`
 //! to the URL.
 
+mod address;
 mod advisory;
+#[doc(hidden)]
+pub mod cli;
 mod error;
 mod fence;
 #[cfg(feature = "lab")]

@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use lock_core::Secrets;
+
 /// Options of [`Lease`](crate::Lease).
 ///
 /// # Examples
@@ -43,6 +45,10 @@ pub struct LeaseOptions {
     /// each name that was used within this time. A fencing token can go back only if the server's clock is set back by
     /// more than this. Each client deletes the old rows of all, so the shortest value counts.
     pub retention: Duration,
+    /// A user, a password or certificates that the program replaces while it runs; none unless set. Each new connection
+    /// uses the latest ones instead of those of the URL or the pool. Once a login has worked, a refused one counts as
+    /// an outage. If the user changes, set the [`schema`](field@Self::schema), too.
+    pub secrets: Option<Secrets>,
 }
 
 impl LeaseOptions {
@@ -61,6 +67,7 @@ impl LeaseOptions {
             pooler: false,
             poll_interval: Duration::from_millis(100),
             retention: Duration::from_secs(24 * 60 * 60),
+            secrets: None,
         }
     }
 
@@ -117,6 +124,13 @@ impl LeaseOptions {
     #[must_use]
     pub const fn with_retention(mut self, retention: Duration) -> Self {
         self.retention = retention;
+        self
+    }
+
+    /// Sets [`secrets`](field@Self::secrets).
+    #[must_use]
+    pub fn with_secrets(mut self, secrets: Secrets) -> Self {
+        self.secrets = Some(secrets);
         self
     }
 }

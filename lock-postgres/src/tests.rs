@@ -1,5 +1,6 @@
 //! Properties of what we write as SQL, and of what we read back. Where only the server can judge, they start one.
 
+mod addresses;
 mod quoting;
 mod reading;
 mod waking;

@@ -17,13 +17,26 @@ fn main() {
             Ok(lab::with_request_limit(Advisory::connect(&url).await?, REQUEST_LIMIT))
         }),
     ];
-    let conclusion = suite::run_with_variants(fixtures, []);
+    // A pool has the other client library.
+    let variants = [
+        on_servers("postgres-lease, from a pool", server.url(), |url| of_pool(url, false)),
+        on_servers("postgres-lease, from a pool, by functions", pooler.url(), |url| of_pool(url, true)),
+    ];
+    let conclusion = suite::run_with_variants(fixtures, variants);
     drop((pooler, server)); // `exit` runs no destructors
     conclusion.exit();
 }
 
 async fn migrated(url: String, options: LeaseOptions) -> Result<Lease> {
     let lease = Lease::connect_with(&url, options.with_request_limit(REQUEST_LIMIT)).await?;
+    lease.migrate().await?;
+    Ok(lease)
+}
+
+async fn of_pool(url: String, has_pooler: bool) -> Result<Lease> {
+    let options = LeaseOptions::new().with_prefix(format!("pool_{has_pooler}")).with_pooler(has_pooler);
+    let pool = sqlx::PgPool::connect_lazy(&url).expect("the URL is valid");
+    let lease = Lease::from_pool(&pool, options.with_request_limit(REQUEST_LIMIT)).await?;
     lease.migrate().await?;
     Ok(lease)
 }

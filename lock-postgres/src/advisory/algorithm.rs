@@ -22,8 +22,8 @@ use tokio::sync::{Mutex, OnceCell};
 use super::session::Session;
 use super::{Advisory, NAME, holders};
 use crate::error::{Failure, explain};
-use crate::wire::login::Server;
 use crate::wire::row::id;
+use crate::wire::server::Server;
 
 /// How often a waiter tries again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

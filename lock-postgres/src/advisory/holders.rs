@@ -1,7 +1,6 @@
 //! Finds and ends the sessions that hold a lock of `Advisory`.
 
 use lock_core::{LockKey, Release};
-use sqlx::Row as _;
 
 use super::session::Session;
 use crate::error::Failure;

@@ -3,25 +3,26 @@
 use std::time::Duration;
 
 use lock_core::backend::timeout;
-use sqlx::postgres::{PgConnection, PgRow};
-use sqlx::{Executor as _, Row as _};
 use tokio::runtime::{Handle, Id};
 
 use crate::LeaseOptions;
 use crate::error::Failure;
-use crate::wire::login::{Limits, Server, log_in};
+use crate::wire::client::Client;
+use crate::wire::client::row::Row;
+use crate::wire::login::Profile;
+use crate::wire::server::Server;
 
 /// Dropping it ends its session on the server.
 pub(super) struct Session {
-    connection: PgConnection,
+    connection: Client,
     runtime: Id,
     request_limit: Duration,
 }
 
 impl Session {
     pub(super) async fn open(server: &Server, request_limit: Duration) -> Result<Self, Failure> {
-        let limits = Limits { request: request_limit, connect: LeaseOptions::CONNECT_LIMIT };
-        let connection = log_in(server.options().application_name("hasp"), limits).await?;
+        let profile = Profile { application_name: Some("hasp"), ..Profile::default() };
+        let connection = server.log_in(&profile, server.limits(request_limit, LeaseOptions::CONNECT_LIMIT)).await?;
         Ok(Self { connection, runtime: Handle::current().id(), request_limit })
     }
 
@@ -36,9 +37,8 @@ impl Session {
     }
 
     /// If the reply is late, the next statement skips it.
-    pub(super) async fn run(&mut self, sql: &str) -> Result<Vec<PgRow>, Failure> {
-        // Unlike `fetch_one`, this reads the whole reply, which may end with an error.
-        let rows = timeout(self.request_limit, self.connection.fetch_all(sql)).await;
+    pub(super) async fn run(&mut self, sql: &str) -> Result<Vec<Row>, Failure> {
+        let rows = timeout(self.request_limit, self.connection.text(sql)).await;
         rows.map_err(|_elapsed| Failure::Limit(self.request_limit))?.map_err(Failure::Request)
     }
 }

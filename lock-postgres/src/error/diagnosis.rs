@@ -23,7 +23,7 @@ pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's s
     transactions that wait for a lock, so give the locks another URL: of the server itself, or of a pool of their own";
 
 const WRONG_LOGIN: &str = "check user and password in the URL, and the server's pg_hba.conf";
-const WRONG_DATABASE: &str = "check the name of the database in the URL";
+pub(crate) const WRONG_DATABASE: &str = "check the name of the database in the URL";
 
 /// The kind and the effect of an error, what has happened, and what to do.
 #[derive(Clone, Debug)]
@@ -63,7 +63,31 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
             ErrorKind::Rejected,
             Effect::None,
             format!("there is no TLS connection to the server ({error})"),
-            "enable the feature `tls` of this crate, and check `sslmode` in the URL and the server's certificate",
+            match cfg!(feature = "tls") {
+                true => "check `sslmode` in the URL, and the server's settings for TLS",
+                false => "enable the feature `tls` of this crate, and check `sslmode` in the URL",
+            },
+        ),
+        SqlError::Encode(error) => Diagnosis::new(
+            ErrorKind::InvalidInput,
+            Effect::None,
+            format!("the request cannot be written ({error})"),
+            "use a URL and a label without zero bytes",
+        ),
+        SqlError::Protocol(message) if message.contains("channel binding") => Diagnosis::new(
+            ErrorKind::Rejected,
+            Effect::None,
+            "`channel_binding` or PGCHANNELBINDING is `require`, but this login has no channel binding",
+            match cfg!(feature = "tls") {
+                true => "use TLS and scram-sha-256 on the server, or remove that setting",
+                false => "enable the feature `tls` of this crate",
+            },
+        ),
+        SqlError::Protocol(message) if message.contains("iteration count exceeds") => Diagnosis::new(
+            ErrorKind::Rejected,
+            Effect::None,
+            "with channel binding, this client allows SCRAM at most 100000 iterations",
+            "lower scram_iterations, and set the role's secret again",
         ),
         SqlError::Configuration(error) => Diagnosis::new(
             ErrorKind::InvalidInput,
@@ -71,7 +95,7 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
             format!("the URL is not valid ({error})"),
             "use a URL such as postgres://user:password@host:5432/database",
         ),
-        // The client crate reads the end of the connection as a zero here.
+        // sqlx reads the end of the connection as a zero here.
         SqlError::Protocol(message) if message.contains("SSLRequest: 0x00") => {
             diagnose_io(&io::ErrorKind::UnexpectedEof.into())
         }
@@ -222,7 +246,8 @@ fn diagnose_pooler(message: &str) -> (ErrorKind, Effect, &'static str) {
     {
         (Rejected, "check user and password in the URL, and the logins of the pooler and of its server")
     } else if has(&["SSL required"]) {
-        (Rejected, "enable the feature `tls` of this crate, and set `sslmode` in the URL")
+        let without_feature = "enable the feature `tls` of this crate, and set `sslmode` in the URL";
+        (Rejected, if cfg!(feature = "tls") { "write sslmode=verify-full in the URL" } else { without_feature })
     } else if has(&["statement pooling mode"]) {
         (Rejected, "set the pooler's pool_mode to transaction")
     } else if has(&["no more connections", "client connections exceeded"]) {

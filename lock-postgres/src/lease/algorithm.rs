@@ -32,8 +32,6 @@ use std::time::Duration;
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, Undone};
 use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Release, Result};
-use sqlx::Row as _;
-use sqlx::postgres::PgRow;
 use tokio::time::sleep;
 
 use super::arrivals::{Arrival, Arrivals};
@@ -45,6 +43,7 @@ use super::wake_ups::{Waiter, WakeUps, heartbeat};
 use super::{Lease, NAME};
 use crate::error::{Failure, explain};
 use crate::fence::{FenceFunction, GroupFence};
+use crate::wire::client::row::Row;
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::row::{Reply, id, micros, stored};
 use crate::wire::statement::Statement;
@@ -254,7 +253,7 @@ impl Table {
         ];
         let answer = self.connections.renew(statement, &[&values, further].concat()).await;
         let answer = answer.and_then(|Answer { sent_at, rows, .. }| {
-            let read = |row: &PgRow| Ok((row.try_get("claim")?, row.try_get("answer")?));
+            let read = |row: &Row| Ok((row.try_get("claim")?, row.try_get("answer")?));
             Ok((sent_at, rows.iter().map(read).collect::<sqlx::Result<HashMap<String, String>>>()?))
         });
         let answer = answer.map_err(|failure| explain(failure, NAME, "renew"));

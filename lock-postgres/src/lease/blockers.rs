@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use lock_core::backend::{Inspection, Stop};
 use lock_core::{FencingToken, LockKey, Moment};
-use sqlx::Row as _;
-use sqlx::postgres::PgRow;
 use tokio::time::sleep;
 
 use super::statements::Statements;
 use crate::error::Failure;
+use crate::wire::client::row::Row;
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::row::token;
 use crate::wire::statement::Statement;
@@ -145,7 +144,7 @@ impl<'a> Searches<'a> {
 }
 
 impl Blocker {
-    fn read(row: &PgRow) -> Result<Self, sqlx::Error> {
+    fn read(row: &Row) -> Result<Self, sqlx::Error> {
         Ok(Self {
             name: row.try_get("name")?,
             claim: row.try_get("claim")?,

@@ -34,7 +34,6 @@ use std::time::Duration;
 
 use lock_core::backend::{Claim, Renew, Renewal};
 use lock_core::{FencingToken, LockKey, Moment, Release, Result};
-use sqlx::Row as _;
 
 use super::algorithm::{BATCH, Table};
 use crate::error::Failure;

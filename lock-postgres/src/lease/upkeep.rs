@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lock_core::Moment;
-use sqlx::Row as _;
 
 use super::statements::Statements;
 use crate::error::Failure;

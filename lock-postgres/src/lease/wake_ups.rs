@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use lock_core::backend::wait::{self, Signal, WakeSource};
 use lock_core::{LockKey, Moment};
-use sqlx::Executor as _;
-use sqlx::postgres::{PgListener, PgPoolOptions};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::wire::login::{Limits, Server};
+use super::NAME;
+use crate::error::{Failure, explain};
+use crate::wire::client::Client;
+use crate::wire::login::Profile;
+use crate::wire::server::{Limits, Server};
 
 /// How long the connection is kept without a waiter, because a client that competes for a lock soon waits again.
 const LINGER: Duration = Duration::from_secs(10);
@@ -36,7 +38,7 @@ pub(super) fn heartbeat(ttl: Duration) -> Duration {
 pub(crate) struct WakeUps(Arc<Shared>);
 
 struct Shared {
-    server: Server,
+    server: Arc<Server>,
     channel: String,
     limits: Limits,
     /// Reports whether the connection is alive, and wakes all waiters when it is lost and restored.
@@ -74,7 +76,7 @@ pub(crate) struct Waiter {
 }
 
 impl WakeUps {
-    pub(crate) fn new(server: Server, channel: String, limits: Limits) -> Self {
+    pub(crate) fn new(server: Arc<Server>, channel: String, limits: Limits) -> Self {
         let connection = Signal::new();
         Self(Arc::new(Shared { server, channel, limits, connection, state: Mutex::default() }))
     }
@@ -166,7 +168,8 @@ impl Drop for Waiter {
 
 async fn listen(shared: Arc<Shared>) {
     let mut pause = RECONNECT;
-    while let Err(error) = shared.receive().await {
+    while let Err(failure) = shared.receive().await {
+        let error = explain(failure, NAME, "listen");
         tracing::debug!(%error, "the connection for wake-ups is lost; waiters poll until it is restored");
         if shared.connection.is_proven() {
             shared.connection.doubt();
@@ -185,31 +188,22 @@ async fn listen(shared: Arc<Shared>) {
 
 impl Shared {
     /// Receives messages until nobody has waited for some time.
-    async fn receive(&self) -> Result<(), sqlx::Error> {
-        // The listener of the client crate needs a pool.
-        let pool = PgPoolOptions::new()
-            .max_connections(1)
-            .acquire_timeout(self.limits.connect)
-            .idle_timeout(None)
-            .max_lifetime(None)
-            .connect_lazy_with(self.server.options());
-        let mut listener = PgListener::connect_with(&pool).await?;
-        listener.eager_reconnect(false);
+    async fn receive(&self) -> Result<(), Failure> {
+        let profile = Profile { listens: true, ..Profile::default() };
+        let mut listener = self.server.log_in_once(&profile, self.limits).await?;
         let mut sent_at = Moment::now();
-        self.within_limit(listener.listen(&self.channel)).await?;
+        self.send(&mut listener, &format!("LISTEN \"{}\"", self.channel)).await?;
         self.connection.prove(sent_at, self.limits.request);
         self.connection.wake();
 
         let mut unused_since = Moment::now();
         loop {
             let next_proof = sent_at.saturating_add(wait::PROOF_INTERVAL);
-            match timeout(next_proof.remaining(), listener.try_recv()).await {
-                Ok(Ok(Some(message))) => self.deliver(message.payload()),
-                Ok(Ok(None)) => return Err(sqlx::Error::WorkerCrashed),
-                Ok(Err(error)) => return Err(error),
+            match timeout(next_proof.remaining(), listener.message()).await {
+                Ok(message) => self.deliver(&message?),
                 Err(_elapsed) => {
                     sent_at = Moment::now();
-                    self.within_limit((&mut listener).execute("")).await?;
+                    self.send(&mut listener, "").await?;
                     self.connection.prove(sent_at, self.limits.request);
                 }
             }
@@ -237,11 +231,9 @@ impl Shared {
         !state.waiters.is_empty()
     }
 
-    async fn within_limit<T>(
-        &self,
-        request: impl Future<Output = Result<T, sqlx::Error>> + Send,
-    ) -> Result<T, sqlx::Error> {
-        lock_core::backend::timeout(self.limits.request, request).await.unwrap_or(Err(sqlx::Error::PoolTimedOut))
+    async fn send(&self, listener: &mut Client, sql: &str) -> Result<(), Failure> {
+        let answer = lock_core::backend::timeout(self.limits.request, listener.text(sql)).await;
+        answer.map_err(|_elapsed| Failure::Limit(self.limits.request))?.map(drop).map_err(Failure::Request)
     }
 
     fn deliver(&self, message: &str) {

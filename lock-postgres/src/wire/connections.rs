@@ -2,15 +2,15 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::TryStreamExt as _;
 use lock_core::Moment;
 use lock_core::backend::timeout;
-use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
-use sqlx::{Executor as _, Row as _};
 use tokio::runtime::Handle;
 
-use super::login::{Limits, Server};
-use super::pool::{Lent, NextLogin, Pool, Purpose, longest_wait};
+use super::client::Client;
+use super::client::row::Row;
+use super::login::Profile;
+use super::pool::{Lent, Pool, Purpose, longest_wait};
+use super::server::{Limits, Server};
 use super::statement::{LOCK_LIMIT, Statement};
 use super::value::Value;
 use crate::error::Failure;
@@ -31,7 +31,8 @@ const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 /// Connections that only we use. A pool of the client crate sends a further request whenever a connection is taken.
 /// And if a program waited for locks with all connections of its own pool, the holders of the locks could not renew them.
 pub(crate) struct Connections {
-    next_login: NextLogin,
+    server: Arc<Server>,
+    profile: Arc<Profile>,
     has_pooler: bool,
     limits: Limits,
     count: usize,
@@ -43,20 +44,17 @@ pub(crate) struct Connections {
 pub(crate) struct Answer {
     /// The instant before the request was sent.
     pub(crate) sent_at: Moment,
-    pub(crate) rows: Vec<PgRow>,
+    pub(crate) rows: Vec<Row>,
     /// Whether it was sent before, over a connection that was closed. The server may have applied it twice.
     pub(crate) is_repeated: bool,
 }
 
 impl Connections {
     /// At most `count` requests and a renewal run at the same time on one runtime.
-    pub(crate) fn new(server: Server, has_pooler: bool, count: usize, limits: Limits) -> Self {
-        let next_login = Arc::new(move || match has_pooler {
-            // A pooler refuses `extra_float_digits`, which the client crate sends otherwise.
-            true => server.options().extra_float_digits(None),
-            false => with_settings(server.options(), limits.request),
-        });
-        Self { next_login, has_pooler, limits, count, pools: Mutex::default() }
+    pub(crate) fn new(server: Arc<Server>, has_pooler: bool, count: usize, limits: Limits) -> Self {
+        let settings = if has_pooler { Vec::new() } else { settings(limits.request) };
+        let profile = Arc::new(Profile { settings, ..Profile::default() });
+        Self { server, profile, has_pooler, limits, count, pools: Mutex::default() }
     }
 
     pub(crate) fn has_pooler(&self) -> bool {
@@ -141,7 +139,9 @@ impl Connections {
             };
             is_repeated |= failure.is_closed() || matches!(failure, Failure::Partial(_));
             let may_be_outdated = failure.is_closed() || failure.is_read_only();
-            let may_repeat = failure.may_be_repeated() || may_be_outdated && lent.was_open_before(began);
+            let may_repeat = failure.may_be_repeated()
+                || matches!(failure, Failure::Outdated(_))
+                || may_be_outdated && lent.was_open_before(began);
             if !may_repeat || tries == TRIES {
                 break failure;
             }
@@ -157,8 +157,8 @@ impl Connections {
         pool: &Pool,
         lent: &mut Lent,
         sql: Sql<'_>,
-    ) -> Result<Vec<PgRow>, Failure> {
-        let answer = match timeout(limit, self.send(lent.for_request(), sql)).await {
+    ) -> Result<Vec<Row>, Failure> {
+        let answer = match timeout(limit, self.send_as_current_role(lent.for_request(), sql)).await {
             Ok(answer) => answer,
             Err(_elapsed) if self.has_pooler => Err(Failure::PoolerLimit(limit)),
             Err(_elapsed) => Err(Failure::Limit(limit)),
@@ -172,7 +172,17 @@ impl Connections {
         answer
     }
 
-    async fn send(&self, connection: &mut PgConnection, sql: Sql<'_>) -> Result<Vec<PgRow>, Failure> {
+    /// Sends a request, and finds out whether a refusal concerns only the role of this connection.
+    async fn send_as_current_role(&self, client: &mut Client, sql: Sql<'_>) -> Result<Vec<Row>, Failure> {
+        match self.send(client, sql).await {
+            Err(failure) if failure.may_lack_right() && Box::pin(self.server.is_outdated(client)).await? => {
+                Err(Failure::Outdated(failure.into()))
+            }
+            answer => answer,
+        }
+    }
+
+    async fn send(&self, client: &mut Client, sql: Sql<'_>) -> Result<Vec<Row>, Failure> {
         let text = match sql {
             Sql::Text(text) => text.to_owned(),
             Sql::Statement(statement, values) if self.has_pooler => {
@@ -180,19 +190,13 @@ impl Connections {
                 format!("{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; SET LOCAL jit = off; {statement}")
             }
             Sql::Statement(statement, values) if statement.is_script => statement.with_values(values),
-            Sql::Statement(statement, values) => {
-                let query = values.iter().fold(sqlx::query(&statement.sql), |query, value| value.bind(query));
-                return Ok(query.fetch_all(connection).await?);
-            }
+            Sql::Statement(statement, values) => return Ok(client.prepared(&statement.sql, values).await?),
         };
-        let (mut reply, mut rows) = (connection.fetch(text.as_str()), Vec::new());
-        loop {
-            match reply.try_next().await {
-                Ok(Some(row)) => rows.push(row),
-                Ok(None) => return Ok(rows),
-                Err(error) if sql.is_script() && !rows.is_empty() => return Err(Failure::Partial(error)),
-                Err(error) => return Err(Failure::Request(error)),
-            }
+        let mut rows = Vec::new();
+        match client.text_into(&text, &mut rows).await {
+            Ok(()) => Ok(rows),
+            Err(error) if sql.is_script() && !rows.is_empty() => Err(Failure::Partial(error)),
+            Err(error) => Err(Failure::Request(error)),
         }
     }
 
@@ -204,7 +208,7 @@ impl Connections {
             return Arc::clone(own);
         }
         pools.retain(|other| !other.has_ended());
-        let own = Arc::new(Pool::new(Arc::clone(&self.next_login), self.limits, self.count));
+        let own = Arc::new(Pool::new(Arc::clone(&self.server), Arc::clone(&self.profile), self.limits, self.count));
         pools.push(Arc::clone(&own));
         own
     }
@@ -212,8 +216,7 @@ impl Connections {
 
 impl fmt::Debug for Connections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The options contain a password.
-        f.debug_struct("Connections").field("host", &(self.next_login)().get_host()).finish_non_exhaustive()
+        f.debug_struct("Connections").field("host", &self.server.to_string()).finish_non_exhaustive()
     }
 }
 
@@ -230,10 +233,9 @@ impl Sql<'_> {
     }
 }
 
-/// The settings of our sessions. A pooler refuses them, or forgets them.
-fn with_settings(options: PgConnectOptions, limit: Duration) -> PgConnectOptions {
-    // The program may have turned the cache off for its own connections.
-    options.statement_cache_capacity(100).options([
+/// The settings of our sessions.
+fn settings(limit: Duration) -> Vec<(&'static str, String)> {
+    vec![
         // A grant must be on disk, and on the synchronous replicas, before the client acts on it.
         ("synchronous_commit", "on".to_owned()),
         ("default_transaction_isolation", r"read\ committed".to_owned()),
@@ -242,7 +244,7 @@ fn with_settings(options: PgConnectOptions, limit: Duration) -> PgConnectOptions
         // With a large table, the server would compile a listing for seconds.
         ("jit", "off".to_owned()),
         ("hasp.direct", "yes".to_owned()),
-    ])
+    ]
 }
 
 /// A limit in the range of the server's settings, where 0 means none.

@@ -1,60 +1,250 @@
-//! Opens connections, within a limit of its own.
+//! One login at one host.
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::timeout;
-use sqlx::postgres::{PgConnectOptions, PgConnection};
-use sqlx::{ConnectOptions as _, PgPool};
-use tokio::time::sleep;
+use lock_core::Login;
+use sqlx::ConnectOptions as _;
+use sqlx::postgres::{PgConnectOptions, PgListener, PgPoolOptions, PgSslMode};
+use tokio::net::lookup_host;
+use tokio::task::spawn_blocking;
+use tokio_postgres::config::{ChannelBinding, SslMode};
+use tokio_postgres::{Config, NoTls};
 
-use crate::error::Failure;
+use super::client::driven::Driven;
+use super::client::{Client, Library};
+use super::tls::{self, Connector};
+use crate::address::Address;
+use crate::address::file::File;
+use crate::address::hosts::Host;
+use crate::error::{Failure, convert};
 
-/// The address of the server, and how to log in.
-#[derive(Clone)]
-pub(crate) enum Server {
-    At(Box<PgConnectOptions>),
-    /// The server of this pool. Its options may change, because some passwords expire after minutes.
-    Of(PgPool),
+/// What a connection needs beside the settings of the program.
+#[derive(Debug, Default)]
+pub(crate) struct Profile {
+    /// The settings of the session. A pooler refuses them, or forgets them.
+    pub(crate) settings: Vec<(&'static str, String)>,
+    pub(crate) application_name: Option<&'static str>,
+    /// Whether it receives the messages of LISTEN.
+    pub(crate) listens: bool,
 }
 
-impl Server {
-    /// For the next connection.
-    pub(crate) fn options(&self) -> PgConnectOptions {
-        match self {
-            Self::At(options) => PgConnectOptions::clone(options),
-            Self::Of(pool) => pool.connect_options().as_ref().clone(),
+/// A login whose files have been read.
+pub(super) struct Attempt {
+    address: Arc<Address>,
+    host: Host,
+    user: String,
+    /// At least one. The second is tried if the server refuses the first.
+    passwords: Vec<String>,
+    /// The certificates, and a connector with them. A problem matters only if the server speaks TLS.
+    tls: Result<(Login, Connector), String>,
+    pub(super) uses_files: bool,
+}
+
+impl Attempt {
+    /// What is set in `login` replaces that of the address.
+    pub(super) async fn prepare(address: Arc<Address>, host: usize, login: Login) -> Result<Self, Failure> {
+        let has_password = login.password().is_some() || address.password.is_some();
+        let may_block = !has_password || address.security.may_read_files();
+        let read = move || {
+            let (host, security) = (address.hosts[host].clone(), &address.security);
+            let user = login.user().unwrap_or(&address.user).to_owned();
+            let password = login.password().or(address.password.as_deref()).map(str::to_owned);
+            let found = if password.is_none() { address.passfiles.find(&host, &user) } else { Vec::new() };
+            let uses_files = !found.is_empty() || security.certificate.is_some() || security.authority.is_some();
+            let passwords = if found.is_empty() { vec![password.unwrap_or_default()] } else { found };
+            let tls = with_certificates(&address, login)
+                .and_then(|login| tls::connector(security, &host, &login).map(|connector| (login, connector)));
+            Self { address, host, user, passwords, tls, uses_files }
+        };
+        // The program may keep all threads for blocking work busy.
+        if !may_block {
+            return Ok(read());
+        }
+        spawn_blocking(read).await.map_err(|ended| Failure::Connect(io::Error::from(ended).into()))
+    }
+
+    /// Only the first login of a backend logs warnings.
+    pub(super) async fn connect(&self, profile: &Profile, is_first: bool) -> Result<Client, Failure> {
+        match (self.with_password(&self.passwords[0], profile, is_first).await, self.passwords.get(1)) {
+            (Err(failure), Some(other)) if failure.is_refused_secret() => {
+                self.with_password(other, profile, false).await
+            }
+            (connected, _) => connected,
         }
     }
-}
 
-/// How long a request and a login may take.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
-    pub(crate) request: Duration,
-    pub(crate) connect: Duration,
-}
+    async fn with_password(&self, password: &str, profile: &Profile, is_first: bool) -> Result<Client, Failure> {
+        let security = &self.address.security;
+        let mode = if self.host.is_socket() { PgSslMode::Disable } else { security.mode };
+        let has_authority = self.tls.as_ref().is_ok_and(|(login, _)| login.authority().is_some());
+        let is_bound = security.channel_binding == ChannelBinding::Require;
 
-/// Connects and logs in.
-///
-/// A login that takes long may be slow, as on a database that wakes up, or its packets may be lost for good. So the
-/// first one has all of the connect limit, and beside it a further one is tried in each request limit.
-pub(crate) async fn log_in(options: PgConnectOptions, limits: Limits) -> Result<PgConnection, Failure> {
-    let options = options.disable_statement_logging();
-    let further = async {
-        let mut turn = Box::pin(sleep(limits.request));
-        loop {
-            turn.await;
-            turn = Box::pin(sleep(limits.request));
-            if let Ok(Ok(connection)) = timeout(limits.request, options.connect()).await {
-                return connection;
+        // The program has turned TLS on in sqlx instead of in this crate.
+        if !cfg!(feature = "tls") && sqlx_core::net::tls::available() && !matches!(mode, PgSslMode::Disable) {
+            if is_first && (has_authority || is_bound) {
+                tracing::warn!(
+                    "sqlx ignores `channel_binding`, and does not check `sslrootcert` as psql does; enable the feature \
+                     `tls` of lock-postgres"
+                );
+            }
+            return self.leave_to_sqlx(mode, password, profile).await;
+        }
+        match self.with_mode(mode, self.config(password, profile)).await {
+            Ok(mut driven) => {
+                driven.set_listens(profile.listens);
+                Ok(Client { library: Library::Tokio(driven.into()), user: self.user.clone() })
+            }
+            Err(failure) if failure.says("iteration count exceeds") && !is_bound => {
+                let is_checked = has_authority && security.needs_tls() && !self.host.is_socket();
+                if is_first && is_checked {
+                    tracing::warn!(
+                        "the system's authorities are trusted beside `sslrootcert`, because the password has more than \
+                         100000 iterations; set it again with a lower scram_iterations"
+                    );
+                }
+                self.leave_to_sqlx(if is_checked { PgSslMode::VerifyFull } else { mode }, password, profile).await
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// With `allow` and `prefer`, it tries the other kind of connection if the server's rules refuse the first.
+    async fn with_mode(&self, mode: PgSslMode, config: Config) -> Result<Driven, Failure> {
+        let (first, second) = match mode {
+            PgSslMode::Disable => (SslMode::Disable, None),
+            PgSslMode::Allow => (SslMode::Disable, Some(SslMode::Require)),
+            PgSslMode::Prefer => (SslMode::Prefer, Some(SslMode::Disable)),
+            _ => (SslMode::Require, None),
+        };
+        match (self.at_any_address(&config, first).await, second) {
+            (Err(refusal), Some(second)) if refusal.says("pg_hba.conf") || refusal.says("SSL required") => {
+                let connected = self.at_any_address(&config, second).await;
+                connected.map_err(|other| if other.says("pg_hba.conf") || other.lacks_tls() { refusal } else { other })
+            }
+            (connected, _) => connected,
+        }
+    }
+
+    /// The library would go on to the next address of a name after a wrong password, and return only the last error.
+    async fn at_any_address(&self, config: &Config, mode: SslMode) -> Result<Driven, Failure> {
+        if self.host.is_socket() {
+            return self.open(config.clone(), mode).await;
+        }
+        let unreached = |error: io::Error| Failure::Connect(error.into());
+        let mut last = unreached(io::Error::other("failed to lookup address"));
+        for found in lookup_host((&*self.host.target, self.host.port)).await.map_err(unreached)? {
+            let mut config = config.clone();
+            config.hostaddr(found.ip());
+            match self.open(config, mode).await {
+                Err(failure) if failure.says("database does not allow writes") => last = Failure::Replica,
+                Err(failure) if failure.is_unreached() => last = failure,
+                connected => return connected,
             }
         }
-    };
-    tokio::select! {
-        biased;
-        first = timeout(limits.connect, options.connect()) => {
-            first.map_err(|_elapsed| Failure::SlowLogin(limits.connect))?.map_err(Failure::Connect)
-        }
-        connection = further => Ok(connection),
+        Err(last)
     }
+
+    async fn open(&self, mut config: Config, mode: SslMode) -> Result<Driven, Failure> {
+        let failed = |error| Failure::Connect(convert(error));
+        match (&self.tls, mode) {
+            (_, SslMode::Disable) => {}
+            (Ok((_, tls)), _) => {
+                return config.ssl_mode(mode).connect(tls.to_owned()).await.map(Driven::new).map_err(failed);
+            }
+            (Err(problem), _) => {
+                // This only asks whether the server speaks TLS.
+                match config.ssl_mode(SslMode::Require).connect(NoTls).await.map(drop).map_err(failed) {
+                    Err(failure) if failure.lacks_tls() && mode == SslMode::Prefer => {}
+                    Err(failure) if failure.is_unreached() => return Err(failure),
+                    _ => return Err(Failure::Certificates(problem.clone())),
+                }
+            }
+        }
+        config.ssl_mode(SslMode::Disable).connect(NoTls).await.map(Driven::new).map_err(failed)
+    }
+
+    fn config(&self, password: &str, profile: &Profile) -> Config {
+        let mut config = self.address.config.clone();
+        config.host(&self.host.name).port(self.host.port).user(&self.user).password(password);
+        config.channel_binding(self.address.security.channel_binding);
+        if let Some(name) = profile.application_name {
+            config.application_name(name);
+        }
+        for (name, value) in &profile.settings {
+            config.options(format!("{} -c {name}={value}", config.get_options().unwrap_or_default()).trim_start());
+        }
+        config
+    }
+
+    /// For the logins that sqlx can do, and `tokio-postgres` cannot.
+    async fn leave_to_sqlx(&self, mode: PgSslMode, password: &str, profile: &Profile) -> Result<Client, Failure> {
+        let config = &self.address.config;
+        // Only a URL can give sqlx `options` as text. With a password there, it does not read `.pgpass`.
+        let mut url = url::Url::parse("postgres://?password=").expect("the URL is valid");
+        for (name, value) in [
+            ("dbname", config.get_dbname().or(Some(""))),
+            ("application_name", config.get_application_name()),
+            ("options", config.get_options()),
+        ] {
+            url.query_pairs_mut().extend_pairs(value.map(|value| (name, value)));
+        }
+        let options = PgConnectOptions::from_url(&url).map_err(Failure::Connect)?;
+        let login = match &self.tls {
+            Ok((login, _)) => login.clone(),
+            Err(problem) if self.address.security.needs_tls() => return Err(Failure::Certificates(problem.clone())),
+            Err(_) => Login::new(),
+        };
+        let options = options.host(&self.host.target).port(self.host.port).ssl_mode(mode);
+        with_sqlx(options, &login.with_user(&self.user).with_password(password), profile).await
+    }
+}
+
+/// Adds the files of the address, unless the login has such certificates. It blocks.
+fn with_certificates(address: &Address, mut login: Login) -> Result<Login, String> {
+    let read = |file: &File, name| file.read().map_err(|error| format!("cannot use {file} of `{name}`: {error}"));
+    let security = &address.security;
+    if let (None, Some(file)) = (login.authority(), &security.authority) {
+        login = login.with_authority(read(file, "sslrootcert")?);
+    }
+    if let (None, Some(file)) = (login.certificate(), &security.certificate) {
+        let certificate = read(file, "sslcert")?;
+        let key = security.key.as_ref().map(|file| read(file, "sslkey")).transpose()?;
+        login = login.with_certificate(&certificate, key.as_ref().unwrap_or(&certificate));
+    }
+    Ok(login)
+}
+
+pub(super) async fn with_sqlx(options: PgConnectOptions, login: &Login, profile: &Profile) -> Result<Client, Failure> {
+    // A pooler refuses `extra_float_digits`. The program may have turned the cache off for its own connections.
+    let mut options = options.extra_float_digits(None).statement_cache_capacity(100).disable_statement_logging();
+    if let Some(user) = login.user() {
+        options = options.username(user);
+    }
+    if let Some(password) = login.password() {
+        options = options.password(password);
+    }
+    if let Some((certificate, key)) = login.certificate() {
+        options = options.ssl_client_cert_from_pem(certificate).ssl_client_key_from_pem(key);
+    }
+    if let Some(authority) = login.authority() {
+        options = options.ssl_root_cert_from_pem(authority.into());
+    }
+    if let Some(name) = profile.application_name {
+        options = options.application_name(name);
+    }
+    for (name, value) in &profile.settings {
+        options = options.options([(name, value)]);
+    }
+    let user = options.get_username().to_owned();
+    if !profile.listens {
+        return Ok(Client { library: Library::Sqlx(options.connect().await.map_err(Failure::Connect)?), user });
+    }
+    // The listener of sqlx needs a pool. The caller limits the login.
+    let pool = PgPoolOptions::new().max_connections(1).acquire_timeout(Duration::from_secs(3600));
+    let pool = pool.idle_timeout(None).max_lifetime(None).connect_lazy_with(options);
+    let mut listener = PgListener::connect_with(&pool).await.map_err(Failure::Connect)?;
+    listener.eager_reconnect(false);
+    Ok(Client { library: Library::SqlxListener(listener.into()), user })
 }

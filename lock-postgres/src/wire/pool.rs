@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use lock_core::Moment;
 use lock_core::backend::timeout;
-use sqlx::postgres::{PgConnectOptions, PgConnection};
 use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-use super::login::{Limits, log_in};
+use super::client::Client;
+use super::login::Profile;
+use super::server::{Limits, Server};
 use crate::error::Failure;
 
 /// How long a request waits for a connection that is in use, in request limits. Each becomes free within one.
@@ -25,9 +26,6 @@ const QUEUE: u32 = 10;
 
 /// The pause after a refused login while other connections work.
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// Returns the options for the next login.
-pub(crate) type NextLogin = Arc<dyn Fn() -> PgConnectOptions + Send + Sync>;
 
 /// What a connection is wanted for, in the order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +36,8 @@ pub(crate) enum Purpose {
 
 /// Connections that only one runtime can use, because it drives their sockets.
 pub(crate) struct Pool {
-    next_login: NextLogin,
+    server: Arc<Server>,
+    profile: Arc<Profile>,
     limits: Limits,
     runtime: Handle,
     /// A task that ends with the runtime.
@@ -57,7 +56,7 @@ struct State {
 }
 
 struct Open {
-    connection: PgConnection,
+    connection: Client,
     since: Moment,
 }
 
@@ -79,11 +78,12 @@ pub(crate) struct Lent {
 
 impl Pool {
     /// A pool for the current runtime, with up to `count` connections, and one more while a renewal runs.
-    pub(crate) fn new(next_login: NextLogin, limits: Limits, count: usize) -> Self {
+    pub(crate) fn new(server: Arc<Server>, profile: Arc<Profile>, limits: Limits, count: usize) -> Self {
         let queues = [1, count].map(|most| Queue { waiting: VecDeque::new(), lent: 0, most });
         let state = Mutex::new(State { idle: Vec::new(), doubted: Vec::new(), queues, login: None });
         Self {
-            next_login,
+            server,
+            profile,
             limits,
             runtime: Handle::current(),
             life: tokio::spawn(pending::<()>()).abort_handle(),
@@ -141,7 +141,8 @@ impl Pool {
             let Some(purpose) = purposes.find(|purpose| state.queue(*purpose).wants_one()) else { return };
             let Some(open) = state.idle.pop() else {
                 if state.login.as_ref().is_none_or(AbortHandle::is_finished) {
-                    let login = add_connection(Arc::downgrade(self), Arc::clone(&self.next_login), self.limits);
+                    let (server, profile) = (Arc::clone(&self.server), Arc::clone(&self.profile));
+                    let login = add_connection(Arc::downgrade(self), server, profile, self.limits);
                     state.login = Some(self.runtime.spawn(login).abort_handle());
                 }
                 return;
@@ -174,9 +175,9 @@ pub(crate) fn longest_wait(limits: Limits) -> Duration {
     limits.request.saturating_mul(QUEUE).max(limits.connect)
 }
 
-async fn add_connection(pool: Weak<Pool>, next_login: NextLogin, limits: Limits) {
+async fn add_connection(pool: Weak<Pool>, server: Arc<Server>, profile: Arc<Profile>, limits: Limits) {
     let began = Moment::now();
-    let login = log_in(next_login(), limits).await;
+    let login = server.log_in(&profile, limits).await;
     let Some(alive) = pool.upgrade() else { return };
     let must_pause = alive.state().note_login(login, began);
     if must_pause {
@@ -199,7 +200,7 @@ impl State {
     }
 
     /// Returns whether the login has failed, and other connections will serve those who wait.
-    fn note_login(&mut self, login: Result<PgConnection, Failure>, began: Moment) -> bool {
+    fn note_login(&mut self, login: Result<Client, Failure>, began: Moment) -> bool {
         let failure = match login {
             Ok(connection) => {
                 self.doubted.clear();
@@ -242,7 +243,7 @@ impl Queue {
 
 impl Lent {
     /// The connection, for a request. It is closed afterwards, unless [`keep`](Self::keep) is called.
-    pub(crate) fn for_request(&mut self) -> &mut PgConnection {
+    pub(crate) fn for_request(&mut self) -> &mut Client {
         self.is_reusable = false;
         &mut self.open.as_mut().expect("only `drop` takes it").connection
     }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use lock_core::FencingToken;
 use lock_core::backend::Claim;
-use sqlx::Row as _;
-use sqlx::postgres::PgRow;
+
+use super::client::row::Row;
 
 /// The number of columns in the answer to a writer.
 const EXCLUSIVE_COLUMNS: usize = 5;
@@ -31,9 +31,9 @@ pub(crate) enum Reply {
 
 impl Reply {
     /// Returns `None` for an empty row.
-    pub(crate) fn read(row: &PgRow) -> Result<Option<Self>, sqlx::Error> {
-        let Some(answer) = row.try_get::<Option<&str>, _>("answer")? else { return Ok(None) };
-        Ok(Some(match answer {
+    pub(crate) fn read(row: &Row) -> Result<Option<Self>, sqlx::Error> {
+        let Some(answer) = row.try_get::<Option<String>, _>("answer")? else { return Ok(None) };
+        Ok(Some(match &*answer {
             "granted" => {
                 let group = if row.len() > EXCLUSIVE_COLUMNS { row.try_get("group_claim")? } else { None };
                 Self::Granted { token: token(row.try_get("token")?), group }

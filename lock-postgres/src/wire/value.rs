@@ -1,11 +1,14 @@
 use std::fmt::{self, Display, Write as _};
 
+use bytes::BytesMut;
 use sqlx::Postgres;
+use sqlx::error::BoxDynError;
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
+use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 
 /// An argument of a statement. It is displayed as SQL.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub(crate) enum Value<'a> {
     Text(&'a str),
     /// A text or NULL.
@@ -32,6 +35,20 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// The value for `tokio-postgres`, and its type on the server.
+    pub(crate) fn typed(&self) -> (&dyn ToSql, Type) {
+        match self {
+            Self::Text(text) => (text, Type::TEXT),
+            Self::Optional(text) => (text, Type::TEXT),
+            Self::Integer(number) => (number, Type::INT8),
+            Self::Boolean(flag) => (flag, Type::BOOL),
+            Self::Texts(texts) => (texts, Type::TEXT_ARRAY),
+            Self::Optionals(texts) => (texts, Type::TEXT_ARRAY),
+            Self::Integers(numbers) => (numbers, Type::INT8_ARRAY),
+            Self::Booleans(flags) => (flags, Type::BOOL_ARRAY),
+        }
+    }
+
     /// Returns SQL with the same value and type as the bound parameter.
     pub(crate) fn typed_literal(self) -> String {
         match self {
@@ -41,6 +58,25 @@ impl<'a> Value<'a> {
                 format!("({self})")
             }
         }
+    }
+}
+
+impl ToSql for Value<'_> {
+    fn to_sql(&self, kind: &Type, out: &mut BytesMut) -> Result<IsNull, BoxDynError> {
+        self.typed().0.to_sql_checked(kind, out)
+    }
+
+    fn accepts(_: &Type) -> bool {
+        true
+    }
+
+    to_sql_checked!();
+}
+
+/// Shows only the type, because `tokio-postgres` logs the arguments, and they contain keys.
+impl fmt::Debug for Value<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.typed().1.name())
     }
 }
 

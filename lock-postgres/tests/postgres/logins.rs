@@ -120,3 +120,13 @@ async fn a_login_from_before_a_request_does_not_fail_it() {
     assert_eq!(earlier.unwrap_err().kind(), ErrorKind::Unavailable);
     later.unwrap();
 }
+
+#[tokio::test]
+async fn a_password_with_more_iterations_than_tokio_postgres_allows_works() {
+    let server = lock_testkit::PostgresServer::builder().password("admin").start().unwrap();
+    let secret = "SCRAM-SHA-256$100001:c2FsdA==$2Gwpv1TgCqNA71TXiPxXci1hjW6fzNAiBbLf+UGWgl4=:\
+                  2yF92910RFrY5BIHrLPujrcXfGXBdCF7cPxCMDwVEDk=";
+    server.query(&format!("CREATE ROLE app LOGIN PASSWORD '{secret}'")).unwrap();
+    let url = format!("postgres://app:secret@{}/hasp", server.addr());
+    Lease::connect_with(&url, patient().with_request_limit(LONG)).await.unwrap();
+}

@@ -12,13 +12,18 @@ mod errors;
 mod fence;
 mod fence_statement;
 mod fixture;
+mod hosts;
 mod isolation;
 mod late;
+mod logging;
 mod logins;
 mod names;
 mod pooler;
+#[cfg(feature = "tls")]
+mod psql;
 mod readme;
 mod release;
+mod rotation;
 mod rows;
 mod schemas;
 mod settings;

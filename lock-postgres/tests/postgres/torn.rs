@@ -49,16 +49,49 @@ async fn record(server: SocketAddr) -> (String, Recording) {
     (url, recording)
 }
 
-/// Sends `bytes` to the next connection. It reads on, because a reset could overtake them.
+/// Sends `bytes` to the next connection, each reply after its request. It reads on, because a reset could overtake them.
 async fn play(listener: &TcpListener, bytes: &[u8], then_ends: bool) {
     let (mut connection, bytes) = (listener.accept().await.unwrap().0, bytes.to_vec());
     tokio::spawn(async move {
-        connection.write_all(&bytes).await?;
+        connection.set_nodelay(true)?;
+        let (about_tls, mut rest) = bytes.split_at(bytes.len().min(1));
+        skip_message(&mut connection).await?;
+        connection.write_all(about_tls).await?;
+        if !rest.is_empty() {
+            skip_message(&mut connection).await?;
+            connection.write_all(next_reply(&mut rest)).await?;
+        }
+        while let Some(kind) = rest.first() {
+            // A request ends with Query or Sync, and a notification needs none.
+            let mut is_due = *kind == b'A';
+            while !is_due {
+                is_due = b"QS".contains(&connection.read_u8().await?);
+                skip_message(&mut connection).await?;
+            }
+            connection.write_all(next_reply(&mut rest)).await?;
+        }
         if then_ends {
             connection.shutdown().await?;
         }
         io::copy(&mut connection, &mut io::sink()).await
     });
+}
+
+async fn skip_message(connection: &mut TcpStream) -> io::Result<usize> {
+    let length = connection.read_u32().await? as usize;
+    connection.read_exact(&mut vec![0; length - 4]).await
+}
+
+/// Takes the messages up to a ReadyForQuery or a notification, or what is left of them.
+fn next_reply<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
+    let mut end = 0;
+    while let Some(&[kind, a, b, c, d]) = rest.get(end..end + 5) {
+        end += 1 + u32::from_be_bytes([a, b, c, d]) as usize;
+        if b"ZA".contains(&kind) {
+            return rest.split_off(..end.min(rest.len())).unwrap();
+        }
+    }
+    std::mem::take(rest)
 }
 
 async fn lease(url: &str) -> Result<Lease> {

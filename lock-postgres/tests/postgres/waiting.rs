@@ -6,14 +6,14 @@ use futures_util::stream::FuturesUnordered;
 use lock_core::Release;
 use lock_core::backend::Backend;
 use lock_core::backend::wait::{FLOOR, PROOF_INTERVAL};
-use lock_postgres::lab;
+use lock_postgres::{Lease, lab};
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_claim as claim, soon};
 use sqlx::postgres::PgListener;
 use sqlx::{Connection as _, Executor as _, Row as _};
 use tokio::runtime::Handle;
 
-use crate::fixture::{Fixture, lease_at};
+use crate::fixture::{Fixture, lease_at, patient};
 
 const LONG: Duration = Duration::from_secs(300);
 
@@ -55,14 +55,25 @@ async fn waiters_are_served_one_after_another_and_leave_the_queue() {
     assert_eq!(fixture.value("SELECT count(*) FROM hasp_waiter").as_deref(), Some("0"));
 }
 
-/// The holder takes the lock again at once. By itself, the waiter would not try so often within the limit.
 #[tokio::test]
 async fn each_release_wakes_a_waiter() {
     let fixture = Fixture::start().await;
+    is_woken_by_each_release(&fixture, client(&fixture).await).await;
+}
+
+#[tokio::test]
+async fn each_release_wakes_a_waiter_with_the_options_of_a_pool() {
+    let fixture = Fixture::start().await;
+    let pool = sqlx::PgPool::connect_lazy(&fixture.server.url()).unwrap();
+    is_woken_by_each_release(&fixture, Arc::new(Lease::from_pool(&pool, patient()).await.unwrap())).await;
+}
+
+/// The holder takes the lock again at once. By itself, the waiter would not try so often within the limit.
+async fn is_woken_by_each_release(fixture: &Fixture, client: Arc<dyn Backend>) {
     let mut holder = fixture.connection().await;
     let again = "SELECT hasp_release('a', 'holder'); SELECT hasp_acquire('a', 'holder', 300000000, NULL, false, 0)";
     holder.execute(again).await.unwrap();
-    let _waiter = waiter(&fixture, &client(&fixture).await, 1).await;
+    let _waiter = waiter(fixture, &client, 1).await;
     soon(async {
         for _ in 0..2 * TEST_LIMIT.as_millis() / FLOOR.as_millis() {
             holder.execute(again).await.unwrap();

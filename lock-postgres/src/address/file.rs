@@ -1,0 +1,54 @@
+//! A file with a secret or a certificate, which may be replaced while the program runs.
+
+use std::io::{self, Read as _};
+use std::path::{self, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::{fmt, fs};
+
+/// A bundle of all public authorities has about 200 KiB.
+const LIMIT: u64 = 4 << 20;
+
+pub(crate) struct File {
+    /// As it was written, for messages.
+    name: String,
+    /// `None` if a variable contains the text itself.
+    pub(crate) path: Option<PathBuf>,
+    last: Mutex<Option<Arc<str>>>,
+}
+
+impl File {
+    pub(super) fn at(path: impl Into<PathBuf>) -> Self {
+        let path = path.into();
+        // The program may change its working directory.
+        let (name, path) = (format!("the file `{}`", path.display()), path::absolute(&path).unwrap_or(path));
+        Self { name, path: Some(path), last: Mutex::default() }
+    }
+
+    pub(super) fn path_or_pem(value: String) -> Self {
+        if !value.contains("-----BEGIN") {
+            return Self::at(value);
+        }
+        Self { name: "the text".to_owned(), path: None, last: Mutex::new(Some(value.into())) }
+    }
+
+    /// Reads a regular file again. For a pipe, or a file that has gone, it returns the last text. It blocks.
+    pub(crate) fn read(&self) -> io::Result<Arc<str>> {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(path) = self.path.as_ref().filter(|path| last.is_none() || path.is_file()) {
+            let mut bytes = Vec::new();
+            match fs::File::open(path).and_then(|file| file.take(LIMIT + 1).read_to_end(&mut bytes)) {
+                Ok(size) if size as u64 > LIMIT => return Err(io::Error::other("it is larger than 4 MiB")),
+                Ok(_) => *last = Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').into()),
+                // The program may have given up its rights.
+                Err(error) => return last.clone().ok_or(error),
+            }
+        }
+        Ok(last.clone().unwrap_or_default())
+    }
+}
+
+impl fmt::Display for File {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)
+    }
+}

@@ -1,0 +1,94 @@
+//! `sslmode`, and the settings that go with it.
+
+use std::env;
+use std::path::Path;
+
+use sqlx::postgres::PgSslMode::{self, Allow, Disable, Prefer, Require, VerifyCa, VerifyFull};
+use tokio_postgres::config::ChannelBinding;
+
+use super::file::File;
+use super::parameters::Parameters;
+
+pub(crate) struct Security {
+    pub(crate) mode: PgSslMode,
+    pub(crate) channel_binding: ChannelBinding,
+    /// The only authorities to trust. If there is a file, each connection is checked, also with `require`.
+    pub(crate) authority: Option<File>,
+    pub(crate) certificate: Option<File>,
+    /// Without it, the key follows the certificate.
+    pub(crate) key: Option<File>,
+}
+
+impl Security {
+    pub(super) fn read(parameters: &Parameters, is_socket: bool) -> Result<Self, String> {
+        // With sqlx, a file without certificates leaves the system's authorities, and programs rely on that.
+        let authority = parameters.value("sslrootcert", "PGSSLROOTCERT").filter(|file| file != "/dev/null");
+        let (mode, authority) = match (mode(parameters)?, authority) {
+            // A socket has no TLS, whatever the mode is.
+            (mode, _) if is_socket || matches!(mode, Some(Disable)) => (Disable, None),
+            (None | Some(Require | VerifyCa | VerifyFull), Some(file)) if file == "system" => (VerifyFull, None),
+            (mode @ (None | Some(Allow | Prefer)), _) => {
+                if parameters.written("sslrootcert").is_some() {
+                    let name = if matches!(mode, Some(Allow)) { "allow" } else { "prefer" };
+                    tracing::warn!("`sslrootcert` has no effect with sslmode={name}; write sslmode=verify-full");
+                }
+                (mode.unwrap_or(Prefer), None)
+            }
+            (Some(Require), Some(file)) if !file.contains("-----BEGIN") && !Path::new(&file).exists() => {
+                tracing::warn!(
+                    "the server's certificate is not checked, because `{file}` does not exist; correct `sslrootcert`"
+                );
+                (Require, None)
+            }
+            (Some(mode), file) => {
+                if file.is_none() && env::home_dir().is_some_and(|home| home.join(".postgresql/root.crt").exists()) {
+                    tracing::warn!("~/.postgresql/root.crt is not read; name it in `sslrootcert`");
+                }
+                (mode, file)
+            }
+        };
+        let file = |name, variable| parameters.value(name, variable).map(File::path_or_pem);
+        Ok(Self {
+            mode,
+            // `prefer` stops no attacker, who may ask for the plain password. But it fails behind a proxy that ends TLS.
+            channel_binding: match parameters.word("channel_binding", "PGCHANNELBINDING").as_deref() {
+                Some("require") => ChannelBinding::Require,
+                _ => ChannelBinding::Disable,
+            },
+            authority: authority.map(File::path_or_pem),
+            certificate: file("sslcert", "PGSSLCERT"),
+            key: file("sslkey", "PGSSLKEY"),
+        })
+    }
+
+    pub(crate) const fn may_read_files(&self) -> bool {
+        self.authority.is_some() || self.certificate.is_some() || matches!(self.mode, VerifyCa | VerifyFull)
+    }
+
+    pub(crate) const fn needs_tls(&self) -> bool {
+        matches!(self.mode, Require | VerifyCa | VerifyFull)
+    }
+}
+
+fn mode(parameters: &Parameters) -> Result<Option<PgSslMode>, String> {
+    let mode = match parameters.word("sslmode", "PGSSLMODE").map(|mode| mode.parse()) {
+        Some(Ok(mode)) => Some(mode),
+        // An empty value may come from a variable that a script has not set.
+        _ if parameters.all("sslmode").next().is_some() => {
+            return Err("`sslmode` is none of disable, allow, prefer, require, verify-ca and verify-full".to_owned());
+        }
+        Some(Err(_)) => {
+            tracing::warn!("PGSSLMODE has an unknown value, and has no effect; write verify-full");
+            None
+        }
+        None => None,
+    };
+    let is_on = |name| parameters.written(name).is_some_and(|value| value == "1" || value.eq_ignore_ascii_case("true"));
+    if (is_on("ssl") || is_on("requiressl")) && !matches!(mode, Some(VerifyCa | VerifyFull)) {
+        return Ok(Some(Require));
+    }
+    if mode.is_none() && parameters.variable("PGREQUIRESSL").is_some_and(|value| value.starts_with('1')) {
+        tracing::warn!("PGREQUIRESSL has no effect; write sslmode=verify-full");
+    }
+    Ok(mode)
+}

@@ -1,0 +1,74 @@
+//! The parameters of libpq, and those of their values that this client cannot honour.
+
+use super::parameters::Parameters;
+
+const HONOURED: &str = "application_name connect_timeout dbname fallback_application_name host hostaddr keepalives \
+    keepalives_count keepalives_idle keepalives_interval options passfile password port sslcert sslkey sslmode \
+    sslrootcert tcp_user_timeout user";
+
+/// These change nothing that matters to a lock.
+const WITHOUT_EFFECT: &str = "client_encoding gssdelegation gsslib krbsrvname load_balance_hosts max_protocol_version \
+    sslcompression statement-cache-capacity";
+
+const VERIFY: &str = "remove it, and check that it is the right server with sslmode=verify-full";
+const REVOKED: &str = "remove it, and name an authority in `sslrootcert` that has no revoked certificates";
+const ON_SERVER: &str = "remove it, and set it on the server";
+
+/// Parameters of which only some values are honoured: the name, its variable, those values, and what to do instead.
+const LIMITED: &[(&str, &str, &[&str], &str)] = &[
+    ("channel_binding", "PGCHANNELBINDING", &["disable", "prefer", "require"], "write require"),
+    ("gssencmode", "PGGSSENCMODE", &["disable", "prefer"], VERIFY),
+    ("min_protocol_version", "", &["3.0"], "remove it"),
+    ("replication", "", &["0", "false", "no", "off"], "remove it, because locks need an ordinary connection"),
+    ("require_auth", "PGREQUIREAUTH", &[], VERIFY),
+    ("requirepeer", "PGREQUIREPEER", &[], "remove it, and keep the socket in a folder that only the server can write"),
+    ("requiressl", "", &["0", "1", "false", "true"], VERIFY),
+    ("service", "PGSERVICE", &[], "write the host, the database and the user of that service instead"),
+    ("ssl", "", &["0", "1", "false", "true"], VERIFY),
+    ("ssl_max_protocol_version", "", &["tlsv1.3"], ON_SERVER),
+    ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", &["tlsv1", "tlsv1.1", "tlsv1.2"], ON_SERVER),
+    ("sslcertmode", "PGSSLCERTMODE", &["allow"], "remove it, because a certificate is sent only with `sslcert`"),
+    ("sslcrl", "PGSSLCRL", &[], REVOKED),
+    ("sslcrldir", "PGSSLCRLDIR", &[], REVOKED),
+    ("sslnegotiation", "", &["postgres"], "remove it, because every server also accepts the usual handshake"),
+    ("sslpassword", "", &[], "remove the passphrase from the key with `openssl pkey -in FILE`"),
+    ("sslsni", "", &["1"], "remove it, and write an address instead of the host's name"),
+    (
+        "target_session_attrs",
+        "PGTARGETSESSIONATTRS",
+        &["any", "primary", "read-write"],
+        "write read-write, because locks need the primary",
+    ),
+];
+
+/// The names of all known parameters.
+pub fn parameter_names() -> impl Iterator<Item = &'static str> {
+    HONOURED.split(' ').chain(WITHOUT_EFFECT.split(' ')).chain(LIMITED.iter().map(|(name, ..)| *name))
+}
+
+/// What to do instead, if this value of a parameter cannot be honoured.
+#[must_use]
+pub fn remedy_if_unsupported(name: &str, value: &str) -> Option<&'static str> {
+    let (_, _, honoured, instead) = LIMITED.iter().find(|(known, ..)| *known == name)?;
+    (!value.is_empty() && !honoured.contains(&&*value.trim().to_ascii_lowercase())).then_some(instead)
+}
+
+/// It refuses nothing, because the URL and the variables may serve other clients, too.
+pub(super) fn warn(parameters: &Parameters) {
+    for (name, variable, ..) in LIMITED {
+        if let Some(instead) = parameters.value(name, variable).and_then(|value| remedy_if_unsupported(name, &value)) {
+            let source = if parameters.written(name).is_some() { name } else { variable };
+            tracing::warn!("this value of {source} is not supported, and has no effect on the locks; {instead}");
+        }
+    }
+    let mut may_be_password = false;
+    for (name, _) in &parameters.list {
+        if parameter_names().any(|known| known == name) {
+            may_be_password = name.ends_with("password");
+        } else if may_be_password {
+            tracing::warn!("an unknown parameter follows the password; remove it, or write `%26` for `&`");
+        } else {
+            tracing::warn!("the parameter `{name}` is unknown, and has no effect on the locks");
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! What the program `hasp` needs to read an address and to connect as the locks do. A released `hasp` may be built with
+//! a later version of this crate, so these items stay, although they are not meant for other programs.
+
+use std::fmt;
+
+use crate::LeaseOptions;
+pub use crate::address::parameters::{has_keywords, keywords};
+pub use crate::address::unsupported::{parameter_names, remedy_if_unsupported};
+use crate::error::{NAME, explain_connect};
+use crate::wire::client::Client;
+pub use crate::wire::client::row::{Column, Row};
+use crate::wire::login::Profile;
+use crate::wire::server::{Server, Source};
+
+/// A connection for the questions of `hasp doctor`.
+pub struct Session(Client);
+
+impl Session {
+    /// Connects with the limits and secrets of `options`.
+    pub async fn connect(url: &str, options: &LeaseOptions) -> lock_core::Result<Self> {
+        let server = Server::new(Source::parse(url, NAME)?, options.secrets.clone());
+        let limits = server.limits(options.request_limit, options.connect_limit);
+        let connected = server.log_in(&Profile::default(), limits).await;
+        connected.map(Self).map_err(|failure| explain_connect(failure, NAME, &server))
+    }
+
+    /// Runs SQL text that returns one row.
+    pub async fn fetch_one(&mut self, sql: &str) -> sqlx::Result<Row> {
+        self.0.text(sql).await?.pop().ok_or(sqlx::Error::RowNotFound)
+    }
+}
+
+impl fmt::Debug for Session {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Session").finish_non_exhaustive()
+    }
+}

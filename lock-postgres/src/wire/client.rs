@@ -1,0 +1,73 @@
+//! One connection, of either client library.
+//!
+//! A URL uses `tokio-postgres`, which can connect as `psql` does. A pool stays with sqlx, because its options do not
+//! say which TLS library and which authorities the program was built with.
+
+pub(crate) mod driven;
+pub(crate) mod row;
+
+use std::io;
+
+use futures_util::TryStreamExt as _;
+use sqlx::postgres::{PgConnection, PgListener};
+use sqlx::{Executor as _, Result};
+
+use self::driven::Driven;
+use self::row::Row;
+use super::value::Value;
+
+/// Dropping it closes the socket at once.
+pub(crate) struct Client {
+    pub(super) library: Library,
+    /// Who has logged in.
+    pub(super) user: String,
+}
+
+pub(super) enum Library {
+    Tokio(Box<Driven>),
+    Sqlx(PgConnection),
+    /// In sqlx, only this type receives messages.
+    SqlxListener(Box<PgListener>),
+}
+
+impl Client {
+    /// Runs one statement, which it prepares on first use.
+    pub(crate) async fn prepared(&mut self, sql: &str, values: &[Value<'_>]) -> Result<Vec<Row>> {
+        let query = || values.iter().fold(sqlx::query(sql), |query, value| value.bind(query));
+        let rows = match &mut self.library {
+            Library::Tokio(driven) => return driven.prepared(sql, values).await,
+            Library::Sqlx(connection) => connection.fetch_all(query()),
+            Library::SqlxListener(listener) => listener.fetch_all(query()),
+        };
+        Ok(rows.await?.into_iter().map(Row::from).collect())
+    }
+
+    /// Runs SQL text, and reads the whole reply. If the future is dropped, the next request skips that reply.
+    pub(crate) async fn text(&mut self, sql: &str) -> Result<Vec<Row>> {
+        let mut rows = Vec::new();
+        self.text_into(sql, &mut rows).await.map(|()| rows)
+    }
+
+    /// As [`text`](Self::text), but the rows before an error stay.
+    pub(crate) async fn text_into(&mut self, sql: &str, rows: &mut Vec<Row>) -> Result<()> {
+        let mut reply = match &mut self.library {
+            Library::Tokio(driven) => return driven.text_into(sql, rows).await,
+            Library::Sqlx(connection) => connection.fetch(sql),
+            Library::SqlxListener(listener) => listener.fetch(sql),
+        };
+        while let Some(row) = reply.try_next().await? {
+            rows.push(row.into());
+        }
+        Ok(())
+    }
+
+    /// The next message after a LISTEN. It is cancel safe.
+    pub(crate) async fn message(&mut self) -> Result<String> {
+        let message = match &mut self.library {
+            Library::Tokio(driven) => return driven.message().await,
+            Library::SqlxListener(listener) => listener.try_recv().await?,
+            Library::Sqlx(_) => unreachable!("the profile of a listener asks for the other type"),
+        };
+        Ok(message.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?.payload().to_owned())
+    }
+}

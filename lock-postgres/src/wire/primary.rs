@@ -1,0 +1,60 @@
+//! Finds the primary among several hosts.
+
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use lock_core::Moment;
+use lock_core::backend::timeout;
+
+use super::client::Client;
+use crate::error::Failure;
+
+/// A former primary may have been made read-only.
+const ASK: &str = "/* hasp primary */ SELECT pg_is_in_recovery() OR current_setting('transaction_read_only')::boolean,
+    extract(epoch FROM pg_postmaster_start_time())::text";
+
+pub(super) struct Primary {
+    /// Its position in the list.
+    pub(super) host: usize,
+    pub(super) client: Client,
+    /// Tells two servers apart, but not two poolers or addresses of one server.
+    started: String,
+}
+
+impl Primary {
+    /// Fails unless the server accepts writes.
+    pub(super) async fn ask(host: usize, mut client: Client) -> Result<Self, Failure> {
+        let ask = async {
+            let row = client.text(ASK).await?.pop().ok_or(sqlx::Error::RowNotFound)?;
+            Ok((row.try_get(0)?, row.try_get(1)?))
+        };
+        let (is_read_only, started) = ask.await.map_err(Failure::Connect)?;
+        if is_read_only { Err(Failure::Replica) } else { Ok(Self { host, client, started }) }
+    }
+
+    /// Asks all hosts at once, so that a silent one costs no lease. After the first primary, the others have `patience`
+    /// to answer. Two primaries would both grant a lock, so neither is used.
+    pub(super) async fn search(
+        mut answers: FuturesUnordered<impl Future<Output = Result<Self, Failure>> + Send>,
+        patience: Duration,
+    ) -> Result<Self, Failure> {
+        let (began, mut failures) = (Moment::now(), Vec::new());
+        let first = loop {
+            match answers.next().await {
+                Some(Ok(primary)) => break primary,
+                Some(Err(failure)) => failures.push(failure),
+                None => {
+                    // A wrong password says more than a host that is down, and that says more than a replica.
+                    let weight = |one: &Failure| (one.is_refused_secret(), !matches!(one, Failure::Replica));
+                    return Err(failures.into_iter().max_by_key(weight).unwrap_or(Failure::Replica));
+                }
+            }
+        };
+        // If logins are slow, those of the other hosts are, too.
+        let patience = patience.max(Moment::now().saturating_duration_since(began));
+        let started = first.started.clone();
+        let has_rival = answers.any(|other| std::future::ready(other.is_ok_and(|other| other.started != started)));
+        if timeout(patience, has_rival).await.unwrap_or(false) { Err(Failure::TwoPrimaries) } else { Ok(first) }
+    }
+}

@@ -1,0 +1,53 @@
+//! Sets rustls up for one login.
+
+mod verifier;
+
+use std::sync::Arc;
+
+use lock_core::Login;
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, Error};
+use sqlx::postgres::PgSslMode::{Require, VerifyCa, VerifyFull};
+pub(super) use tokio_postgres_rustls::MakeRustlsConnect as Connector;
+
+use self::verifier::{Trust, Verifier};
+use crate::address::hosts::Host;
+use crate::address::security::Security;
+
+/// It blocks if it reads the system's authorities.
+pub(super) fn connector(security: &Security, host: &Host, login: &Login) -> Result<Connector, String> {
+    let trust = match (security.mode, login.authority()) {
+        (Require | VerifyCa | VerifyFull, Some(pem)) => Trust::Named {
+            authorities: certificates(pem, "sslrootcert")?,
+            checks_name: matches!(security.mode, VerifyFull),
+        },
+        (VerifyCa | VerifyFull, None) => Trust::System(rustls_native_certs::load_native_certs().certs),
+        _ => Trust::Anyone,
+    };
+    let provider = ring::default_provider();
+    let verifier = Verifier { trust, host: host.clone(), algorithms: provider.signature_verification_algorithms };
+    let config = ClientConfig::builder_with_provider(provider.into())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| error.to_string())?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let Some((chain, key)) = login.certificate() else { return Ok(Connector::new(config.with_no_client_auth())) };
+
+    let chain = certificates(chain, "sslcert")?;
+    if key.contains("ENCRYPTED") {
+        return Err("the key has a passphrase, which `openssl pkey -in FILE` removes".to_owned());
+    }
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "there is no private key in `sslkey`")?;
+    config.with_client_auth_cert(chain, key).map(Connector::new).map_err(|error| match error {
+        Error::InconsistentKeys(_) => "the key belongs to another certificate than `sslcert`".to_owned(),
+        Error::InvalidCertificate(_) => "`sslcert` is damaged or of X.509 version 1".to_owned(),
+        _ => "the key is none of RSA with 2048 to 4096 bits, P-256, P-384 and Ed25519".to_owned(),
+    })
+}
+
+fn certificates(pem: &str, parameter: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let found = CertificateDer::pem_slice_iter(pem.trim_start().as_bytes()).collect::<Result<Vec<_>, _>>();
+    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| format!("`{parameter}` contains no whole certificate"))
+}

@@ -1,0 +1,139 @@
+//! Checks the server's certificate as libpq does. Source: "SSL Support" in its documentation.
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use x509_cert::der::Decode as _;
+use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
+use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{NameConstraints, SubjectAltName};
+use x509_cert::{Certificate, TbsCertificate};
+
+use crate::address::hosts::Host;
+
+#[derive(Debug)]
+pub(super) enum Trust {
+    Anyone,
+    /// Everybody can get a certificate from these, so the name is always checked.
+    System(Vec<CertificateDer<'static>>),
+    Named {
+        authorities: Vec<CertificateDer<'static>>,
+        checks_name: bool,
+    },
+}
+
+#[derive(Debug)]
+pub(super) struct Verifier {
+    pub(super) trust: Trust,
+    pub(super) host: Host,
+    pub(super) algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let (authorities, checks_name) = match &self.trust {
+            Trust::Anyone => return Ok(ServerCertVerified::assertion()),
+            Trust::System(authorities) => (authorities, true),
+            Trust::Named { authorities, checks_name } => (authorities, *checks_name),
+        };
+        let (parsed, fields) = (ParsedCertificate::try_from(certificate)?, fields(certificate));
+        match &fields {
+            // rustls refuses a certificate that is its own authority.
+            Some(fields) if fields.issuer == fields.subject && authorities.iter().any(|one| one == certificate) => {
+                check_dates(fields, now)?;
+            }
+            _ => {
+                let mut roots = RootCertStore::empty();
+                roots.add_parsable_certificates(authorities.iter().cloned());
+                verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
+            }
+        }
+        if checks_name && let Err(refusal) = verify_server_name(&parsed, name) {
+            let target = ServerName::try_from(&*self.host.target);
+            let names_hostaddr = target.is_ok_and(|target| verify_server_name(&parsed, &target).is_ok());
+            // rustls has not held such a name against the limits of an authority.
+            let has_old_name = matches!(self.trust, Trust::Named { .. })
+                && fields.is_some_and(|fields| has_old_name(&fields, name))
+                && authorities.iter().all(may_sign_any_name)
+                && intermediates.iter().all(may_sign_any_name);
+            if !names_hostaddr && !has_old_name {
+                return Err(refusal);
+            }
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
+
+fn fields(certificate: &CertificateDer<'_>) -> Option<TbsCertificate> {
+    Certificate::from_der(certificate).ok().map(|certificate| certificate.tbs_certificate)
+}
+
+fn check_dates(fields: &TbsCertificate, time: UnixTime) -> Result<(), CertificateError> {
+    let [not_before, not_after] = [fields.validity.not_before, fields.validity.not_after]
+        .map(|date| UnixTime::since_unix_epoch(date.to_unix_duration()));
+    if time < not_before {
+        return Err(CertificateError::NotValidYetContext { time, not_before });
+    }
+    if time > not_after {
+        return Err(CertificateError::ExpiredContext { time, not_after });
+    }
+    Ok(())
+}
+
+fn may_sign_any_name(authority: &CertificateDer<'_>) -> bool {
+    fields(authority).is_some_and(|fields| matches!(fields.get::<NameConstraints>(), Ok(None)))
+}
+
+/// Whether the certificate names the host in a way that only libpq still accepts: an address as a DNS name, or by its
+/// common name if it has no alternative name of that kind.
+fn has_old_name(fields: &TbsCertificate, host: &ServerName<'_>) -> bool {
+    let (is_address, host) = (matches!(host, ServerName::IpAddress(_)), host.to_str());
+    let fits = |name: &[u8]| match (name.strip_prefix(b"*."), host.split_once('.')) {
+        (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest.as_bytes()),
+        _ => name.eq_ignore_ascii_case(host.as_bytes()),
+    };
+    let Ok(alternatives) = fields.get::<SubjectAltName>() else { return false };
+    let mut has_that_kind = false;
+    for name in alternatives.into_iter().flat_map(|(_, names)| names.0) {
+        match name {
+            GeneralName::DnsName(name) if fits(name.as_bytes()) => return true,
+            GeneralName::DnsName(_) => has_that_kind |= !is_address,
+            GeneralName::IpAddress(_) => has_that_kind |= is_address,
+            _ => {}
+        }
+    }
+    let common = fields.subject.0.iter().flat_map(|part| part.0.iter()).find(|part| part.oid == COMMON_NAME);
+    !has_that_kind && common.is_some_and(|name| fits(name.value.value()))
+}

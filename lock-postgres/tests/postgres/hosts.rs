@@ -1,0 +1,50 @@
+//! A URL with several hosts.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use lock_core::ErrorKind;
+use lock_core::backend::{Backend as _, Renew};
+use lock_postgres::{Advisory, Lease};
+use lock_testkit::PostgresServer;
+use lock_testkit::fault::{Proxy, WrongAddress};
+use lock_testkit::support::{acquire, block_until, eventually, renewed_claim as claim};
+
+use crate::fixture::{BRIEF, Fixture, lease_at, patient};
+
+const LONG: Duration = Duration::from_secs(300);
+
+fn url(hosts: &[SocketAddr]) -> String {
+    format!("postgres://hasp@{}/hasp", hosts.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+}
+
+#[tokio::test]
+async fn locks_go_to_the_primary_and_follow_it_when_the_old_one_falls_silent() {
+    let primary = Fixture::own().await.server;
+    let replica = PostgresServer::builder().replica_of(&primary).start().unwrap();
+    let (closed, proxy) = (WrongAddress::closed().unwrap(), Proxy::start_opaque(primary.addr()).unwrap());
+    let error = lease_at(&url(&[replica.addr(), replica.addr()])).await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Unavailable && error.to_string().contains("replica"), "{error}");
+
+    let all = url(&[closed.addr(), replica.addr(), proxy.addr()]);
+    let advisory = lock_postgres::lab::with_request_limit(Advisory::connect(&all).await.unwrap(), LONG);
+    acquire(&advisory, &claim("a", LONG)).await;
+    let lease = Lease::connect_with(&all, patient().with_request_limit(BRIEF).with_connect_limit(LONG)).await.unwrap();
+    let held = acquire(&lease, &claim("a", LONG)).await;
+    block_until("the replica has the lock", || !replica.query("SELECT name FROM hasp_lease").unwrap().is_empty());
+
+    proxy.cut_connections();
+    proxy.black_hole();
+    replica.promote().unwrap();
+    eventually("the new primary renews", async || lease.renew(&[Renew::new(&held, LONG)]).await[0].is_ok()).await;
+}
+
+#[tokio::test]
+async fn two_primaries_are_refused_but_two_addresses_of_one_are_not() {
+    let (first, second) = (Fixture::empty().server, Fixture::empty().server);
+    let connect =
+        async |other| Lease::connect_with(&url(&[first.addr(), other]), patient().with_request_limit(LONG)).await;
+    let error = connect(second.addr()).await.unwrap_err();
+    assert!(error.to_string().contains("two of the hosts are primaries"), "{error}");
+    connect(Proxy::start_opaque(first.addr()).unwrap().addr()).await.unwrap();
+}
