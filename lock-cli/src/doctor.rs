@@ -99,14 +99,7 @@ async fn check_servers(
         #[cfg(feature = "etcd")]
         Kind::Etcd(kind) => (etcd::check(&kind.endpoints, &kind.options).await, etcd::STRATEGIES),
         #[cfg(feature = "postgres")]
-        Kind::Postgres(kind) => {
-            let mut findings = postgres::check(&kind.url(), &kind.options).await;
-            findings.extend(
-                kind.is_checked_once
-                    .then(|| Finding::note("certificate", "checked once", crate::store::postgres::CHECKED_ONCE)),
-            );
-            (findings, postgres::STRATEGIES)
-        }
+        Kind::Postgres(kind) => (postgres::check(&kind.url(), &kind.options).await, postgres::STRATEGIES),
         #[cfg(feature = "zookeeper")]
         Kind::ZooKeeper(kind) => (zookeeper::check(kind, store.limits.connect).await, zookeeper::STRATEGIES),
     }

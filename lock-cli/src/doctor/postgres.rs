@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use lock_postgres::LeaseOptions;
-use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
-use sqlx::{ConnectOptions as _, Error, Executor as _, Row as _};
+use lock_postgres::cli::{Row, Session};
+use sqlx::Error;
 use tokio::time::timeout;
+use tracing::instrument::WithSubscriber as _;
+use tracing::subscriber::NoSubscriber;
 
 use super::clock::{self, unix_ms};
 use super::finding::Finding;
@@ -55,11 +57,9 @@ const UPKEEP: &str = "SELECT
 
 pub(super) async fn check(url: &str, options: &LeaseOptions) -> Vec<Finding> {
     let limit = options.connect_limit;
-    let connect = async {
-        // A pooler refuses `extra_float_digits`.
-        url.parse::<PgConnectOptions>()?.extra_float_digits(None).disable_statement_logging().connect().await
-    };
-    let (settings, upkeep) = match within(limit, connect).await {
+    // The backend has logged the warnings about the URL.
+    let connected = Session::connect(url, options).with_subscriber(NoSubscriber::new()).await;
+    let (settings, upkeep) = match connected.map_err(|error| error.to_string()) {
         Ok(mut connection) => {
             // The first answer through a pooler may wait for a login, which would look like a wrong clock.
             let upkeep = within(limit, check_upkeep(&mut connection)).await;
@@ -79,14 +79,13 @@ async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, Erro
     answer.map_err(|error| error.to_string())
 }
 
-async fn check_settings(connection: &mut PgConnection) -> Result<Vec<Finding>, Error> {
+async fn check_settings(connection: &mut Session) -> Result<Vec<Finding>, Error> {
     let asked = unix_ms();
-    // As text, because a pooler may give prepared statements to another client.
     let settings = connection.fetch_one(SETTINGS).await?;
     findings(&settings, (asked + unix_ms()) / 2)
 }
 
-async fn check_upkeep(connection: &mut PgConnection) -> Result<Vec<Finding>, Error> {
+async fn check_upkeep(connection: &mut Session) -> Result<Vec<Finding>, Error> {
     let row = connection.fetch_one(UPKEEP).await?;
     let oldest = row.try_get::<Option<i64>, _>("oldest")?.and_then(|seconds| u64::try_from(seconds).ok());
     let oldest = Duration::from_secs(oldest.unwrap_or(0));
@@ -116,7 +115,7 @@ fn transactions(oldest: Duration, sees_all: bool) -> Finding {
     Finding::ok("transactions", "none is old", "the server can remove the old versions of rows")
 }
 
-fn findings(settings: &PgRow, now: i64) -> Result<Vec<Finding>, Error> {
+fn findings(settings: &Row, now: i64) -> Result<Vec<Finding>, Error> {
     let version: String = settings.try_get("version")?;
     let is_old = settings.try_get::<i64, _>("version_number")? < 140_000;
     let is_replica = settings.try_get("is_replica")?;

@@ -1,30 +1,28 @@
 //! Locks in PostgreSQL.
 
 mod migrating;
-mod parameters;
-mod self_signed;
-mod ssl_mode;
 
 use std::env;
 use std::error::Error as _;
-use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::Backend;
-use lock_core::{Effect, Error, ErrorKind, LockKey, Result};
+use lock_core::{Error, LockKey, Result};
+use lock_postgres::cli::{parameter_names, remedy_if_unsupported};
 use lock_postgres::{Lease, LeaseOptions};
+use sqlx::postgres::PgSslMode;
 
 use self::migrating::Migrating;
 use crate::failure::Failure;
 use crate::input;
-use crate::store::Limits;
 use crate::store::tls::Files;
 use crate::store::url::Url;
+use crate::store::{Limits, secrets};
 
-/// Why the certificate is checked only once.
-pub(crate) const CHECKED_ONCE: &str = "the server's certificate fits `sslrootcert`, but it names another host or is \
-    its own authority, so hasp checks it only on its first connection; issue one for this host, and write \
-    sslmode=verify-full";
+/// A space at the end of the database's name is part of it only before one of these. Other locks would be meant otherwise.
+const AFTER_A_SPACE: &str =
+    "application_name fallback_application_name options requiressl ssl sslcert sslkey sslmode sslrootcert";
 
 /// A PostgreSQL server, and the names of our tables there.
 #[derive(Clone)]
@@ -32,18 +30,12 @@ pub(crate) struct Postgres {
     /// Has only the parameters of the client.
     url: Url,
     pub(crate) options: LeaseOptions,
-    /// The files for TLS that the client reads.
-    files: Files,
-    /// Whether the user has written `sslmode=require`, and the client checks the authority all the same.
-    is_raised: bool,
-    /// Whether [`CHECKED_ONCE`] applies.
-    pub(crate) is_checked_once: bool,
 }
 
 impl Postgres {
     pub(super) fn read(mut url: Url, limits: &mut Limits) -> std::result::Result<Self, Failure> {
         url.take_strategy(&["lease"], "postgres-")?;
-        limits.connect = parameters::take_connect_limit(&mut url, limits.connect)?;
+        limits.connect = take_connect_limit(&mut url, limits.connect)?;
         let mut options = LeaseOptions::new().with_connect_limit(limits.connect);
         options.request_limit = limits.request.unwrap_or(options.request_limit);
         if let Some(prefix) = url.take("prefix") {
@@ -68,26 +60,20 @@ impl Postgres {
                 }
             }
         }
-        parameters::translate(&mut url)?;
-        url.check_parameters(parameters::OF_THE_CLIENT, "prefix, schema, pooler, retention, and those of psql")?;
-        let [host] = &*url.hosts else {
-            let message = "postgres:// is for one server; write the address that always belongs to the primary";
-            return Err(Failure::usage(message));
-        };
-        // With the brackets, the client would find no line in `.pgpass`.
-        if let Some((address, _port)) = host.clone().strip_prefix('[').and_then(|host| host.split_once(']')) {
-            url.set("host", address);
-        }
-        // The client ignores a space only at the very end of its URL.
-        if !parameters::OF_THE_CLIENT.iter().any(|name| url.has(name)) {
+        check_parameters(&url)?;
+        if !AFTER_A_SPACE.split(' ').any(|name| url.has(name)) {
             url.path.truncate(url.path.trim_ascii_end().len());
         }
         read_user(&mut url)?;
         if url.path.len() < 2 {
             input::warn_of_extras("PGDATABASE", &env::var("PGDATABASE").unwrap_or_default());
         }
-        let (files, is_raised) = ssl_mode::translate(&mut url);
-        Ok(Self { url, options, files, is_raised, is_checked_once: false })
+        clean_variables(&mut url);
+        // The library reads the files for TLS, and `.pgpass`.
+        if url.password_file.is_some() {
+            options = options.with_secrets(secrets::read(&url, &Files::default())?);
+        }
+        Ok(Self { url, options })
     }
 
     /// The URL for lock-postgres. It may contain a password.
@@ -96,17 +82,8 @@ impl Postgres {
     }
 
     /// Connects, and creates the tables if they are missing: a user of `hasp` may have no other tool for this.
-    pub(super) async fn connect(&mut self) -> Result<Arc<dyn Backend>> {
-        let mut connected = Lease::connect_with(&self.url(), self.options.clone()).await;
-        if let Err(error) = &connected
-            && self.is_raised
-            && self.psql_accepts(error.to_string()).await
-        {
-            self.url.set(ssl_mode::MODE, "require");
-            (self.is_raised, self.is_checked_once) = (false, true);
-            connected = Lease::connect_with(&self.url(), self.options.clone()).await;
-        }
-        let lease = connected.map_err(|error| self.blame_files(error))?;
+    pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
+        let lease = Lease::connect_with(&self.url(), self.options.clone()).await?;
         let any = LockKey::new("hasp").expect("the name is short");
         match lease.inspect(&any).await {
             Err(error) if lacks_tables(&error) => lease.migrate().await?,
@@ -114,36 +91,45 @@ impl Postgres {
         }
         Ok(Arc::new(Migrating(lease)))
     }
+}
 
-    /// Whether psql accepts a certificate that the client has refused with this message.
-    async fn psql_accepts(&self, message: String) -> bool {
-        // sqlx 0.8 checks the name also for `verify-ca`, but only after the authority.
-        if message.contains("not valid for name") {
-            return true;
-        }
-        let Some(pem) = self.files.read().ok().and_then(|certificates| certificates.authority) else { return false };
-        let (address, limit) = (self.url.hosts[0].clone(), self.options.connect_limit);
-        message.contains("CaUsedAsEndEntity")
-            && tokio::task::spawn_blocking(move || self_signed::check(&address, &pem, limit))
-                .await
-                .is_ok_and(|checked| checked.is_ok())
-    }
-
-    /// The client reads the files for each connection, and does not say if one of them is the cause.
-    fn blame_files(&self, error: Error) -> Error {
-        let has_bom =
-            |file: &&String| input::read_file(Path::new(file), 1 << 20).is_ok_and(|text| text.starts_with('\u{feff}'));
-        let Files { authority, certificate, key } = &self.files;
-        let problem = match (self.files.read(), [authority, certificate, key].into_iter().flatten().find(has_bom)) {
-            (Err(problem), _) => problem,
-            (_, Some(file)) => format!("the file `{file}` begins with a byte order mark (BOM); save it without one"),
-            _ => return error,
-        };
-        Error::new(ErrorKind::Rejected, Effect::None, "postgres-lease", "connect", problem)
+/// Removes `connect_timeout`, and returns it or `limit`, whichever is longer.
+fn take_connect_limit(url: &mut Url, limit: Duration) -> Result<Duration, Failure> {
+    match url.take("connect_timeout").map(|seconds| seconds.parse::<i32>()) {
+        None => Ok(limit),
+        Some(Ok(seconds)) => Ok(limit.max(Duration::from_secs(seconds.try_into().unwrap_or_default()))),
+        Some(Err(_)) => Err(Failure::usage("`connect_timeout` is no number; write whole seconds, such as 10")),
     }
 }
 
-/// Removes a line end from the user, because the client panics at a control character there.
+/// Refuses the parameters of which the library would only warn.
+fn check_parameters(url: &Url) -> Result<(), Failure> {
+    let mut rest = url.clone();
+    for name in parameter_names() {
+        if let Some(instead) = rest.take(name).and_then(|value| remedy_if_unsupported(name, &value)) {
+            return Err(Failure::usage(format!("hasp does not support this value of `{name}`; {instead}")));
+        }
+    }
+    rest.check_parameters(&[], "prefix, schema, pooler, retention, and those of psql")
+}
+
+/// Writes the variables for TLS into the URL, without what a `.env` file has left around them.
+fn clean_variables(url: &mut Url) {
+    let variable = |name: &str| {
+        let value = env::var(format!("PG{}", name.to_ascii_uppercase())).ok()?;
+        Some(input::clean(&value).to_owned()).filter(|clean| *clean != value)
+    };
+    for name in ["sslrootcert", "sslcert", "sslkey"] {
+        if let Some(file) = url.take(name).filter(|file| !file.is_empty()).or_else(|| variable(name)) {
+            url.set(name, &file);
+        }
+    }
+    if let Some(mode) = variable("sslmode").filter(|mode| !url.has("sslmode") && mode.parse::<PgSslMode>().is_ok()) {
+        url.set("sslmode", &mode);
+    }
+}
+
+/// Removes a line end from the user.
 fn read_user(url: &mut Url) -> std::result::Result<(), Failure> {
     let user = if url.user.is_empty() { env::var("PGUSER").unwrap_or_default() } else { url.user.clone() };
     input::without_line_end(&user).clone_into(&mut url.user);

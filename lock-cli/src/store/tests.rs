@@ -73,6 +73,9 @@ fn the_forms_of_other_tools_lead_to_the_same_store() {
         ("postgres://a:1/x?dbname=db&user=u@corp", "postgres://u%40corp@a:1/db"),
         ("host=a port = 1 dbname='my db' user=u password='it\\'s'\r", "postgres://u:it%27s@a:1/my%20db"),
         ("host=a port=1 application_name=http://b", "postgres://a:1?application_name=http://b"),
+        ("postgres://a,[::1]:2/db", "postgres://a:5432,[::1]:2/db"),
+        ("host=a,::1 port=1", "postgres://a:1,[::1]:1"),
+        ("hostaddr=::1,::2 host=a,b port=1,2", "postgres://a:1,b:2?hostaddr=::1%2C::2"),
         ("hostaddr=::1 port=1 schema=locks", "postgres://[::1]:1?schema=locks"),
     ] {
         assert_eq!(written(form), expected, "{form:?}");
@@ -124,20 +127,12 @@ fn a_parameter_of_libpq_is_honoured_or_the_message_says_what_to_write() {
         Kind::Postgres(postgres) => Ok::<_, Failure>(postgres.url().split_once('?').unwrap().1.to_owned()),
         _ => panic!("{query}"),
     };
-    for (query, expected) in [
-        ("ssl=true", "sslmode=require"),
-        ("sslmode=verify-full&ssl=true", "sslmode=verify-full"),
-        ("sslmode=require&sslrootcert=/dev/null", "sslmode=verify-ca&sslrootcert=/dev/null"),
-        ("sslrootcert=system", "sslmode=verify-full&sslrootcert=/dev/null"),
-        ("sslmode=disable&keepalives=1&channel_binding=prefer&connect_timeout=9", "sslmode=disable"),
-        ("sslmode=disable&fallback_application_name=x", "application_name=x&sslmode=disable"),
-    ] {
-        assert_eq!(client_url(query).unwrap(), expected, "{query}");
+    for query in ["ssl=true", "sslmode=require&channel_binding=require", "keepalives=1&passfile=f"] {
+        assert_eq!(client_url(query).unwrap(), query);
     }
     for (query, expected) in [
-        ("channel_binding=require", "write sslmode=verify-full instead"),
-        ("gssencmode=require", "write sslmode=verify-full instead"),
-        ("require_auth=scram-sha-256", "write sslmode=verify-full instead"),
+        ("gssencmode=require", "remove it, and check"),
+        ("require_auth=scram-sha-256", "remove it, and check"),
         ("sslcrl=revoked.crl", "no revoked certificates"),
         ("sslpassword=hunter2", "remove the passphrase"),
         ("ssl_min_protocol_version=TLSv1.3", "set it on the server"),

@@ -94,9 +94,9 @@ impl Url {
         let text = input::clean_start(text);
         let (name, rest) = text.split_at(text.find([':', '?']).unwrap_or(text.len()));
         let name = input::clean(name).to_ascii_lowercase();
-        if libpq::has_keywords(text) && (name.contains(' ') || !rest.starts_with("://")) {
+        if let Some(keywords) = libpq::keywords(text).filter(|_| name.contains(' ') || !rest.starts_with("://")) {
             let mut url = Self::new(Scheme::Postgres, false, "postgres");
-            for (name, value) in libpq::keywords(text)? {
+            for (name, value) in keywords? {
                 url.add(name, value)?;
             }
             url.take_login()?;
@@ -312,8 +312,10 @@ impl Url {
     /// The URL without the password, and valid in any working directory.
     pub(super) fn for_command(&self) -> String {
         let mut url = self.clone();
-        let files =
-            url.parameters.iter_mut().filter(|(name, _)| ["sslrootcert", "sslcert", "sslkey"].contains(&&**name));
+        let files = url
+            .parameters
+            .iter_mut()
+            .filter(|(name, _)| ["sslrootcert", "sslcert", "sslkey", "passfile"].contains(&&**name));
         for (_, file) in files.filter(|(_, file)| file != "system") {
             if let Ok(absolute) = path::absolute(&*file) {
                 *file = absolute.to_string_lossy().into_owned();

@@ -137,13 +137,16 @@ fn postgres_takes_a_private_authority_and_a_client_certificate() {
         ("sslmode=require&sslrootcert=missing.crt", 0, "is not checked, because `missing.crt` does not exist"),
         ("sslrootcert=other-ca.crt", 0, "has no effect with sslmode=prefer"),
         ("sslmode=verify-full&sslrootcert=missing.crt", 69, "`missing.crt` of `sslrootcert`"),
-        ("sslmode=verify-full&sslrootcert=bom.crt", 69, "byte order mark"),
+        ("sslmode=verify-full&sslrootcert=bom.crt", 0, ""),
         ("sslrootcert=system", 69, "its authority is unknown"),
     ] {
         files.expect(&format!("{store}&{query}"), code, message);
     }
     let mut command = hasp(&format!("{store}&sslrootcert=system"), "run job -- true");
     assert_eq!(outcome(command.current_dir(files.folder.path()).env("SSL_CERT_FILE", "ca.crt")).code, 0);
+    let mut command = hasp(&format!("{store}&sslmode=verify-full&sslrootcert=other-ca.crt"), "run job -- true");
+    let beside = outcome(command.current_dir(files.folder.path()).env("SSL_CERT_FILE", "ca.crt"));
+    assert_eq!(beside.code, 69, "the system's authorities are not trusted beside the named one");
 }
 
 fn authority() -> CertifiedIssuer<'static, KeyPair> {
@@ -168,7 +171,7 @@ fn an_error_names_what_is_wrong_with_the_certificate_of_the_server() {
 }
 
 #[test]
-fn require_accepts_the_certificates_that_psql_accepts_and_says_what_it_cannot_check() {
+fn require_accepts_the_certificates_that_psql_accepts() {
     let (files, authority, key) = (Files::new(), authority(), KeyPair::generate().unwrap());
     files.write("ca.crt", &authority.pem());
     let of_another_host =
@@ -176,8 +179,8 @@ fn require_accepts_the_certificates_that_psql_accepts_and_says_what_it_cannot_ch
     for (certificate, key) in [(of_another_host.pem(), &key), (authority.pem(), authority.key())] {
         let server = PostgresServer::builder().tls(&certificate, &key.serialize_pem()).start().unwrap();
         let store = server.url() + "?sslmode=require&sslrootcert=";
-        files.expect(&format!("{store}ca.crt"), 0, "only on its first connection");
-        assert!(files.hasp(&format!("{store}ca.crt"), "doctor").output.contains("checked once"));
+        files.expect(&format!("{store}ca.crt"), 0, "");
+        assert!(files.hasp(&format!("{store}ca.crt"), "doctor").output.contains("locks need 14"));
         files.expect(&format!("{store}other-ca.crt"), 69, "the TLS certificate of the server is not accepted");
     }
 }

@@ -84,7 +84,8 @@ fn a_password_with_something_around_it_works_from_every_source() {
     etcd.call("/v3/auth/enable", &json!({})).unwrap();
     let folder = TempFolder::new("hasp-input-").unwrap();
     let file = folder.path().join("password");
-    fs::write(&file, "\u{feff}hunter2\r\n").unwrap();
+    // PostgreSQL's login would ignore a byte order mark alone.
+    fs::write(&file, "\u{feff}hunter2 \r\n").unwrap();
     let check = |command: &mut Command, expected: &str| {
         let messages = succeeds(command).messages;
         assert!(messages.contains(expected) && !messages.contains("hunter2"), "{command:?}: {messages}");
@@ -116,7 +117,7 @@ fn a_variable_of_psql_is_cleaned_or_reported() {
     let job = |variable, value| succeeds(hasp(&store, "run job -- true").env("PGUSER", "hasp").env(variable, value));
     assert_eq!(job("PGUSER", "hasp\r").messages, "");
     for (variable, value) in
-        [("PGSSLMODE", "verify_full"), ("PGREQUIRESSL", "1"), ("PGSERVICE", "shop"), ("PGCHANNELBINDING", "require")]
+        [("PGSSLMODE", "verify_full"), ("PGREQUIRESSL", "1"), ("PGSERVICE", "shop"), ("PGHOSTADDR", "127.0.0.2")]
     {
         let messages = job(variable, value).messages;
         assert!(messages.contains(variable) && messages.lines().count() == 1, "{variable}: {messages}");

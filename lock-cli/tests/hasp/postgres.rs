@@ -1,11 +1,15 @@
 //! What an operator sees of PostgreSQL: blocking transactions, slow logins, and checks that cannot run.
 
-use lock_testkit::fault::{Proxy, Request};
-use lock_testkit::{PgBouncer, PostgresServer};
+use std::fs::{self, File};
+use std::os::unix::fs::OpenOptionsExt as _;
+
+use lock_testkit::fault::{Proxy, Request, WrongAddress};
+use lock_testkit::support::block_until;
+use lock_testkit::{PgBouncer, PostgresServer, TempFolder};
 use serde_json::{Value, json};
 use sqlx::{Connection as _, Executor as _, PgConnection};
 
-use crate::program::{Outcome, Running, run, status};
+use crate::program::{Outcome, Running, hasp, outcome, run, status};
 
 fn doctor(store: &str) -> Value {
     serde_json::from_str(&run(store, "doctor --json").output).unwrap()
@@ -86,5 +90,37 @@ fn only_a_mode_migrates_the_tables_of_an_earlier_version() {
             let Outcome { code, messages, .. } = run(store, &command);
             assert_eq!(code, 0, "{messages}");
         }
+    }
+}
+
+#[test]
+fn a_holder_among_several_hosts_reads_its_password_again() {
+    let (server, closed) =
+        (PostgresServer::builder().password("admin").start().unwrap(), WrongAddress::closed().unwrap());
+    server.query("CREATE ROLE app LOGIN SUPERUSER PASSWORD '5µm'").unwrap();
+    let store = format!("postgres://app@{},{}/hasp", closed.addr(), server.addr());
+    let folder = TempFolder::new("hasp-password-").unwrap();
+    let file = folder.path().join("password");
+    File::options().write(true).create_new(true).mode(0o600).open(&file).unwrap().set_len(8 << 30).unwrap();
+    let Outcome { code, messages, .. } = outcome(hasp(&store, "status k").env("PGPASSFILE", &file));
+    assert!(code == 69 && messages.contains("larger than 4 MiB"), "{messages}");
+
+    fs::write(&file, "5µm").unwrap();
+    let (holder, input) = Running::hold(&store, &format!("k --ttl 5m --password-file {}", file.display()));
+    fs::write(&file, "second").unwrap();
+    server.query("ALTER ROLE app PASSWORD 'second'").unwrap();
+    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'";
+    block_until("the connections have ended", || server.query(end).unwrap().is_empty());
+    drop(input);
+    assert_eq!(holder.end().code, 0);
+    assert_eq!(status(&server.url(), "k")["held"], false);
+}
+
+#[test]
+fn a_port_that_psql_would_take_from_its_variable_is_reported() {
+    for (store, is_reported) in [("postgres://db", true), ("postgres://db:1", false), ("postgres:///shop", false)] {
+        // The unknown parameter ends the program before it connects.
+        let ended = outcome(hasp(&format!("{store}?unknown=1"), "status k").env("PGPORT", "6432"));
+        assert_eq!((ended.code, ended.messages.contains("PGPORT has no effect")), (64, is_reported), "{ended:?}");
     }
 }

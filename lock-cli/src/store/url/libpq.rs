@@ -9,81 +9,75 @@ use super::{COMPONENT, Scheme, Url, refuse, with_port};
 use crate::failure::Failure;
 use crate::input;
 
-/// Whether the text begins like `host=db dbname=shop`.
-pub(super) fn has_keywords(text: &str) -> bool {
-    let name = text.split_once('=').map_or("", |(name, _)| name.trim_end());
-    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_')
+/// The parameters of a text like `host=db dbname=shop`, if it has that form.
+#[cfg(feature = "postgres")]
+pub(super) fn keywords(text: &str) -> Option<Result<Vec<(String, String)>, Failure>> {
+    lock_postgres::cli::has_keywords(text).then(|| lock_postgres::cli::keywords(text).or_else(refuse))
 }
 
-/// Reads `name=value name='other value'`, where a backslash escapes the next character.
-pub(super) fn keywords(text: &str) -> Result<Vec<(String, String)>, Failure> {
-    let (mut found, mut rest) = (Vec::new(), text);
-    while !rest.is_empty() {
-        // A word without `=` may be the rest of a password, so it is not shown.
-        let Some((name, after)) = rest.split_once('=').filter(|_| has_keywords(rest)) else {
-            return refuse("has a word that is not name=value; write a value with spaces in single quotes");
-        };
-        let after = after.trim_start();
-        let is_quoted = after.starts_with('\'');
-        let mut chars = after[usize::from(is_quoted)..].chars();
-        let mut value = String::new();
-        loop {
-            match chars.next() {
-                Some('\\') => value.extend(chars.next()),
-                Some('\'') if is_quoted => break,
-                Some(char) if is_quoted || !char.is_ascii_whitespace() => value.push(char),
-                None if is_quoted => return refuse("has a quote that is never closed; write \\' for a quote"),
-                _ => break,
-            }
-        }
-        found.push((name.trim_end().to_owned(), value));
-        rest = chars.as_str().trim_start_matches(input::is_invisible);
-    }
-    Ok(found)
+/// Only recognises the form, so that the error can name the missing feature.
+#[cfg(not(feature = "postgres"))]
+pub(super) fn keywords(text: &str) -> Option<Result<Vec<(String, String)>, Failure>> {
+    text.split(' ').any(|word| word.starts_with("host=") || word.starts_with("dbname=")).then(|| Ok(Vec::new()))
 }
 
-/// Sets the hosts and the database of `url`. `hosts` is that part of its text. As in `psql`, parameters replace the
-/// parts of the URL.
+/// Sets the hosts and the database of `url`, so that it names the same server in any environment. `hosts` is that part
+/// of its text. As in `psql`, parameters replace the parts of the URL.
 pub(super) fn locate(url: &mut Url, hosts: &str) -> Result<(), Failure> {
     let mut take = |name| url.take(name).filter(|value| !value.is_empty());
-    let (host, address, port, database) = (take("host"), take("hostaddr"), take("port"), take("dbname"));
+    let (host, mut address, port, database) = (take("host"), take("hostaddr"), take("port"), take("dbname"));
     if let Some(database) = database {
         url.path = format!("/{}", utf8_percent_encode(&database, COMPONENT));
     }
     // The colons of an IPv6 address do not separate a port.
-    let (written_host, written_port) = match hosts.rsplit_once(':') {
-        Some((host, port)) if !port.contains(']') => (host, Some(port.to_owned())),
-        _ => (hosts, None),
-    };
-    if address.is_some() && (host.is_some() || !written_host.is_empty()) {
-        return refuse("has both a host and `hostaddr`, which hasp cannot keep apart; write only one of them");
+    let written = hosts.split(',').map(|host| match host.rsplit_once(':') {
+        Some((host, port)) if !port.contains(']') => (host.to_owned(), port),
+        _ => (host.to_owned(), ""),
+    });
+    let (written_hosts, written_ports): (Vec<_>, Vec<_>) = written.unzip();
+    let has_host = written_hosts != [""];
+    if let Some(address) = address.take_if(|_| has_host || host.is_some()) {
+        url.set("hostaddr", &address);
     }
-    let variable = |name| {
-        env::var(name)
-            .ok()
-            .map(|value| input::clean(&value).to_owned())
-            .filter(|value| written_host.is_empty() && !value.is_empty())
+
+    let port = port.or_else(|| variable("PGPORT").filter(|_| hosts.is_empty()));
+    let ports = match &port {
+        Some(list) if list.split(',').any(|port| !port.is_empty() && port.parse::<u16>().is_err()) => {
+            return refuse("has no port (one number up to 65535) in `port` or PGPORT; correct it");
+        }
+        Some(list) => list.split(',').collect(),
+        None => written_ports,
     };
-    let port = port.or_else(|| variable("PGPORT").filter(|_| written_port.is_none()));
-    if port.as_ref().is_some_and(|port| port.parse::<u16>().is_err()) {
-        return refuse("has no port (one number up to 65535) in `port` or PGPORT; correct it");
+    if ports == [""] && variable("PGPORT").is_some_and(|port| port != "5432") {
+        tracing::warn!(
+            "PGPORT has no effect on a URL with a host, so hasp keeps its locks at port 5432, unlike psql and the \
+             library; write the port into the URL, the same for all clients"
+        );
     }
-    let port = port.or(written_port).unwrap_or_default();
-    let host = match host.or(address).or_else(|| variable("PGHOSTADDR")).or_else(|| variable("PGHOST")) {
-        Some(host) => as_in_url(&host),
-        None if written_host.is_empty() => as_in_url(socket_folder()),
-        None => written_host.to_owned(),
+    let of_variables = || variable("PGHOSTADDR").or_else(|| variable("PGHOST")).filter(|_| !has_host);
+    let hosts = match host.or(address).or_else(of_variables) {
+        Some(list) => list.split(',').map(as_in_url).collect(),
+        None if has_host => written_hosts,
+        None => vec![as_in_url(socket_folder())],
     };
-    let list = format!("{host}:{port}");
-    url.hosts = list.split(',').map(|host| with_port(host, Scheme::Postgres)).collect::<Result<_, _>>()?;
+    if ports.len() > 1 && ports.len() != hosts.len() {
+        return refuse("has more or fewer ports than hosts; write one port, or one for each host");
+    }
+    let hosts = hosts.iter().zip(ports.iter().cycle());
+    url.hosts =
+        hosts.map(|(host, port)| with_port(&format!("{host}:{port}"), Scheme::Postgres)).collect::<Result<_, _>>()?;
     Ok(())
+}
+
+fn variable(name: &str) -> Option<String> {
+    env::var(name).ok().map(|value| input::clean(&value).to_owned()).filter(|value| !value.is_empty())
 }
 
 /// The name of a host, an address, or the folder of a socket.
 fn as_in_url(host: &str) -> String {
     match host.trim_matches(['[', ']']) {
         address if address.parse::<std::net::Ipv6Addr>().is_ok() => format!("[{address}]"),
-        _ => host.split(',').map(|host| utf8_percent_encode(host, COMPONENT).to_string()).collect::<Vec<_>>().join(","),
+        _ => utf8_percent_encode(host, COMPONENT).to_string(),
     }
 }
 

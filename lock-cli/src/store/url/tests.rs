@@ -95,7 +95,7 @@ fn an_unusable_url_is_explained_without_its_password() {
         ("psql 'postgres://u:hunter2@a'", "other words"),
         ("jdbc:postgresql://a/db?password=hunter2", "remove `jdbc:`"),
         ("postgres://u:hunter2@a?password=other", "another one in the parameter `password`"),
-        ("postgres://a?hostaddr=10.0.0.1", "both a host and `hostaddr`"),
+        ("host=a,b port=1,2,3", "more or fewer ports than hosts"),
         ("host=a password=my hunter2", "in single quotes"),
         ("host=a password='hunter2", "never closed"),
         ("host=a port=hunter2", "no port"),
