@@ -72,6 +72,9 @@ mod zookeeper {}
 #[doc = include_str!("strategies/postgres.md")]
 mod postgres {}
 
+#[doc = include_str!("postgres-connections.md")]
+mod postgres_connections {}
+
 #[doc = include_str!("testing.md")]
 mod testing {}
 
