@@ -118,14 +118,14 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
             K::Rejected,
             E::None,
             format!("the TLS certificate of {server} is not trusted ({})", cause(status)),
-            "trust its authority (`TlsOptions::ca_certificate`, or `with_enabled_roots` for the system's), or correct \
-             the names in it",
+            "trust its authority (`TlsOptions::ca_certificate`, or `with_enabled_roots` for the system's, or \
+             `Login::with_authority` if the secrets have a certificate), or correct the names in it",
         ),
         _ if refuses_certificate(status) => Diagnosis::of_endpoint(
             K::Rejected,
             E::None,
             format!("{server} demands a client certificate that it trusts ({})", cause(status)),
-            "pass one to `TlsOptions::identity`",
+            "pass one to `TlsOptions::identity`, or to `Login::with_certificate` if you use secrets",
         ),
         Code::Unavailable if has(&["dns error"]) => Diagnosis::outage(
             E::None,

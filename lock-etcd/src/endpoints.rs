@@ -12,13 +12,14 @@ mod cluster;
 mod connection;
 mod heartbeat;
 mod keep_alive;
+mod login;
 mod managed_client;
 mod vote;
 mod watch;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_client::{
@@ -27,8 +28,8 @@ use etcd_client::{
 use futures_util::future::{BoxFuture, Either, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use lock_core::Moment;
 use lock_core::backend::timeout;
+use lock_core::{Moment, Secrets};
 use tokio::sync::Notify;
 
 use self::address::Endpoint;
@@ -47,6 +48,7 @@ pub(crate) struct Endpoints {
     clients: Vec<EndpointClient>,
     current: AtomicUsize,
     answered: Notify,
+    expects_new_secrets: AtomicBool,
     limits: Limits,
 }
 
@@ -54,19 +56,27 @@ impl Endpoints {
     pub(crate) fn open(
         endpoints: Vec<Endpoint>,
         options: &ConnectOptions,
+        secrets: Option<&Secrets>,
         cluster: Arc<Cluster>,
         limits: Limits,
     ) -> Self {
-        let client = |endpoint| EndpointClient::managed(endpoint, options.clone(), &cluster, limits);
+        let client = |endpoint| EndpointClient::managed(endpoint, options.clone(), secrets.cloned(), &cluster, limits);
         let clients: Vec<_> = endpoints.into_iter().map(client).collect();
         // A random start, because otherwise the first member would serve every program.
         let current = AtomicUsize::new(fastrand::usize(..clients.len()));
-        Self { cluster, clients, current, answered: Notify::new(), limits }
+        Self { cluster, clients, current, answered: Notify::new(), expects_new_secrets: AtomicBool::new(false), limits }
     }
 
     pub(crate) fn provided(client: Client, cluster: Arc<Cluster>, limits: Limits) -> Self {
         let clients = vec![EndpointClient::provided(client, &cluster, limits)];
-        Self { cluster, clients, current: AtomicUsize::new(0), answered: Notify::new(), limits }
+        Self {
+            cluster,
+            clients,
+            current: AtomicUsize::new(0),
+            answered: Notify::new(),
+            expects_new_secrets: AtomicBool::new(false),
+            limits,
+        }
     }
 
     /// Connects until `end`, chooses the cluster, and checks that it has a leader and lets us read. This must succeed
@@ -84,6 +94,11 @@ impl Endpoints {
             client.disconnect();
         }
         Ok(())
+    }
+
+    /// From now on, a refused login counts as an outage.
+    pub(crate) fn expect_new_secrets(&self) {
+        self.expects_new_secrets.store(true, Ordering::Relaxed);
     }
 
     /// The number of endpoints; at least one.
@@ -269,7 +284,11 @@ impl Endpoints {
                 return Err(failure.after(tried, name));
             }
             self.rotate(at);
-            let failure = failure.confirmed_by_majority(&tried, self.clients.len());
+            let failure = if self.expects_new_secrets.load(Ordering::Relaxed) {
+                failure.until_new_secrets()
+            } else {
+                failure.confirmed_by_majority(&tried, self.clients.len())
+            };
             let is_last = tried.len() + 1 == self.clients.len() || end.remaining().is_zero();
             if is_last || !failure.is_outage() || !failure.had_no_effect() {
                 return Err(failure.after(tried, name));

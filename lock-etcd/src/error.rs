@@ -6,6 +6,7 @@ use lock_core::{Effect, Error, ErrorKind};
 
 use crate::diagnosis::{
     Diagnosis, FULL, KNOWN_LEASE, NO_LEADER, PASSING, TOO_MANY_BYTES, TOO_MANY_OPERATIONS, diagnose, is_about_token,
+    is_from_server,
 };
 
 /// The strategy's name in errors and tables.
@@ -35,6 +36,8 @@ pub(crate) enum Failure {
     OtherCluster { found: u64, expected: u64 },
     /// A refusal by a server that does not let us read its cluster id. It may belong to a cluster with other users.
     Unidentified(Box<Self>),
+    /// What is wrong with the secrets of the options, and what to do.
+    Secrets(&'static str, &'static str),
     /// The endpoint is `etcd grpc-proxy`.
     GrpcProxy,
     /// This failure has left it unknown whether an earlier write was applied.
@@ -75,6 +78,15 @@ impl Failure {
             Self::Unidentified(refusal) if refusals > endpoints / 2 => *refusal,
             other => other,
         }
+    }
+
+    /// Turns an endpoint's fault into an outage if it is a refused certificate. A refused password is one already.
+    pub(crate) fn until_new_secrets(self) -> Self {
+        if self.diagnose("").kind == ErrorKind::Rejected { Self::Unidentified(Box::new(self)) } else { self }
+    }
+
+    pub(crate) fn is_of_transport(&self) -> bool {
+        matches!(self, Self::Client(error) | Self::Connect(error) if !is_from_server(error))
     }
 
     pub(crate) fn is_unidentified(&self) -> bool {
@@ -186,6 +198,12 @@ impl Failure {
                 "correct the address or the member, or restart this program if the cluster was restored or replaced",
             ),
             Self::Unidentified(refusal) => Diagnosis { kind: ErrorKind::Unavailable, ..refusal.diagnose(server) },
+            Self::Secrets(problem, remedy) => Diagnosis::new(
+                ErrorKind::InvalidInput,
+                Effect::None,
+                format!("the secrets for {server} {problem}"),
+                remedy,
+            ),
             Self::GrpcProxy => Diagnosis::new(
                 ErrorKind::Rejected,
                 Effect::None,
@@ -221,6 +239,7 @@ impl Failure {
             | Self::Limit(_)
             | Self::OtherCluster { .. }
             | Self::Disagreement(_)
+            | Self::Secrets(..)
             | Self::GrpcProxy
             | Self::LeaseGone
             | Self::LeaseUnproven

@@ -99,8 +99,8 @@ impl Etcd {
     ///
     /// # Errors
     ///
-    /// - `InvalidInput` if there is no endpoint, an endpoint is not an address, a limit is zero, or the prefix has
-    ///   control characters.
+    /// - `InvalidInput` if there is no endpoint, an endpoint is not an address, a limit is zero, the prefix has
+    ///   control characters, or the secrets cannot be used.
     /// - `Unavailable` if no member answers within the connect limit, or if the endpoints lead to different clusters
     ///   and none has a majority.
     /// - `Rejected` if the user may not read below the prefix, or if the endpoints lead to `etcd grpc-proxy`.
@@ -119,7 +119,9 @@ impl Etcd {
         let endpoints = endpoints::parse_all(urls)?;
         // The library would log in as a part of the request, and so within its limit.
         let client = options.client.clone().with_require_leader(true).with_auto_token_refresh(false);
-        Self::new(options, |cluster, limits| Endpoints::open(endpoints, &client, cluster, limits)).await
+        let secrets = options.secrets.clone();
+        Self::new(options, |cluster, limits| Endpoints::open(endpoints, &client, secrets.as_ref(), cluster, limits))
+            .await
     }
 
     /// Keeps locks through a client that the program already has. Create that client with one endpoint and with
@@ -132,23 +134,31 @@ impl Etcd {
     ///
     /// # Errors
     ///
-    /// The same as for [`connect_with`](Etcd::connect_with).
+    /// The same as for [`connect_with`](Etcd::connect_with), and `InvalidInput` if the options have secrets.
     ///
     /// # Cancel safety
     ///
     /// This method is cancel safe: it leaves nothing behind.
     pub async fn from_client(client: Client, options: EtcdOptions) -> Result<Self> {
+        if options.secrets.is_some() {
+            let message = "secrets do not apply to the program's own client; use `Etcd::connect_with`, or call \
+                           `Client::update_user` on a clone of that client";
+            return Err(invalid("connect", message));
+        }
         Self::new(options, |cluster, limits| Endpoints::provided(client, cluster, limits)).await
     }
 
     async fn new(options: EtcdOptions, open: impl FnOnce(Arc<Cluster>, Limits) -> Endpoints + Send) -> Result<Self> {
         let limits = options.limits().map_err(|message| invalid("connect", message))?;
-        let cluster_id = options.cluster_id;
+        let (cluster_id, has_secrets) = (options.cluster_id, options.secrets.is_some());
         let layout = Layout::new(options)?;
         let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect")), limits));
         let leases = Arc::new(Leases::new(Arc::clone(&endpoints), layout.clone()));
         let etcd = Self { endpoints, layout, leases, claim_keys: Arc::default() };
         etcd.reach_cluster(Moment::now().saturating_add(limits.connect)).await?;
+        if has_secrets {
+            etcd.endpoints.expect_new_secrets();
+        }
         Ok(etcd)
     }
 

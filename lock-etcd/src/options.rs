@@ -2,6 +2,7 @@ use std::fmt;
 use std::time::Duration;
 
 use etcd_client::ConnectOptions;
+use lock_core::Secrets;
 
 /// Options of [`Etcd`](crate::Etcd).
 ///
@@ -39,6 +40,8 @@ pub struct EtcdOptions {
     /// The id of the cluster that keeps the locks; endpoints that lead to another one are refused. Unless set, the
     /// endpoints that answer at the start decide. `etcdctl endpoint status -w fields` prints it as `ClusterID`.
     pub cluster_id: Option<u64>,
+    /// A login that the program can replace while it runs; see [`with_secrets`](Self::with_secrets).
+    pub secrets: Option<Secrets>,
 }
 
 impl EtcdOptions {
@@ -60,6 +63,7 @@ impl EtcdOptions {
             connect_limit: Duration::from_secs(10),
             client,
             cluster_id: None,
+            secrets: None,
         }
     }
 
@@ -105,6 +109,17 @@ impl EtcdOptions {
         self
     }
 
+    /// Takes each login from `secrets`. Once the backend has connected, a refused login is `Unavailable`, because the
+    /// next secrets may be on their way.
+    ///
+    /// Set user and password together. A certificate or an authority needs `https://` endpoints and the feature `tls`.
+    /// Either replaces all `TlsOptions` of [`client`](Self::client); without an authority, the system's are trusted.
+    #[must_use]
+    pub fn with_secrets(mut self, secrets: Secrets) -> Self {
+        self.secrets = Some(secrets);
+        self
+    }
+
     /// Returns the limits, or an explanation if they cannot be used.
     pub(crate) fn limits(&self) -> Result<Limits, String> {
         for (name, limit) in [("request_limit", self.request_limit), ("connect_limit", self.connect_limit)] {
@@ -131,6 +146,7 @@ impl fmt::Debug for EtcdOptions {
             .field("request_limit", &self.request_limit)
             .field("connect_limit", &self.connect_limit)
             .field("cluster_id", &self.cluster_id)
+            .field("secrets", &self.secrets)
             .finish_non_exhaustive()
     }
 }

@@ -5,14 +5,15 @@ use std::sync::Arc;
 
 use etcd_client::{Client, ConnectOptions, Error as ClientError, ResponseHeader};
 use futures_util::FutureExt;
-use lock_core::Moment;
 use lock_core::backend::timeout;
+use lock_core::{Moment, Secrets};
 
 use super::address::Endpoint;
 use super::attempts::Attempts;
 use super::cluster::{Cluster, Membership};
 use super::connection::{Answer, Connection};
 use super::heartbeat::Heartbeat;
+use super::login;
 use super::managed_client::ManagedClient;
 use super::watch::Watches;
 use crate::error::Failure;
@@ -34,15 +35,21 @@ enum Source {
 }
 
 impl EndpointClient {
-    pub(crate) fn managed(endpoint: Endpoint, options: ConnectOptions, cluster: &Arc<Cluster>, limits: Limits) -> Self {
+    pub(crate) fn managed(
+        endpoint: Endpoint,
+        options: ConnectOptions,
+        secrets: Option<Secrets>,
+        cluster: &Arc<Cluster>,
+        limits: Limits,
+    ) -> Self {
         let membership = Membership::new(cluster, endpoint.name);
-        let managed = ManagedClient::new(endpoint.url, options, Arc::clone(&membership), limits);
+        let managed = ManagedClient::new(endpoint.url, options, secrets, Arc::clone(&membership), limits);
         Self { membership, source: Source::Managed(managed), limits }
     }
 
     pub(crate) fn provided(client: Client, cluster: &Arc<Cluster>, limits: Limits) -> Self {
         let membership = Membership::new(cluster, PROVIDED.into());
-        let parts = ClientParts::new(Connection::of(client, &membership, None), limits);
+        let parts = ClientParts::new(Connection::of(client, &membership, None), None, limits);
         Self { membership, source: Source::Provided(parts), limits }
     }
 
@@ -94,6 +101,10 @@ impl EndpointClient {
             let (round, had_time) = (parts.logins.round(), end.remaining() >= limit / 2);
             match timeout(end.remaining(), self.exchange(request, parts)).await {
                 Ok(Ok(answer)) => return Ok(answer),
+                // The refusal may be meant for the user that another caller has just replaced.
+                Ok(Err(failure)) if parts.logins.round() != round && failure.is_rejection() && !failure.is_full() => {
+                    continue;
+                }
                 Ok(Err(failure)) if !failure.needs_login() => break failure,
                 Ok(Err(failure)) if has_logged_in => break Failure::Unidentified(Box::new(failure)),
                 Ok(Err(_)) => has_logged_in = true,
@@ -113,6 +124,11 @@ impl EndpointClient {
         };
         if failure.is_unidentified() {
             parts.connection.mark_replaced();
+        } else if failure.is_of_transport()
+            && parts.secrets.as_ref().is_some_and(|secrets| login::has_certificates(&secrets.current()))
+        {
+            // The library reconnects with the certificates that it was created with.
+            parts.connection.mark_silent();
         }
         Err(failure)
     }
@@ -172,22 +188,24 @@ pub(crate) struct ClientParts {
     pub(crate) watches: Watches,
     pub(crate) heartbeat: Heartbeat,
     logins: Attempts,
+    secrets: Option<Secrets>,
 }
 
 impl ClientParts {
-    pub(crate) fn new(connection: Connection, limits: Limits) -> Arc<Self> {
+    pub(crate) fn new(connection: Connection, secrets: Option<Secrets>, limits: Limits) -> Arc<Self> {
         let logins = Attempts::new(limits);
         Arc::new(Self {
             connection: Arc::new(connection),
             watches: Watches::default(),
             heartbeat: Heartbeat::default(),
             logins,
+            secrets,
         })
     }
 
     /// Gets a new token over the same connection, unless another caller has done so since `round`.
     async fn log_in(&self, round: u64) -> Result<(), Failure> {
         let client = self.connection.client.clone();
-        self.logins.run(round, async move { client.refresh_token().await.map_err(Failure::Connect) }).await
+        self.logins.run(round, login::refresh(client, self.secrets.clone())).await
     }
 }

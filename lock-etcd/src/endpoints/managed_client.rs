@@ -6,15 +6,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use etcd_client::{Client, ConnectOptions};
 use futures_util::FutureExt;
 use futures_util::future::{Either, select, try_join};
+use lock_core::Secrets;
 use lock_core::backend::{LossSignal, timeout};
 use tokio::runtime;
 use tokio::task::JoinHandle;
 
 use super::attempts::Attempts;
-use super::channel;
 use super::client::ClientParts;
 use super::cluster::Membership;
 use super::connection::Connection;
+use super::login;
 use crate::diagnosis::is_from_server;
 use crate::error::Failure;
 use crate::options::Limits;
@@ -25,8 +26,14 @@ pub(crate) struct ManagedClient {
 }
 
 impl ManagedClient {
-    pub(crate) fn new(url: String, options: ConnectOptions, membership: Arc<Membership>, limits: Limits) -> Self {
-        let connector = Arc::new(Connector { url, options, membership, limits, connected: Mutex::default() });
+    pub(crate) fn new(
+        url: String,
+        options: ConnectOptions,
+        secrets: Option<Secrets>,
+        membership: Arc<Membership>,
+        limits: Limits,
+    ) -> Self {
+        let connector = Arc::new(Connector { url, options, secrets, membership, limits, connected: Mutex::default() });
         Self { connector, connecting: Attempts::new(limits) }
     }
 
@@ -54,7 +61,7 @@ impl ManagedClient {
     /// A separate client, which a member answers even without a leader.
     pub(crate) async fn without_leader(&self) -> Result<Client, Failure> {
         let options = self.connector.options.clone().with_require_leader(false);
-        channel::connect(&self.connector.url, options).await.map_err(Failure::Connect)
+        login::connect(&self.connector.url, options, self.connector.secrets.as_ref()).await
     }
 
     /// Ends the connection of this runtime and its watches, and the attempts to connect.
@@ -70,6 +77,7 @@ impl ManagedClient {
 struct Connector {
     url: String,
     options: ConnectOptions,
+    secrets: Option<Secrets>,
     membership: Arc<Membership>,
     limits: Limits,
     /// By runtime, because a connection makes progress only while its own runtime runs.
@@ -89,7 +97,7 @@ impl Connector {
             }
         };
         let connection = Connection::of(client, &self.membership, Some(LossSignal::new()));
-        let parts = ClientParts::new(connection, self.limits);
+        let parts = ClientParts::new(connection, self.secrets.clone(), self.limits);
         let connected = Connected { parts, runtime_task: tokio::spawn(std::future::pending()) };
         let mut all = self.connected();
         all.retain(|_, connected| connected.may_work());
@@ -98,7 +106,7 @@ impl Connector {
     }
 
     async fn open(&self) -> Result<Client, Failure> {
-        let client = channel::connect(&self.url, self.options.clone()).await.map_err(Failure::Connect)?;
+        let client = login::connect(&self.url, self.options.clone(), self.secrets.as_ref()).await?;
         // Without a login, the library connects only for the first request.
         self.await_answer(client).await
     }

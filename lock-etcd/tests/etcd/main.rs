@@ -23,5 +23,6 @@ mod recovery;
 #[path = "../../../lock-redis/tests/redis/relay.rs"]
 mod relay;
 mod requests;
+mod secrets;
 mod stopping;
 mod waiting;
