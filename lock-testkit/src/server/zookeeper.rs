@@ -2,6 +2,7 @@ mod member;
 
 use std::ffi::{OsStr, OsString};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io, thread};
@@ -74,6 +75,7 @@ impl ZooKeeperEnsemble {
             properties: Vec::new(),
             environment: Vec::new(),
             links: false,
+            tls: None,
         }
     }
 
@@ -98,6 +100,12 @@ impl ZooKeeperEnsemble {
     #[must_use]
     pub fn addr(&self, member: usize) -> SocketAddr {
         self.ports[member].client_addr()
+    }
+
+    /// The address of a member for clients with TLS; `None` without [`tls`](ZooKeeperEnsembleBuilder::tls).
+    #[must_use]
+    pub fn tls_addr(&self, member: usize) -> Option<SocketAddr> {
+        self.ports[member].tls.as_ref().map(|port| SocketAddr::new(self.addr(member).ip(), port.number()))
     }
 
     /// Sends a four-letter command, such as `srvr`, `mntr` or `wchs`, to a member, and returns the answer.
@@ -260,6 +268,7 @@ pub struct ZooKeeperEnsembleBuilder {
     properties: Vec<String>,
     environment: Vec<(OsString, OsString)>,
     links: bool,
+    tls: Option<String>,
 }
 
 impl ZooKeeperEnsembleBuilder {
@@ -286,6 +295,18 @@ impl ZooKeeperEnsembleBuilder {
     /// [`restart`](ZooKeeperEnsemble::restart).
     pub fn env(mut self, name: impl AsRef<OsStr>, value: impl AsRef<OsStr>) -> Self {
         self.environment.push((name.as_ref().to_owned(), value.as_ref().to_owned()));
+        self
+    }
+
+    /// Adds a second client port with TLS to each member. Both files are in PEM: `identity` has the server's key and
+    /// certificate, and `authority` must have signed the certificate of each client.
+    pub fn tls(mut self, identity: &Path, authority: &Path) -> Self {
+        self.tls = Some(format!(
+            "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\nsecureClientPortAddress=127.0.0.1\n\
+             ssl.keyStore.type=PEM\nssl.keyStore.location={}\nssl.trustStore.type=PEM\nssl.trustStore.location={}\n",
+            identity.display(),
+            authority.display(),
+        ));
         self
     }
 
@@ -318,13 +339,16 @@ impl ZooKeeperEnsembleBuilder {
 
     fn start_once(&self, program: &Program) -> io::Result<ZooKeeperEnsemble> {
         let folder = TempFolder::new("hasp-zookeeper-")?;
-        let ports = (0..self.members).map(|_| Ports::free()).collect::<io::Result<Vec<_>>>()?;
+        let ports = (0..self.members).map(|_| Ports::free(self.tls.is_some())).collect::<io::Result<Vec<_>>>()?;
         let links = if self.links { Link::between(&ports)? } else { Vec::new() };
         let mut members = Vec::new();
         for (member, own) in ports.iter().enumerate() {
+            let tls = self.tls.as_ref().zip(own.tls.as_ref());
+            let tls =
+                tls.map(|(lines, port)| format!("{lines}secureClientPort={}\n", port.number())).unwrap_or_default();
             let config = format!(
                 "tickTime={}\ninitLimit=100\nsyncLimit=25\nclientPortAddress=127.0.0.1\nclientPort={}\n\
-                 maxClientCnxns=0\n4lw.commands.whitelist=*\nadmin.enableServer=false\n{}{}",
+                 maxClientCnxns=0\n4lw.commands.whitelist=*\nadmin.enableServer=false\n{tls}{}{}",
                 self.tick.as_millis(),
                 own.client_addr().port(),
                 quorum(member, &ports, &links),

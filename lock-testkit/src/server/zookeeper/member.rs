@@ -19,8 +19,8 @@ pub(super) const EARLY_ANSWER_LIMIT: Duration = Duration::from_millis(250);
 /// The environment variable with the class path.
 const VARIABLE: &str = "HASP_ZOOKEEPER_CLASSPATH";
 
-/// Debian's jars. The manifest of the first one lists its dependencies. The second one enables logging.
-const JARS: [&str; 2] = ["zookeeper.jar", "slf4j-simple.jar"];
+/// Debian's jars. The manifest of the first one lists its dependencies. The others enable logging and TLS.
+const JARS: [&str; 3] = ["zookeeper.jar", "slf4j-simple.jar", "netty-codec.jar"];
 
 /// Java and the class path of the server.
 #[derive(Clone, Debug)]
@@ -73,13 +73,19 @@ impl Program {
 #[derive(Debug)]
 pub(super) struct Ports {
     client: Port,
+    pub(super) tls: Option<Port>,
     peers: Port,
     election: Port,
 }
 
 impl Ports {
-    pub(super) fn free() -> io::Result<Self> {
-        Ok(Self { client: Port::free()?, peers: Port::free()?, election: Port::free()? })
+    pub(super) fn free(has_tls: bool) -> io::Result<Self> {
+        Ok(Self {
+            client: Port::free()?,
+            tls: has_tls.then(Port::free).transpose()?,
+            peers: Port::free()?,
+            election: Port::free()?,
+        })
     }
 
     pub(super) fn client_addr(&self) -> SocketAddr {
