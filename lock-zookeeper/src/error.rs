@@ -18,6 +18,8 @@ pub(crate) enum Failure {
     Connect(ClientError, Vec<String>),
     /// No session was created within the limit. The texts are the same as for `Connect`.
     ConnectLimit(Duration, Vec<String>),
+    /// TLS has failed with every server. The text names them, each with the reason.
+    Tls(String),
     /// The servers that answer do not show which ensemble keeps the locks. The text says what they show.
     NoEnsemble(String),
     /// There was no connection for the whole limit, so nothing was sent.
@@ -142,10 +144,33 @@ pub(crate) fn released(deleted: Result<bool, Failure>) -> Result<Release, Failur
 
 /// Turns a failure into an error: its kind, its effect, and what to do. All errors of requests are made here.
 pub(crate) fn explain(failure: &Failure, servers: &Servers, backend: &str, operation: &'static str) -> Error {
+    explain_as(None, failure, servers, backend, operation)
+}
+
+/// The same, with `other_kind` in place of the failure's own.
+pub(crate) fn explain_as(
+    other_kind: Option<ErrorKind>,
+    failure: &Failure,
+    servers: &Servers,
+    backend: &str,
+    operation: &'static str,
+) -> Error {
     use {Effect as E, ErrorKind as K};
 
     let (kind, effect, message, source) = match failure {
-        Failure::Uncertain(failure) => return explain(failure, servers, backend, operation).with_effect(E::Unknown),
+        Failure::Uncertain(failure) => {
+            return explain_as(other_kind, failure, servers, backend, operation).with_effect(E::Unknown);
+        }
+        Failure::Tls(reasons) => {
+            let remedy = if reasons.contains("invalid peer certificate") {
+                "trust the server's authority with `Login::with_authority`, or correct its certificate"
+            } else if reasons.contains("corrupt message") {
+                "check that this is the server's secureClientPort"
+            } else {
+                "set a client certificate that the server trusts with `Login::with_certificate`"
+            };
+            (K::Rejected, E::None, format!("TLS failed with {reasons}; {remedy}"), None)
+        }
         Failure::Client(error) => {
             let (kind, effect, message) = diagnose(error, servers);
             (kind, effect, message, Some(error))
@@ -246,7 +271,7 @@ pub(crate) fn explain(failure: &Failure, servers: &Servers, backend: &str, opera
             None,
         ),
     };
-    let error = Error::new(kind, effect, backend, operation, message);
+    let error = Error::new(other_kind.unwrap_or(kind), effect, backend, operation, message);
     // Nodes that are deleted free the quota, and a path that is removed when it is empty restarts its counter.
     let is_full = matches!(failure, Failure::Client(ClientError::QuotaExceeded) | Failure::Overflow);
     let error = if is_full { error.temporary() } else { error };

@@ -37,6 +37,10 @@
 //! A lease is at most half of the session's timeout. A renewed lease is granted at most that much and kept alive; a
 //! fixed lease that asks for more is `InvalidInput`. All locks of a [`ZooKeeper`] share its session. Only a client with
 //! thousands of locks or waiters needs more than one.
+//!
+//! # Features
+//!
+//! `tls`: `ZooKeeperOptions::with_tls`, with rustls and ring.
 
 mod deprecated;
 mod error;

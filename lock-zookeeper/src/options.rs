@@ -1,6 +1,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use lock_core::Secrets;
 use zookeeper_client::{Acl, Acls, Client, Connector};
 
 use crate::{Naming, path};
@@ -48,6 +49,9 @@ pub struct ZooKeeperOptions {
     /// The longest lease is half of the session timeout. The servers' tick must be at most half of the session timeout
     /// too. Servers grant no shorter session, unless they are configured to.
     pub connector: Connector,
+    /// A login that the program can replace while it runs; see [`with_secrets`](Self::with_secrets).
+    pub secrets: Option<Secrets>,
+    pub(crate) is_tls: bool,
 }
 
 impl ZooKeeperOptions {
@@ -65,6 +69,8 @@ impl ZooKeeperOptions {
             connector: Client::connector()
                 .with_session_timeout(SESSION_TIMEOUT)
                 .with_connection_timeout(SESSION_TIMEOUT / 10),
+            secrets: None,
+            is_tls: false,
         }
     }
 
@@ -127,6 +133,30 @@ impl ZooKeeperOptions {
         self
     }
 
+    /// Takes each login from `secrets`. Set user and password together; they are sent as a `digest`, in addition to the
+    /// connector's credentials. A certificate or an authority needs `with_tls`.
+    ///
+    /// Sessions keep their earlier digests. With `Acls::creator_all()`, the secrets are also reloaded every 3 s, and a
+    /// new digest is added to the ACLs of the prefix and its locks. Once a claim has entered a queue, `NoAuth` is
+    /// `Unavailable`, because the next secrets may be on their way.
+    #[must_use]
+    pub fn with_secrets(mut self, secrets: Secrets) -> Self {
+        self.secrets = Some(secrets);
+        self
+    }
+
+    /// Connects to every server with TLS, and with the certificate and the authority of the
+    /// [secrets](Self::with_secrets). Without an authority, the system's are trusted.
+    ///
+    /// A session reaches each server through a port of this process on 127.0.0.1, which serves no other client. A
+    /// connector with SASL cannot use that port, so it needs its own TLS instead.
+    #[cfg(feature = "tls")]
+    #[must_use]
+    pub fn with_tls(mut self) -> Self {
+        self.is_tls = true;
+        self
+    }
+
     /// Fails with an explanation if the options cannot be used.
     pub(crate) fn check(&self) -> Result<(), String> {
         if let Some(fault) = path::prefix_fault(&self.prefix) {
@@ -156,6 +186,8 @@ impl fmt::Debug for ZooKeeperOptions {
             .field("acls", &self.acls.len())
             .field("request_limit", &self.request_limit)
             .field("connect_limit", &self.connect_limit)
+            .field("secrets", &self.secrets)
+            .field("is_tls", &self.is_tls)
             .finish_non_exhaustive()
     }
 }

@@ -7,7 +7,7 @@ use std::fmt;
 pub(crate) struct Servers {
     pub(crate) all: Vec<Server>,
     /// Empty, or with a slash at its beginning.
-    chroot: String,
+    pub(crate) chroot: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,11 +74,14 @@ impl Servers {
         self.all.iter().any(|server| *server != self.all[0])
     }
 
-    /// The connect string with only the chosen servers.
-    pub(crate) fn connect_string(&self, is_chosen: impl Fn(&Server) -> bool) -> String {
-        let chosen: Vec<_> =
-            self.all.iter().filter(|server| is_chosen(server)).map(|server| &*server.written).collect();
-        chosen.join(",") + &self.chroot
+    /// The chosen servers, with the same path.
+    pub(crate) fn only(&self, is_chosen: impl Fn(&Server) -> bool) -> Self {
+        Self { all: self.all.iter().filter(|server| is_chosen(server)).cloned().collect(), chroot: self.chroot.clone() }
+    }
+
+    pub(crate) fn connect_string(&self) -> String {
+        let hosts: Vec<_> = self.all.iter().map(|server| &*server.written).collect();
+        hosts.join(",") + &self.chroot
     }
 }
 

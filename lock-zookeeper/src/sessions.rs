@@ -2,9 +2,14 @@
 
 mod dialer;
 mod load;
+mod logins;
 mod probe;
 mod proof;
 mod session;
+#[cfg(feature = "tls")]
+mod tls;
+#[cfg(feature = "tls")]
+mod tunnel;
 mod vote;
 
 use std::collections::HashSet;
@@ -22,6 +27,8 @@ use tokio::sync::watch;
 use zookeeper_client::{Client, Error as ClientError};
 
 use self::dialer::Dialer;
+use self::logins::Logins;
+pub(crate) use self::probe::report;
 pub(crate) use self::session::{Call, Purpose, Session, SessionUse};
 use self::vote::{Sign, Vote};
 use crate::ZooKeeperOptions;
@@ -72,15 +79,19 @@ impl OpenSessions {
 }
 
 impl Sessions {
-    pub(crate) fn new(options: &ZooKeeperOptions, servers: Servers) -> Self {
-        let (connector, connect_limit) = (options.connector.clone(), options.connect_limit);
-        Self {
-            dialer: Arc::new(Dialer { connector, servers, connect_limit }),
+    /// Fails with an explanation if the secrets cannot be used.
+    pub(crate) async fn new(options: &ZooKeeperOptions, servers: Servers) -> Result<Self, String> {
+        Ok(Self {
+            dialer: Arc::new(Dialer::new(options, servers).await?),
             known: Mutex::default(),
             open: Mutex::default(),
             connecting: Turn::default(),
             faults: watch::Sender::default(),
-        }
+        })
+    }
+
+    pub(crate) fn logins(&self) -> &Logins {
+        &self.dialer.logins
     }
 
     /// The servers, as error messages name them.
@@ -163,10 +174,14 @@ impl Sessions {
     async fn join_ensemble(&self, options: &ZooKeeperOptions) -> Result<Arc<Session>, Failure> {
         let mut refused = Vec::new();
         loop {
-            let made = Moment::now();
-            let client = self.connect(&refused, options.connect_limit).await?;
+            let (made, digests) = (Moment::now(), self.logins().digests().len());
+            let client = tokio::select! {
+                biased;
+                client = self.connect(&refused, options.connect_limit) => client?,
+                failure = self.dialer.refused_by_all() => return Err(failure),
+            };
             let watcher = client.state_watcher();
-            let start = |client| Session::start(client, watcher, made, options, Arc::clone(&self.dialer));
+            let start = |client| Session::start(client, watcher, made, digests, options, Arc::clone(&self.dialer));
             if !self.servers().are_several() {
                 return Ok(start(client));
             }
@@ -228,12 +243,12 @@ impl Sessions {
     }
 
     async fn check_servers(&self, limit: Duration) {
-        self.faults.send_replace(probe::faults(self.servers(), limit).await);
+        self.faults.send_replace(probe::faults(&self.dialer, limit).await);
     }
 }
 
 impl fmt::Debug for Sessions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sessions").field("hosts", &self.servers().connect_string(|_| true)).finish_non_exhaustive()
+        f.debug_struct("Sessions").field("hosts", &self.servers().connect_string()).finish_non_exhaustive()
     }
 }

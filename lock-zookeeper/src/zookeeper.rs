@@ -1,4 +1,5 @@
 use std::collections::HashMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,10 +11,10 @@ use lock_core::backend::{
 };
 use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Mode, Moment, Release, Result};
 
-use crate::error::{Failure, explain, released};
+use crate::error::{Failure, explain, explain_as, released};
 use crate::recipe::{self, Arrivals, CreatedPaths, PositionCheck, QueueEntry, RecentlyHeld, UncertainClaims, delete};
 use crate::servers::Servers;
-use crate::sessions::{Purpose, Session, SessionUse, Sessions};
+use crate::sessions::{self, Purpose, Session, SessionUse, Sessions};
 use crate::{ZooKeeperOptions, listing, path};
 
 const NAME: &str = "zookeeper";
@@ -110,8 +111,9 @@ impl ZooKeeper {
     ///
     /// # Errors
     ///
-    /// - `InvalidInput` if the prefix is not a path, a limit is zero, or the connect string cannot be read.
-    /// - `Rejected` if the servers refuse the credentials.
+    /// - `InvalidInput` if the prefix is not a path, a limit is zero, or the connect string or the secrets cannot be
+    ///   used.
+    /// - `Rejected` if the servers refuse the credentials, or one side refuses the other's certificate.
     /// - `Unavailable` if no server answers, or if the servers belong to different ensembles and none has a majority.
     ///
     /// # Cancel safety
@@ -121,7 +123,7 @@ impl ZooKeeper {
         let invalid = |message| Error::new(ErrorKind::InvalidInput, Effect::None, NAME, "connect", message);
         options.check().map_err(invalid)?;
         let servers = Servers::parse(hosts).map_err(invalid)?;
-        let sessions = Arc::new(Sessions::new(&options, servers));
+        let sessions = Arc::new(Sessions::new(&options, servers).await.map_err(invalid)?);
         let zookeeper = Self {
             created_paths: CreatedPaths::new(&sessions),
             sessions,
@@ -130,12 +132,30 @@ impl ZooKeeper {
             uncertain: UncertainClaims::default(),
             recently_held: RecentlyHeld::default(),
         };
-        zookeeper.session(Purpose::Call).await.map_err(|failure| zookeeper.explain(&failure, "connect"))?;
+        let error = |failure| explain(&failure, zookeeper.sessions.servers(), NAME, "connect");
+        zookeeper.session(Purpose::Call).await.map_err(error)?;
         Ok(zookeeper)
     }
 
+    /// Returns the answer of one server to the command `srvr`, which names its version and its role. It uses the TLS of
+    /// the options, and needs no session.
+    ///
+    /// # Errors
+    ///
+    /// If the host or the secrets cannot be used, or the server does not answer within the connect limit.
+    ///
+    /// # Cancel safety
+    ///
+    /// This method is cancel safe: it leaves nothing behind.
+    pub async fn server_report(host: &str, options: &ZooKeeperOptions) -> io::Result<String> {
+        let limit = options.connect_limit;
+        let report = timeout(limit, sessions::report(host, options)).await;
+        report.map_err(|_elapsed| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}")))?
+    }
+
     fn explain(&self, failure: &Failure, operation: &'static str) -> Error {
-        explain(failure, self.sessions.servers(), NAME, operation)
+        let kind = self.sessions.logins().may_be_outdated(failure).then_some(ErrorKind::Unavailable);
+        explain_as(kind, failure, self.sessions.servers(), NAME, operation)
     }
 
     fn check(&self, claim: &Claim) -> Result<()> {
@@ -169,7 +189,8 @@ impl ZooKeeper {
     async fn enter_in(&self, session: SessionUse, claim: &Claim) -> Result<(QueueEntry, PositionCheck), Failure> {
         check_fixed(claim.lease, claim.lease.ttl(), &session)?;
         self.uncertain.note_request(claim.id, session.id());
-        QueueEntry::enter(&self.options, &self.created_paths, &self.arrivals, session, claim).await
+        let entered = QueueEntry::enter(&self.options, &self.created_paths, &self.arrivals, session, claim).await;
+        entered.inspect(|_| self.sessions.logins().note_entry())
     }
 
     /// Makes the grant of an entry that holds the lock. Its lease counts from `sent_at`.

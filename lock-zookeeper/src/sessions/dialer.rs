@@ -1,15 +1,30 @@
 //! Connects to chosen servers of the connect string.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use lock_core::Moment;
 use lock_core::backend::yielding;
 use spawns::{Spawn, Task};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
+use tracing::instrument::WithSubscriber;
+use tracing::subscriber::NoSubscriber;
 use zookeeper_client::{Client, Connector, Error as ClientError, SessionInfo};
 
+use super::logins::{DIGEST, Logins};
+#[cfg(feature = "tls")]
+use super::{tls::Tls, tunnel};
+use crate::ZooKeeperOptions;
+use crate::error::Failure;
 use crate::servers::{Server, Servers};
 
 /// A login that takes this long is slow, however long the connect limit is.
@@ -18,20 +33,61 @@ const SLOW_LOGIN: Duration = Duration::from_secs(1);
 /// The usual login fails after the session timeout, and the patient one must be over by then.
 const LONGEST_HEAD_START: Duration = Duration::from_secs(3);
 
+/// Why TLS has failed, by the name of the server.
+pub(super) type Refusals = watch::Sender<BTreeMap<String, String>>;
+
 /// The servers, and how to connect to them.
 pub(super) struct Dialer {
-    pub(super) connector: Connector,
+    connector: Connector,
     pub(super) servers: Servers,
-    pub(super) connect_limit: Duration,
+    connect_limit: Duration,
+    pub(super) logins: Logins,
+    #[cfg(feature = "tls")]
+    tls: Option<Arc<Tls>>,
+    refusals: Refusals,
 }
 
 impl Dialer {
+    /// Fails with an explanation if the secrets cannot be used.
+    pub(super) async fn new(options: &ZooKeeperOptions, servers: Servers) -> Result<Self, String> {
+        let logins = Logins::new(options).await?;
+        Ok(Self {
+            connector: options.connector.clone(),
+            servers,
+            connect_limit: options.connect_limit,
+            logins,
+            #[cfg(feature = "tls")]
+            tls: options.is_tls.then(|| Tls::new(options.secrets.clone())).transpose()?,
+            refusals: Refusals::default(),
+        })
+    }
+
+    /// Waits until TLS has failed with every server, from now on. The client library would go on trying.
+    pub(super) async fn refused_by_all(&self) -> Failure {
+        self.refusals.send_modify(BTreeMap::clear);
+        let mut refusals = self.refusals.subscribe();
+        let all =
+            refusals.wait_for(|found| self.servers.all.iter().all(|server| found.contains_key(&server.to_string())));
+        let all = all.await.expect("`self` has the sender");
+        Failure::Tls(all.iter().map(|(server, why)| format!("{server} ({why})")).collect::<Vec<_>>().join(", "))
+    }
+
+    /// Opens a connection without a session. Returns none if the server needs the connector's own TLS.
+    pub(super) async fn open(&self, server: &Server) -> io::Result<Option<Box<dyn Stream>>> {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &self.tls {
+            return Ok(Some(Box::new(tls.connect(server).await?)));
+        }
+        let stream = TcpStream::connect((&*server.host, server.port)).await?;
+        Ok(if server.is_tls { None } else { Some(Box::new(stream)) })
+    }
+
     /// Creates a session. The client library uses any server that is not `refused`, also when it reconnects.
     ///
     /// The library has one timeout for a login and for a server that falls silent. So a session from a
     /// [patient](Self::connect_patiently) login leaves a silent server late, and is used only if logins are slow.
     pub(super) async fn connect(&self, refused: &[&Server]) -> Result<Client, ClientError> {
-        let hosts = self.servers.connect_string(|server| !refused.contains(&server));
+        let hosts = self.servers.only(|server| !refused.contains(&server));
         let patient = async {
             let slow_at = Moment::now().saturating_add(self.head_start() + self.head_start().min(SLOW_LOGIN));
             let client = self.connect_patiently(&hosts).await.filter(|_| Moment::now() >= slow_at)?;
@@ -41,7 +97,7 @@ impl Dialer {
         };
         tokio::select! {
             biased;
-            connected = connect(self.connector.clone(), &hosts) => connected,
+            connected = self.dial(self.connector.clone(), &hosts) => connected,
             Some(client) = patient => {
                 tracing::info!("logins are slow, so this session waits up to the connect limit for a silent server");
                 Ok(client)
@@ -51,15 +107,15 @@ impl Dialer {
 
     /// Tries once to create a session at this server.
     pub(super) async fn connect_to(&self, server: &Server) -> Result<Client, ClientError> {
-        connect(self.connector.clone().with_fail_eagerly(), &self.servers.connect_string(|one| one == server)).await
+        self.dial(self.connector.clone().with_fail_eagerly(), &self.servers.only(|one| one == server)).await
     }
 
     /// Gives the usual login a head start. Then tries each host once, with the connect limit in place of the
     /// connector's connection timeout.
-    pub(super) async fn connect_patiently(&self, hosts: &str) -> Option<Client> {
+    pub(super) async fn connect_patiently(&self, hosts: &Servers) -> Option<Client> {
         sleep(self.head_start()).await;
         let connector = self.connector.clone().with_connection_timeout(self.connect_limit).with_fail_eagerly();
-        connect(connector, hosts).await.inspect_err(|error| tracing::debug!(%error, "a patient login failed")).ok()
+        self.dial(connector, hosts).await.inspect_err(|error| tracing::debug!(%error, "a patient login failed")).ok()
     }
 
     /// Continues a session that one server has called expired, as a server of another ensemble does. The client library
@@ -67,7 +123,7 @@ impl Dialer {
     pub(super) async fn resume(&self, session: &SessionInfo) -> Option<Client> {
         for suspect in &self.servers.all {
             let connector = self.connector.clone().with_session(session.clone()).with_fail_eagerly();
-            match connect(connector, &self.servers.connect_string(|server| server != suspect)).await {
+            match self.dial(connector, &self.servers.only(|server| server != suspect)).await {
                 Ok(client) if client.session_id() == session.id() => {
                     // This server may be behind the last one. Later requests wait for the `sync`, which is sent now.
                     drop(client.sync("/"));
@@ -82,23 +138,53 @@ impl Dialer {
     fn head_start(&self) -> Duration {
         LONGEST_HEAD_START.min(self.connect_limit / 20)
     }
+
+    /// Creates a session with the current secrets. Its connection writes the requests of several tasks together.
+    async fn dial(&self, connector: Connector, servers: &Servers) -> Result<Client, ClientError> {
+        self.logins.reload().await;
+        let (mut connector, hosts, tunnels) = match self {
+            #[cfg(feature = "tls")]
+            Self { tls: Some(tls), refusals, .. } => {
+                tunnel::open(tls, refusals, connector, servers).await.map_err(|error| {
+                    tracing::warn!(%error, "TLS needs a port on 127.0.0.1, and none can be opened");
+                    ClientError::NoHosts
+                })?
+            }
+            _ => (connector, servers.connect_string(), JoinSet::new()),
+        };
+        for digest in &*self.logins.digests() {
+            connector = connector.with_auth(DIGEST, digest.as_bytes());
+        }
+        let spawner = SharedConnection { tunnels: Arc::new(tunnels) };
+        let mut connecting = spawner.quiet(connector.connect(&hosts).boxed());
+        poll_fn(|context| {
+            // The client library spawns the task of the session during one of these polls.
+            let _scope = spawns::enter(&spawner);
+            connecting.as_mut().poll(context)
+        })
+        .await
+    }
 }
 
-/// Creates a session whose connection writes the requests of several tasks together.
-async fn connect(connector: Connector, hosts: &str) -> Result<Client, ClientError> {
-    let mut connecting = connector.connect(hosts).boxed();
-    poll_fn(|context| {
-        // The client library spawns the task of the session during one of these polls.
-        let _scope = spawns::enter(&SharedConnection);
-        connecting.as_mut().poll(context)
-    })
-    .await
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+struct SharedConnection {
+    /// They end with the task of the session.
+    tunnels: Arc<JoinSet<()>>,
 }
 
-struct SharedConnection;
+impl SharedConnection {
+    /// Drops the client library's log if it would name tunnels instead of servers. The tunnels have their own.
+    fn quiet<'a, T: 'a>(&self, future: BoxFuture<'a, T>) -> BoxFuture<'a, T> {
+        if self.tunnels.is_empty() { future } else { future.with_subscriber(NoSubscriber::new()).boxed() }
+    }
+}
 
 impl Spawn for SharedConnection {
     fn spawn(&self, task: Task) {
-        tokio::spawn(yielding(Box::into_pin(task.future), || true));
+        let tunnels = Arc::clone(&self.tunnels);
+        tokio::spawn(yielding(self.quiet(Box::into_pin(task.future)), || true).map(move |()| drop(tunnels)));
     }
 }

@@ -6,36 +6,60 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::lookup_host;
 use tokio::time::timeout;
 
+use super::dialer::{Dialer, Stream};
+use crate::ZooKeeperOptions;
 use crate::servers::{Server, Servers};
 
 /// How long to wait for an answer before sending a line break. `ZooKeeper` answers within this time; a server with a
 /// line protocol waits for the end of the line.
 const FIRST_ANSWER_LIMIT: Duration = Duration::from_millis(200);
 
+/// The answer of one server to `srvr`.
+pub(crate) async fn report(host: &str, options: &ZooKeeperOptions) -> io::Result<String> {
+    /// An answer has about 300 bytes.
+    const LONGEST: u64 = 64 << 10;
+
+    let invalid = |fault| io::Error::new(io::ErrorKind::InvalidInput, fault);
+    let dialer = Dialer::new(options, Servers::parse(host).map_err(invalid)?).await.map_err(invalid)?;
+    let [server] = &*dialer.servers.all else { return Err(invalid("name only one server".to_owned())) };
+    let mut stream =
+        dialer.open(server).await?.ok_or_else(|| invalid("use `ZooKeeperOptions::with_tls`".to_owned()))?;
+    stream.write_all(b"srvr").await?;
+    let mut answer = Vec::new();
+    match stream.take(LONGEST).read_to_end(&mut answer).await {
+        // A server may close the connection without ending TLS.
+        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => Err(error),
+        _ => Ok(String::from_utf8_lossy(&answer).into_owned()),
+    }
+}
+
 /// Describes what is wrong at each server, as far as it can be found out within `limit`. Servers without a problem are
 /// left out.
-pub(crate) async fn faults(servers: &Servers, limit: Duration) -> Vec<String> {
-    let checks = servers.all.iter().map(async |server| match timeout(limit, fault(server)).await {
+pub(super) async fn faults(dialer: &Dialer, limit: Duration) -> Vec<String> {
+    let checks = dialer.servers.all.iter().map(async |server| match timeout(limit, fault(dialer, server)).await {
         Ok(fault) => fault.map(|message| format!("{server} {message}")),
         Err(_elapsed) => Some(format!("{server} did not answer within {limit:?}")),
     });
     join_all(checks).await.into_iter().flatten().collect()
 }
 
-async fn fault(server: &Server) -> Option<String> {
+async fn fault(dialer: &Dialer, server: &Server) -> Option<String> {
     let address = (server.host.as_str(), server.port);
     if let Err(error) = lookup_host(address).await {
         return Some(format!("has a host name that cannot be resolved ({error})"));
     }
-    let answer = match TcpStream::connect(address).await {
+    let answer = match dialer.open(server).await {
         // A server with TLS reveals nothing to a client without a certificate.
-        Ok(_) if server.is_tls => return None,
-        Ok(stream) => ask(stream).await,
+        Ok(None) => return None,
+        Ok(Some(stream)) => ask(stream).await,
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             return Some("refused the connection".to_owned());
+        }
+        Err(error) if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+            return Some("ended the TLS handshake, so this port may expect no TLS".to_owned());
         }
         Err(error) => return Some(format!("cannot be reached ({error})")),
     };
@@ -46,7 +70,7 @@ async fn fault(server: &Server) -> Option<String> {
 }
 
 /// Asks for the server's state by a four letter word, which needs no session.
-async fn ask(mut stream: TcpStream) -> io::Result<Vec<u8>> {
+async fn ask(mut stream: Box<dyn Stream>) -> io::Result<Vec<u8>> {
     stream.write_all(b"srvr").await?;
     let mut answer = vec![0; 256];
     let read = match timeout(FIRST_ANSWER_LIMIT, stream.read(&mut answer)).await {

@@ -1,4 +1,5 @@
 mod call;
+mod rotation;
 mod tasks;
 
 use std::fmt;
@@ -10,13 +11,14 @@ use std::time::Duration;
 use lock_core::Moment;
 use lock_core::backend::wait::{PROOF_INTERVAL, Signal};
 use lock_core::backend::{LossSignal, timeout};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use zookeeper_client::{Client, Error as ClientError, SessionState, StateWatcher};
 
 pub(crate) use self::call::Call;
 use self::tasks::{forward_states, monitor};
 use super::dialer::Dialer;
 use super::load::{NODE_BYTES, PathBudget, WAIT_BYTES};
+use super::logins::DIGEST;
 use super::proof::Proofs;
 use super::vote::Approval;
 use crate::ZooKeeperOptions;
@@ -43,6 +45,8 @@ pub(crate) struct Session {
     last_run: Mutex<Moment>,
     /// The first and the last error of the server since its last proper answer.
     faults: Mutex<Option<(Moment, Moment)>>,
+    /// Notified when the server answers `NoAuth`.
+    denied: Arc<Notify>,
     over: AtomicBool,
     loss: LossSignal,
 }
@@ -52,6 +56,8 @@ struct Usage {
     /// None once the session has ended: the client library ends a session when the last handle to it is dropped.
     client: Option<Arc<Client>>,
     approval: Approval,
+    /// How many digests the client has presented, at least.
+    digests: usize,
     uses: usize,
     retired: bool,
 }
@@ -132,6 +138,7 @@ impl Session {
         client: Client,
         watcher: StateWatcher,
         made: Moment,
+        digests: usize,
         options: &ZooKeeperOptions,
         dialer: Arc<Dialer>,
     ) -> Arc<Self> {
@@ -143,7 +150,7 @@ impl Session {
             chroot: client.path().len(),
             nodes: PathBudget::new(NODE_BYTES),
             waits: PathBudget::new(WAIT_BYTES),
-            usage: Mutex::new(Usage { client: Some(Arc::new(client)), approval, uses: 0, retired: false }),
+            usage: Mutex::new(Usage { client: Some(Arc::new(client)), approval, digests, uses: 0, retired: false }),
             dialer,
             timeout,
             request_limit: options.request_limit,
@@ -153,11 +160,15 @@ impl Session {
             states: states.clone(),
             last_run: Mutex::new(Moment::now()),
             faults: Mutex::default(),
+            denied: Arc::default(),
             over: AtomicBool::new(false),
             loss: LossSignal::new(),
         });
         tokio::spawn(forward_states(Arc::downgrade(&session), watcher, changes, options.clone()));
         tokio::spawn(monitor(Arc::downgrade(&session), states, session.heartbeat_interval()));
+        if let Some(secrets) = &options.secrets {
+            tokio::spawn(rotation::follow(Arc::downgrade(&session), secrets.clone(), options.clone()));
+        }
         session
     }
 
@@ -307,8 +318,23 @@ impl Session {
         let client = timeout(self.request_limit, self.dialer.resume(&session)).await.ok()??;
         tracing::warn!("a server did not know a live session, so it may belong to another ZooKeeper ensemble");
         let watcher = client.state_watcher();
-        *self.usage().client.as_mut()? = Arc::new(client);
+        let usage = &mut *self.usage();
+        *usage.client.as_mut()? = Arc::new(client);
+        usage.digests = 0;
         Some(watcher)
+    }
+
+    /// Sends the digests that the client lacks, before any later request. Returns how many it then has.
+    fn present_digests(&self) -> usize {
+        let (usage, digests) = (&mut *self.usage(), self.dialer.logins.digests());
+        if let Some(client) = &usage.client {
+            for digest in &digests[usage.digests..] {
+                // The client library sends it now, and again on each new connection.
+                drop(client.auth(DIGEST, digest.as_bytes()));
+            }
+        }
+        usage.digests = digests.len();
+        usage.digests
     }
 
     /// How often the session's task sends a request, so that the session is never silent for long.

@@ -178,7 +178,7 @@ async fn mark(client: &Client, options: &ZooKeeperOptions) -> Result<Option<Stri
 /// Reads a node at one server, even if its logins are slow.
 async fn ask(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Sign), ClientError> {
     let patient = async {
-        let client = dialer.connect_patiently(&dialer.servers.connect_string(|one| one == server)).await?;
+        let client = dialer.connect_patiently(&dialer.servers.only(|one| one == server)).await?;
         Some(read(client, server, node).await)
     };
     tokio::select! {

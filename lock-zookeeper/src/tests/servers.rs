@@ -35,7 +35,7 @@ proptest! {
             Ok(servers) => {
                 prop_assert_eq!(servers.all.len(), connect.split(',').count());
                 prop_assert!(servers.all.iter().all(|server| !server.host.is_empty() && server.port > 0));
-                prop_assert_eq!(servers.connect_string(|_| true), connect);
+                prop_assert_eq!(servers.connect_string(), connect);
                 servers.to_string()
             }
             Err(fault) => fault,

@@ -19,7 +19,7 @@ async fn locks_with_creator_all_need_the_password() {
         let made = ZooKeeper::connect_with(&fixture.hosts(), config.clone().with_connector(connector)).await;
         Arc::new(made.unwrap()) as Arc<dyn Backend>
     };
-    let (ours, also_ours) = (with("app:secret", &private).await, with("app:secret", &private).await);
+    let (ours, also_ours) = (with("app:hunter2", &private).await, with("app:hunter2", &private).await);
     let held = acquire(&ours, &claim("door")).await;
     assert!(also_ours.try_acquire(&claim("door")).await.unwrap().is_none());
 
@@ -28,7 +28,7 @@ async fn locks_with_creator_all_need_the_password() {
     assert_eq!(error.kind(), ErrorKind::Rejected);
     assert!(error.to_string().contains("Connector::with_auth"), "{error}");
     assert_eq!(theirs.force_release(&held.claim.key).await.unwrap_err().kind(), ErrorKind::Rejected);
-    assert!(!format!("{ours:?} {theirs:?} {private:?}").contains("secret"));
+    assert!(!format!("{ours:?} {theirs:?} {private:?}").contains("hunter2"));
 
     assert_eq!(ours.release(&held).await.unwrap(), Release::Released);
     assert_eq!(also_ours.release(&acquire(&also_ours, &claim("door")).await).await.unwrap(), Release::Released);

@@ -21,6 +21,7 @@ mod old_server;
 mod relay;
 mod replies;
 mod runtimes;
+mod secrets;
 mod sessions;
 mod upkeep;
 mod waiting;

@@ -105,6 +105,9 @@ impl Call<'_> {
             // The server closes the connection after this answer.
             Err(error @ ClientError::Unimplemented) => Err(error.into()),
             Err(error) if is_answer(&error) => {
+                if error == ClientError::NoAuth {
+                    self.session.denied.notify_one();
+                }
                 self.approval.check()?;
                 self.session.note_answer(self.sent_at);
                 Err(error.into())

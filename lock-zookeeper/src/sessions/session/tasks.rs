@@ -1,4 +1,4 @@
-//! The two tasks of a session. One follows its connections, and the other sends its heartbeats.
+//! The two tasks of every session. One follows its connections, and the other sends its heartbeats.
 
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
@@ -49,12 +49,14 @@ async fn approve(session: &Weak<Session>, connection: &StateWatcher, options: &Z
     let mut pause = PAUSE;
     while let Some(session) = session.upgrade().filter(|session| session.dialer.servers.are_several()) {
         let Some(client) = session.usage().client.as_ref().map(Arc::clone) else { break };
+        let digests = session.present_digests();
         match timeout(options.connect_limit, Vote::repeat(&session.dialer, options, &client)).await {
             Ok(Ok(Verdict::Accepted)) => {
                 session.usage().approval = Approval::new(&session.dialer, connection);
                 break;
             }
-            Ok(Ok(Verdict::Outvoted)) => {
+            // With a newer password, the servers may have shown a node that the session could not see.
+            Ok(Ok(Verdict::Outvoted)) if session.present_digests() == digests => {
                 tracing::warn!("a session is given up, because its server has left the ZooKeeper ensemble");
                 session.note_end(ClientError::SessionExpired);
                 session.usage().client = None;

@@ -1,0 +1,77 @@
+//! Opens connections with TLS, each with the current certificates.
+
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+
+use lock_core::{Login, Secrets};
+use rustls::crypto::ring::default_provider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use crate::servers::Server;
+
+pub(super) struct Tls {
+    secrets: Secrets,
+    system_authorities: OnceLock<Arc<RootCertStore>>,
+    /// Whether a server has ever sent a reply.
+    pub(super) has_worked: AtomicBool,
+}
+
+impl Tls {
+    /// Fails with an explanation if the certificates cannot be used.
+    pub(super) fn new(secrets: Option<Secrets>) -> Result<Arc<Self>, String> {
+        let secrets = secrets.unwrap_or_else(|| Secrets::new(Login::new()));
+        let tls = Self { secrets, system_authorities: OnceLock::new(), has_worked: AtomicBool::new(false) };
+        tls.config(&tls.secrets.current()).map_err(|fault| {
+            format!("{fault}; give each part in PEM, and the certificate's key without a passphrase")
+        })?;
+        Ok(Arc::new(tls))
+    }
+
+    /// An error of the kind `InvalidData` means that one side does not accept the other.
+    pub(super) async fn connect(&self, server: &Server) -> io::Result<TlsStream<TcpStream>> {
+        let invalid = |fault: String| io::Error::new(io::ErrorKind::InvalidData, fault);
+        let config = self.config(&self.secrets.reload().await).map_err(invalid)?;
+        let name = ServerName::try_from(server.host.clone()).map_err(|error| invalid(error.to_string()))?;
+        let stream = TcpStream::connect((&*server.host, server.port)).await?;
+        stream.set_nodelay(true)?;
+        TlsConnector::from(Arc::new(config)).connect(name, stream).await
+    }
+
+    fn config(&self, login: &Login) -> Result<ClientConfig, String> {
+        let system = || authorities(rustls_native_certs::load_native_certs().certs);
+        let trusted = match login.authority() {
+            None => Arc::clone(self.system_authorities.get_or_init(system)),
+            Some(text) => certificates(text)
+                .map(authorities)
+                .filter(|trusted| !trusted.is_empty())
+                .ok_or("the authority of the secrets cannot be read")?,
+        };
+        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions")
+            .with_root_certificates(trusted);
+        let Some((certificate, key)) = login.certificate() else { return Ok(builder.with_no_client_auth()) };
+        // The errors of the parser may repeat a line of the key.
+        let parsed = certificates(certificate).zip(PrivateKeyDer::from_pem_slice(key.as_bytes()).ok());
+        let (chain, key) = parsed.ok_or("the certificate of the secrets or its key cannot be read")?;
+        builder
+            .with_client_auth_cert(chain, key)
+            .map_err(|error| format!("the certificate of the secrets cannot be used ({error})"))
+    }
+}
+
+fn certificates(text: &str) -> Option<Vec<CertificateDer<'static>>> {
+    CertificateDer::pem_slice_iter(text.as_bytes()).map(Result::ok).collect()
+}
+
+fn authorities(certificates: Vec<CertificateDer<'_>>) -> Arc<RootCertStore> {
+    let mut trusted = RootCertStore::empty();
+    trusted.add_parsable_certificates(certificates);
+    Arc::new(trusted)
+}
