@@ -1,10 +1,13 @@
 //! How a command acquires its lock, and what it says while it waits.
 
+use std::ffi::OsStr;
 use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Args;
+use clap::builder::TypedValueParser;
+use clap::parser::ValueSource;
+use clap::{Arg, Args, Command};
 use humantime::format_duration;
 use lock_core::backend::{Backend, Inspection};
 use lock_core::{ErrorKind, Lease, Lock, LockGuard, LockKey, LockSet, LockSetGuard, Locks, Mode, Options};
@@ -12,6 +15,7 @@ use tracing::Level;
 
 use crate::failure::{Failure, NOT_OBTAINED};
 use crate::mode::ModeOptions;
+use crate::store::Store;
 use crate::{duration, enclosing, holder};
 
 /// A shorter wait is not worth a message.
@@ -29,8 +33,8 @@ pub(crate) struct AcquireOptions {
     #[command(flatten)]
     mode: ModeOptions,
     /// How long the lock outlives a crash: it is renewed at every third of this time.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration::parse_ttl)]
-    pub(crate) ttl: Duration,
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = TtlParser)]
+    ttl: Ttl,
     /// Wait at most this long for the lock, then exit with 75. Without it, wait until the lock is free.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with = "no_wait")]
     wait: Option<Duration>,
@@ -53,6 +57,35 @@ pub(crate) struct AcquireOptions {
     pub(crate) max_hold: Option<Duration>,
 }
 
+/// The value of `--ttl`. Without the option, ZooKeeper keeps its default session, which most servers grant in full.
+#[derive(Clone, Copy, Debug)]
+struct Ttl {
+    length: Duration,
+    is_given: bool,
+}
+
+#[derive(Clone)]
+struct TtlParser;
+
+impl TypedValueParser for TtlParser {
+    type Value = Ttl;
+
+    fn parse_ref(&self, command: &Command, arg: Option<&Arg>, value: &OsStr) -> Result<Ttl, clap::Error> {
+        self.parse_ref_(command, arg, value, ValueSource::CommandLine)
+    }
+
+    fn parse_ref_(
+        &self,
+        command: &Command,
+        arg: Option<&Arg>,
+        value: &OsStr,
+        source: ValueSource,
+    ) -> Result<Ttl, clap::Error> {
+        let length = duration::parse_ttl.parse_ref(command, arg, value)?;
+        Ok(Ttl { length, is_given: source != ValueSource::DefaultValue })
+    }
+}
+
 /// The locks of this process, and the label by which others know it.
 pub(crate) struct Client {
     pub(crate) locks: Locks,
@@ -60,11 +93,21 @@ pub(crate) struct Client {
 }
 
 impl AcquireOptions {
+    /// Prepares a store whose leases depend on its session.
+    pub(crate) fn fit(&self, mut store: Store) -> Store {
+        match &mut store.kind {
+            #[cfg(feature = "zookeeper")]
+            crate::store::Kind::ZooKeeper(zookeeper) if self.ttl.is_given => zookeeper.fit_session(self.ttl.length),
+            _ => {}
+        }
+        store
+    }
+
     /// Returns a client of `backend`. `command` is what runs under the lock, and `pid` the process that can be asked
     /// to release it. Others see both, so `command` must not contain arguments, which may be secret.
     pub(crate) fn client(&self, backend: Arc<dyn Backend>, command: &str, pid: u32) -> Client {
         let label = holder::label(self.label.as_deref().unwrap_or(command), pid);
-        let mut options = Options::new().with_lease(Lease::renewed(self.ttl)).with_label(label.as_str());
+        let mut options = Options::new().with_lease(Lease::renewed(self.ttl.length)).with_label(label.as_str());
         options.max_hold = self.max_hold;
         Client { locks: Locks::with_options(backend, options), label }
     }
@@ -102,7 +145,10 @@ impl AcquireOptions {
         let error = tokio::select! {
             biased;
             acquired = acquired => match acquired {
-                Ok(held) => return Ok(held),
+                Ok(held) => {
+                    self.report_short_session(&**backend, &held);
+                    return Ok(held);
+                }
                 Err(error) => error,
             },
             never = report_holder(backend, &set, &client.label) => match never {},
@@ -127,6 +173,20 @@ impl AcquireOptions {
                 Ok(code)
             }
             (outcome, _) => outcome,
+        }
+    }
+
+    fn report_short_session(&self, backend: &dyn Backend, held: &LockSetGuard) {
+        let granted = held.guards().iter().map(|guard| guard.grant().ttl).max().unwrap_or(Duration::MAX);
+        let needed = self.ttl.length.min(self.max_hold.unwrap_or(Duration::MAX));
+        if backend.name() == "zookeeper" && self.ttl.is_given && granted.as_millis() < needed.as_millis() {
+            let (granted, ttl, session) =
+                (format_duration(granted), format_duration(self.ttl.length), self.ttl.length * 2);
+            tracing::warn!(
+                "ZooKeeper grants a lease of only {granted} instead of {ttl}; lower --ttl, or raise the servers' \
+                 maxSessionTimeout to {}",
+                session.as_millis()
+            );
         }
     }
 

@@ -9,7 +9,7 @@ mod finding;
 #[cfg(feature = "local")]
 mod local;
 mod lock;
-#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+#[cfg(feature = "etcd")]
 mod plain_text;
 #[cfg(feature = "postgres")]
 mod postgres;

@@ -68,7 +68,7 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
-    let mut store = options.store.read()?;
+    let mut store = options.acquire.fit(options.store.read()?);
     key::check(&options.key);
     if options.ignore_signals {
         if !input_can_close() {

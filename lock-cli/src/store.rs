@@ -9,6 +9,8 @@ mod arguments;
 mod etcd;
 #[cfg(feature = "local")]
 mod local;
+#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+mod login;
 mod options;
 mod password;
 #[cfg(feature = "postgres")]

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lock_zookeeper::ZooKeeperOptions;
 
 use super::finding::Finding;
-use super::plain_text;
 use crate::store::zookeeper::ZooKeeper;
 
 /// From how many nodes on their number is reported. If they are the paths of locks, their list has about 2 MB, which is
@@ -27,7 +27,8 @@ pub(super) const STRATEGIES: &[(&str, &str)] =
 
 pub(super) async fn check(store: &ZooKeeper, connect_limit: Duration) -> Vec<Finding> {
     let (hosts, mut answers) = (&store.hosts, Vec::new());
-    let states = join_all(hosts.iter().map(|host| state(host, connect_limit)));
+    let options = store.options.clone().with_connect_limit(connect_limit);
+    let states = join_all(hosts.iter().map(|host| state(host, &options)));
     let (states, mut findings) = tokio::join!(states, ensembles::check(store));
     for (host, answer) in hosts.iter().zip(states) {
         match answer {
@@ -105,9 +106,9 @@ fn nodes(count: Option<u64>) -> Finding {
 }
 
 /// The state of a server, or why it reports none.
-async fn state(host: &str, connect_limit: Duration) -> Result<String, String> {
+async fn state(host: &str, options: &ZooKeeperOptions) -> Result<String, String> {
     // The only command of this kind that a server allows by default.
-    let answer = plain_text::ask(host, "srvr", connect_limit).await?;
+    let answer = lock_zookeeper::ZooKeeper::server_report(host, options).await.map_err(|error| error.to_string())?;
     if answer.contains(VERSION) {
         return Ok(answer);
     }

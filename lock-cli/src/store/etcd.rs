@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use etcd_client::{Certificate, Identity, TlsOptions};
-use lock_core::Result;
 use lock_core::backend::Backend;
+use lock_core::{Result, Secrets};
 use lock_etcd::{EtcdOptions, Names};
 
 use crate::failure::Failure;
-use crate::store::Limits;
 use crate::store::tls::Files;
 use crate::store::url::Url;
+use crate::store::{Limits, login};
 
 /// The members of an etcd cluster, and how the locks are named there.
 #[derive(Clone)]
@@ -43,17 +43,20 @@ impl Etcd {
             return Err(Failure::usage(message));
         }
         url.check_login("etcd")?;
+        files.check_scheme(url.is_tls, "etcds")?;
+        options.secrets = login::read(&url, &files)?;
+        // `hasp doctor` creates its own clients, which know no secrets.
+        let first = options.secrets.as_ref().map(Secrets::current).unwrap_or_default();
         if !url.user.is_empty() {
             options.client = options.client.with_user(&url.user, &url.password);
         }
-        let certificates = files.read_for(url.is_tls, "etcds")?;
         if url.is_tls {
-            let mut tls = match certificates.authority {
+            let mut tls = match first.authority() {
                 Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
                 // Without this the client trusts no certificate at all.
                 None => TlsOptions::new().with_enabled_roots(),
             };
-            if let Some((certificate, key)) = certificates.client {
+            if let Some((certificate, key)) = first.certificate() {
                 tls = tls.identity(Identity::from_pem(certificate, key));
             }
             options.client = options.client.with_tls(tls);

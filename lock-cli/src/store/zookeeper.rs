@@ -2,14 +2,17 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind, Result};
 use lock_zookeeper::{Naming, ZooKeeperOptions};
+use zookeeper_client::Acls;
 
 use crate::failure::Failure;
-use crate::store::Limits;
+use crate::store::tls::Files;
 use crate::store::url::Url;
+use crate::store::{Limits, login};
 
 /// The servers of a ZooKeeper ensemble, and how the locks are named there.
 #[derive(Clone)]
@@ -18,7 +21,7 @@ pub(crate) struct ZooKeeper {
     pub(crate) hosts: Vec<String>,
     /// Empty, or with a slash at its beginning.
     chroot: String,
-    options: ZooKeeperOptions,
+    pub(crate) options: ZooKeeperOptions,
 }
 
 impl ZooKeeper {
@@ -38,13 +41,40 @@ impl ZooKeeper {
                 return Err(Failure::usage(message));
             }
         }
-        url.check_parameters(&[], "prefix, naming")?;
+        let files = Files::take(&mut url);
+        match url.take_word("acl").as_deref() {
+            None | Some("open") => {}
+            Some("creator") if url.user.is_empty() && files.certificate.is_none() => {
+                let message = "the URL of the store has acl=creator, but no login; add a user and a password, or a \
+                               client certificate";
+                return Err(Failure::usage(message));
+            }
+            Some("creator") => options = options.with_acls(&Acls::creator_all()),
+            Some(_) => {
+                let message = "the URL of the store has an unknown value of `acl`; write open, or creator to admit \
+                               only clients with the same login";
+                return Err(Failure::usage(message));
+            }
+        }
+        url.check_parameters(&[], "prefix, naming, acl, sslrootcert, sslcert, sslkey")?;
         url.check_login("zookeeper")?;
-        if !url.user.is_empty() {
-            let login = format!("{}:{}", url.user, url.password);
-            options.connector = options.connector.with_auth("digest", login.as_bytes());
+        files.check_scheme(url.is_tls, "zookeepers")?;
+        options.secrets = login::read(&url, &files)?;
+        if url.is_tls {
+            options = options.with_tls();
         }
         Ok(Self { chroot: url.path.trim_end_matches('/').to_owned(), hosts: url.hosts, options })
+    }
+
+    /// Asks for a session that can carry a lease of `ttl`, which is at most half of it.
+    pub(crate) fn fit_session(&mut self, ttl: Duration) {
+        /// The protocol counts milliseconds in 31 bits.
+        const LONGEST: Duration = Duration::from_secs(24 * 24 * 60 * 60);
+
+        // The client gives up a login that takes most of a session.
+        let shortest = self.options.connect_limit.clamp(Duration::from_secs(5), Duration::from_secs(15)) * 2;
+        let session = ttl.saturating_mul(2).clamp(shortest, LONGEST);
+        self.options.connector = self.options.connector.clone().with_session_timeout(session);
     }
 
     /// Tries once to connect to one of the servers.

@@ -8,6 +8,7 @@
 mod also;
 mod certificates;
 mod command_line;
+mod consensus_access;
 mod doctor;
 mod doctor_consensus;
 mod doctor_logins;
@@ -34,3 +35,4 @@ mod stopping;
 mod stores;
 mod terminal;
 mod unlock;
+mod zookeeper_tls;

@@ -26,6 +26,7 @@ impl Scheme {
             "etcd" => (Self::Etcd, false),
             "etcds" => (Self::Etcd, true),
             "zookeeper" | "zk" => (Self::ZooKeeper, false),
+            "zookeepers" => (Self::ZooKeeper, true),
             // The parameter `sslmode` asks for TLS.
             "postgres" | "postgresql" => (Self::Postgres, false),
             // SQLAlchemy adds the name of its driver.
