@@ -8,9 +8,9 @@ pub(crate) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// An instant on a clock that also counts the time during which the machine is suspended.
 ///
-/// It is tokio's clock plus (`CLOCK_BOOTTIME` - `CLOCK_MONOTONIC`), so it counts suspend and still works with tokio's
-/// paused time in tests. The difference is read from the system on Linux and Android. On other platforms it is taken as
-/// zero, so there the clock counts suspend only if `std::time::Instant` does (Windows does, macOS does not).
+/// It is tokio's clock plus the time of suspends, so it still works with tokio's paused time in tests. That time is
+/// read from the system on Linux, Android and Apple's systems. Elsewhere it is taken as zero, so there the clock counts
+/// suspends only if `std::time::Instant` does, as on Windows.
 ///
 /// Its range is about 290 years.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -99,38 +99,43 @@ pub(crate) async fn sleep_until(moment: Moment) {
 }
 
 /// For how many nanoseconds the machine has been suspended since it started, if tokio's clock has run for `since_start`.
-#[cfg(any(target_os = "linux", target_os = "android"))]
+#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 fn suspended(since_start: i64) -> i64 {
     use std::sync::atomic::{AtomicI64, Ordering};
 
+    // `AWAKE` is the clock of `Instant`. `TOTAL` runs at the same rate, and also counts suspends. Apple's
+    // `CLOCK_MONOTONIC` counts them too, but its rate is adjusted, so it drifts away from `AWAKE`.
+    #[cfg(not(target_vendor = "apple"))]
+    use nix::libc::{CLOCK_BOOTTIME as TOTAL, CLOCK_MONOTONIC as AWAKE};
+    #[cfg(target_vendor = "apple")]
+    use nix::libc::{CLOCK_MONOTONIC_RAW as TOTAL, CLOCK_UPTIME_RAW as AWAKE};
     use nix::sys::time::TimeValLike;
     use nix::time::ClockId;
 
     /// Two clocks cannot be read at the same instant. So growth below 5 ms counts as jitter: the last value is kept, and
     /// paused time stays exact.
     const JITTER: i64 = 5_000_000;
-    /// What `CLOCK_MONOTONIC` showed at [`START`].
-    static MONOTONIC_AT_START: LazyLock<i64> =
-        LazyLock::new(|| read(ClockId::CLOCK_MONOTONIC) - signed_nanos(START.into_std().elapsed()));
+    /// What `AWAKE` showed at [`START`].
+    static AWAKE_AT_START: LazyLock<i64> = LazyLock::new(|| read(AWAKE) - signed_nanos(START.into_std().elapsed()));
     static LAST: AtomicI64 = AtomicI64::new(0);
 
-    fn read(clock: ClockId) -> i64 {
-        clock.now().expect("Linux has had CLOCK_MONOTONIC and CLOCK_BOOTTIME since 2.6.39").num_nanoseconds()
+    fn read(clock: nix::libc::clockid_t) -> i64 {
+        ClockId::from_raw(clock).now().expect("Linux 2.6.39 and macOS 10.12 have both clocks").num_nanoseconds()
     }
 
     let last = LAST.load(Ordering::Relaxed);
-    // Tokio's clock is the monotonic one, unless a test has paused it, so this needs only one more reading.
-    if read(ClockId::CLOCK_BOOTTIME) - (*MONOTONIC_AT_START + since_start) <= last + JITTER {
+    // Tokio's clock is `AWAKE`, unless a test has paused it, so this needs only one more reading.
+    if read(TOTAL) - (*AWAKE_AT_START + since_start) <= last + JITTER {
         return last;
     }
     // In this order, a pause between the two readings can only hide a suspend until the next reading. It never adds
     // time that was not a suspend.
-    let boottime = read(ClockId::CLOCK_BOOTTIME);
-    let suspended = boottime - read(ClockId::CLOCK_MONOTONIC);
+    let total = read(TOTAL);
+    let suspended = total - read(AWAKE);
     if suspended <= last + JITTER { last } else { LAST.fetch_max(suspended, Ordering::Relaxed).max(suspended) }
 }
 
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
+#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
 fn suspended(_since_start: i64) -> i64 {
     0
 }

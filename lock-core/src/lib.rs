@@ -65,8 +65,8 @@
 //!
 //! # What a lock guarantees
 //!
-//! A [`LockGuard`] knows its [deadline](LockGuard::deadline): the instant until which its holder may act. On Linux,
-//! its clock also counts the time during which the machine is suspended. The deadline counts from just *before* the
+//! A [`LockGuard`] knows its [deadline](LockGuard::deadline): the instant until which its holder may act. Its
+//! [clock](Moment) also counts the time while the machine is suspended. The deadline counts from just *before* the
 //! request is sent, not from the reply, so a slow network can only shorten it. [`LockGuard::lost`] resolves at the
 //! deadline even if the network hangs.
 //!
