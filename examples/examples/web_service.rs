@@ -21,7 +21,6 @@ use lock_testkit::RedisServer;
 use rusqlite::Connection;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -73,7 +72,11 @@ async fn pay(State(orders): State<Arc<Orders>>, Path(order): Path<u32>) -> (Stat
 
 async fn serve(listener: TcpListener, orders: Arc<Orders>) -> Result<(), Failure> {
     let app = Router::new().route("/orders/{id}/pay", post(pay)).with_state(Arc::clone(&orders));
-    let (mut terminated, draining) = (signal(SignalKind::terminate())?, Arc::new(Notify::new()));
+    #[cfg(unix)]
+    let mut terminated = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminated = tokio::signal::windows::ctrl_shutdown()?;
+    let draining = Arc::new(Notify::new());
     let begun = Arc::clone(&draining);
     let server = axum::serve(listener, app).with_graceful_shutdown(async move {
         terminated.recv().await;

@@ -90,7 +90,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::Moment;
-use nix::time::ClockId;
 
 pub use self::actor::{Actor, Attempt, Hold, Probe};
 // The name of the preview. An alias could warn, but `use Observable::Stuck` does not work with one.
@@ -101,6 +100,7 @@ pub use self::counter::GuardedCounter;
 use self::event::nanos;
 pub use self::event::{Event, Op, Phase, read_jsonl, write_jsonl};
 use self::log::Log;
+use crate::system::shared_time;
 
 /// A list of events with timestamps of one clock. Many tasks and threads can write to it. Clones share the list.
 ///
@@ -110,7 +110,7 @@ pub struct History(Log);
 
 impl History {
     /// An empty history on `CLOCK_BOOTTIME`, which all processes of a machine share, and which counts suspend. Under
-    /// tokio's paused time, the history's clock is paused too.
+    /// tokio's paused time, the history's clock is paused too. Outside Linux, the clock starts at the current date.
     #[must_use]
     pub fn new() -> Self {
         let (start, start_ns) = same_instant();
@@ -193,14 +193,10 @@ impl Default for History {
 /// The same instant on both clocks. Takes the best of ten readings, because the thread may be preempted between two
 /// clocks.
 fn same_instant() -> (Moment, u64) {
-    let boottime = || {
-        let time = ClockId::CLOCK_BOOTTIME.now().expect("Linux has had CLOCK_BOOTTIME since 2.6.39");
-        u64::try_from(Duration::from(time).as_nanos()).expect("a machine runs for less than 584 years")
-    };
     let readings = (0..10).map(|_| {
-        let before = boottime();
+        let before = nanos(shared_time());
         let moment = Moment::now();
-        let after = boottime();
+        let after = nanos(shared_time());
         (after.saturating_sub(before), moment, before.midpoint(after))
     });
     let (_, moment, nanos) = readings.min_by_key(|(width, ..)| *width).expect("there are ten readings");

@@ -22,6 +22,9 @@
 //! | [`suite`] | one trial for each rule of the `Backend` contract, run against a backend on its real store |
 //! | [`sweep`] | disturbs each message of a backend in each way, and checks that a lock never has two holders |
 //!
+//! The private servers, [`Process`] and [`sweep`] need Linux. On other systems they compile, and fail with
+//! [`Unsupported`](std::io::ErrorKind::Unsupported).
+//!
 //! The feature `tls` adds `Certificates` for private servers that speak TLS.
 //!
 //! Each action on a server, such as killing or stopping it, is logged as a `tracing` event with the target
@@ -95,6 +98,8 @@ pub mod simulation;
 pub mod suite;
 pub mod support;
 pub mod sweep;
+#[cfg_attr(not(target_os = "linux"), path = "system/other.rs")]
+mod system;
 #[doc(hidden)]
 pub mod tier;
 

@@ -3,21 +3,18 @@ use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
 use std::ops::Range;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixListener};
 use std::sync::{Mutex, PoisonError};
 
 use tokio::net::TcpSocket;
 
+use crate::system::{Reservation, reserve_block, reserve_port};
+
 /// A reserved port of 127.0.0.1. No other user of this crate gets it while this value lives, in any process, so a
 /// server finds it free again after a restart. A program that does not use this crate may still take the port.
-///
-/// The reservation is a Unix socket with an abstract name. The kernel removes it when the process ends, and it leaves
-/// no file. Its scope is the network namespace, like that of the port.
 #[derive(Debug)]
 pub(crate) struct Port {
     number: u16,
-    _reserved: UnixListener,
+    _reserved: Reservation,
 }
 
 impl Port {
@@ -55,7 +52,7 @@ impl Port {
     }
 
     fn reserve(number: u16) -> io::Result<Self> {
-        Ok(Self { number, _reserved: reserve("port", number)? })
+        Ok(Self { number, _reserved: reserve_port(number)? })
     }
 }
 
@@ -64,7 +61,7 @@ impl Port {
 /// once, and keeps its latest blocks.
 struct Blocks {
     untried: Range<u16>,
-    reserved: VecDeque<UnixListener>,
+    reserved: VecDeque<Reservation>,
 }
 
 impl Blocks {
@@ -80,7 +77,7 @@ impl Blocks {
         if self.untried.is_empty() {
             let mut starts: Vec<_> = all.clone().step_by(Self::SIZE.into()).collect();
             fastrand::shuffle(&mut starts);
-            let free = starts.into_iter().find_map(|start| Some((start, reserve("block", start).ok()?)));
+            let free = starts.into_iter().find_map(|start| Some((start, reserve_block(start).ok()?)));
             if let Some((start, reserved)) = free {
                 self.untried = start..all.end.min(start.saturating_add(Self::SIZE));
                 self.reserved.push_front(reserved);
@@ -95,13 +92,10 @@ impl Blocks {
 /// starting takes no connection, and keeps no server from the port.
 fn probe(number: u16) -> io::Result<TcpSocket> {
     let socket = TcpSocket::new_v4()?;
-    socket.set_reuseaddr(true)?;
+    // On Windows this option would allow a port that is in use.
+    socket.set_reuseaddr(cfg!(unix))?;
     socket.bind((Ipv4Addr::LOCALHOST, number).into())?;
     Ok(socket)
-}
-
-fn reserve(what: &str, number: u16) -> io::Result<UnixListener> {
-    UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("hasp-testkit-{what}-{number}"))?)
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use lock_testkit::support::block_until;
 use tokio::runtime::Handle;
 
@@ -171,7 +170,10 @@ async fn inside_a_runtime_it_blocks_but_does_not_panic() {
 }
 
 #[test]
+#[cfg(unix)]
 fn a_forked_child_gets_a_final_error_and_holds_nothing() {
+    use futures_util::FutureExt;
+
     let store = Store::new();
     let locks = locks(&store);
     let (lock, guard) = (locks.lock("free").unwrap(), locks.lock("k").unwrap().acquire().unwrap());

@@ -1,6 +1,5 @@
 use std::io;
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::AsFd;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -10,6 +9,7 @@ use tokio::task::JoinSet;
 
 use super::connection::{self, Shared};
 use crate::port::Port;
+use crate::system;
 
 /// The thread of a proxy, which accepts connections and executes commands. Dropping this value ends the thread.
 #[derive(Debug)]
@@ -142,8 +142,8 @@ struct Listening(tokio::net::TcpListener);
 
 impl Drop for Listening {
     fn drop(&mut self) {
-        // Only a stream has `shutdown`. If this fails, the socket is still closed.
-        drop(self.0.as_fd().try_clone_to_owned().and_then(|socket| TcpStream::from(socket).shutdown(Shutdown::Both)));
+        // If this fails, the socket is still closed.
+        drop(system::stop_listening(&self.0));
     }
 }
 

@@ -1,4 +1,5 @@
 use std::io;
+#[cfg(unix)]
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -23,7 +24,7 @@ done
 ///
 /// A small shell process removes it. That process waits for the end of a pipe, and this value holds the other end. The
 /// process has its own process group, so neither Ctrl-C nor a signal to the owner's group ends it. It needs `sh`, `rm`
-/// and `sleep`.
+/// and `sleep`. Windows has none of them, so there only dropping the value removes the folder.
 ///
 /// The private servers of this crate keep their files in such a folder.
 ///
@@ -42,7 +43,7 @@ done
 #[derive(Debug)]
 pub struct TempFolder {
     path: PathBuf,
-    cleaner: Child,
+    cleaner: Option<Child>,
 }
 
 impl TempFolder {
@@ -65,15 +66,20 @@ impl TempFolder {
     /// the folder's path in `$0`.
     pub(crate) fn with_cleanup(parent: &Path, prefix: &str, cleanup: &str) -> io::Result<Self> {
         let folder = tempfile::Builder::new().prefix(prefix).tempdir_in(parent)?;
-        let cleaner = Command::new("sh")
+        if cfg!(not(unix)) {
+            return Ok(Self { path: folder.keep(), cleaner: None });
+        }
+        let mut shell = Command::new("sh");
+        #[cfg(unix)]
+        shell.process_group(0);
+        let cleaner = shell
             .args(["-c", &[WAIT, cleanup, REMOVE].concat()])
             .arg(folder.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
-            .process_group(0)
             .spawn()?;
-        Ok(Self { path: folder.keep(), cleaner })
+        Ok(Self { path: folder.keep(), cleaner: Some(cleaner) })
     }
 
     /// The path of the folder.
@@ -100,8 +106,13 @@ impl TempFolder {
 
 impl Drop for TempFolder {
     fn drop(&mut self) {
-        drop(self.cleaner.stdin.take());
+        let Some(cleaner) = &mut self.cleaner else {
+            // A file that is still open may stay.
+            drop(std::fs::remove_dir_all(&self.path));
+            return;
+        };
+        drop(cleaner.stdin.take());
         // It fails only if the process is not a child of this one.
-        drop(self.cleaner.wait());
+        drop(cleaner.wait());
     }
 }

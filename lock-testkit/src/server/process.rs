@@ -1,6 +1,7 @@
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
+#[cfg(unix)]
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStdin, ChildStdout, Command};
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -9,8 +10,8 @@ use std::thread;
 use std::time::Duration;
 
 use lock_core::Moment;
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+
+use crate::system::{self, Signal};
 
 /// How long a signal may take to have an effect; it usually takes milliseconds.
 pub(crate) const SIGNAL_LIMIT: Duration = Duration::from_secs(10);
@@ -36,7 +37,7 @@ pub(crate) const SIGNAL_LIMIT: Duration = Duration::from_secs(10);
 /// ```
 #[derive(Debug)]
 pub struct Process {
-    pid: Pid,
+    pid: u32,
     child: Mutex<Child>,
 }
 
@@ -60,9 +61,10 @@ impl Process {
             .args(options)
             .args(["--pdeathsig", "KILL", "sh", "-c", r#"[ "$PPID" = "$0" ] && exec "$@""#])
             .arg(std::process::id().to_string())
-            .arg(program)
-            // A terminal sends Ctrl-C to a whole process group. This process then decides when to stop its children.
-            .process_group(0);
+            .arg(program);
+        // A terminal sends Ctrl-C to a whole process group. This process then decides when to stop its children.
+        #[cfg(unix)]
+        command.process_group(0);
         command
     }
 
@@ -70,20 +72,21 @@ impl Process {
     ///
     /// # Errors
     ///
-    /// If `setpriv` cannot be run. If the program does not exist, the process starts and then ends with exit code 127.
+    /// If the system is not Linux, or `setpriv` cannot be run. If the program does not exist, the process starts and
+    /// then ends with exit code 127.
     pub fn spawn(command: Command) -> io::Result<Self> {
+        system::require_linux()?;
         let child = spawn_on_permanent_thread(command).map_err(|error| {
             let message = format!("cannot run `setpriv`: {error}; install the package util-linux");
             io::Error::new(error.kind(), message)
         })?;
-        let pid = Pid::from_raw(i32::try_from(child.id()).expect("pids on Linux are below 2^22"));
-        Ok(Self { pid, child: Mutex::new(child) })
+        Ok(Self { pid: child.id(), child: Mutex::new(child) })
     }
 
     /// The process id.
     #[must_use]
     pub fn pid(&self) -> u32 {
-        self.pid.as_raw().unsigned_abs()
+        self.pid
     }
 
     /// Whether the process is running. A paused process counts as running.
@@ -152,7 +155,7 @@ impl Process {
         let limit = Moment::now().saturating_add(SIGNAL_LIMIT);
         while self.is_running()? {
             if limit.remaining().is_zero() {
-                let message = format!("process {} did not end within 10 s after {signal}", self.pid);
+                let message = format!("process {} did not end within 10 s after {signal:?}", self.pid);
                 return Err(io::Error::new(io::ErrorKind::TimedOut, message));
             }
             thread::sleep(Duration::from_millis(1));
@@ -166,12 +169,12 @@ impl Process {
         if let Some(status) = child.try_wait()? {
             return Err(io::Error::other(format!("process {} has ended with {status}", self.pid)));
         }
-        kill(self.pid, signal).map_err(io::Error::from)
+        system::send(self.pid, signal)
     }
 
     /// Whether all threads are stopped.
     pub(crate) fn is_stopped(&self) -> io::Result<bool> {
-        is_stopped(self.pid.as_raw())
+        is_stopped(self.pid)
     }
 
     fn child(&self) -> MutexGuard<'_, Child> {
@@ -189,7 +192,7 @@ impl Drop for Process {
 }
 
 /// Whether every thread of a process is in the state T (proc(5)).
-pub(crate) fn is_stopped(pid: i32) -> io::Result<bool> {
+pub(crate) fn is_stopped(pid: u32) -> io::Result<bool> {
     for task in fs::read_dir(format!("/proc/{pid}/task"))? {
         let stat = match fs::read_to_string(task?.path().join("stat")) {
             Ok(stat) => stat,

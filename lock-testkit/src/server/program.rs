@@ -12,6 +12,7 @@ pub(crate) fn find(
     named: Option<OsString>,
     path: Option<OsString>,
 ) -> io::Result<PathBuf> {
+    crate::system::require_linux()?;
     let missing = |message: String| io::Error::new(io::ErrorKind::NotFound, message);
     if let Some(named) = named.map(PathBuf::from) {
         if named.is_file() {

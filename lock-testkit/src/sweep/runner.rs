@@ -4,7 +4,6 @@ use std::{fs, io, thread};
 
 use futures_util::future::{join_all, select_all, try_join_all};
 use lock_core::{Locks, Options};
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -15,6 +14,7 @@ use super::plot::{Plot, Step};
 use super::run::{Outcome, Run};
 use super::target::Target;
 use crate::fault::{Proxy, Scripts};
+use crate::system;
 
 /// Shared by all sweeps, because a client sends only the digest of a script that an earlier sweep has loaded.
 static SCRIPTS: LazyLock<Scripts> = LazyLock::new(Scripts::default);
@@ -32,8 +32,7 @@ pub(super) struct Runner {
 impl Runner {
     pub(super) async fn start(target: Arc<dyn Target>) -> io::Result<Arc<Self>> {
         // The proxies need more files than the usual limit of 1,024 allows.
-        let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-        setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
+        system::raise_file_limit()?;
         let (scripts, mut proxies) = (SCRIPTS.clone(), Vec::new());
         for server in target.servers() {
             let (proxy, scripts) = (Proxy::start_with(server, target.protocol().kind())?, scripts.clone());

@@ -1,14 +1,13 @@
 use std::env;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use super::program::{Programs, give};
 use super::session::NAME;
-use crate::TempFolder;
+use crate::{TempFolder, system};
 
 /// Ends what a killed server leaves behind. The kernel kills only the main process of the server when its owner dies.
 /// The others usually notice that, but not while they are stopped or busy. All of them work in the data folder. The
@@ -95,7 +94,7 @@ impl Tls {
         let (certificate, key) = (folder.join("tls.crt"), folder.join("tls.key"));
         fs::write(&certificate, &self.certificate)?;
         // The server refuses a key that others may read.
-        OpenOptions::new().write(true).create_new(true).mode(0o600).open(&key)?.write_all(self.key.as_bytes())?;
+        system::create_private(&key)?.write_all(self.key.as_bytes())?;
         give(&key)?;
         let (certificate, key) = (certificate.display(), key.display());
         Ok(format!("ssl = on\nssl_cert_file = '{certificate}'\nssl_key_file = '{key}'\n"))

@@ -5,19 +5,17 @@ use std::time::Duration;
 use std::{fs, io, thread};
 
 use lock_core::Moment;
-use nix::errno::Errno;
-use nix::sys::signal::{Signal, kill as send};
-use nix::unistd::Pid;
 
 use crate::Process;
 use crate::server::process::{SIGNAL_LIMIT, is_stopped};
+use crate::system::{Signal, send};
 
 /// Stops all processes with SIGSTOP, and returns when they are stopped.
 pub(super) fn stop(main: &Process, data: &Path) -> io::Result<()> {
     // It comes first, because a stopped main process starts no others.
     main.stop()?;
     signal_until(Signal::SIGSTOP, main, data, |others| {
-        others.iter().all(|process| is_stopped(process.as_raw()).unwrap_or(true))
+        others.iter().all(|process| is_stopped(*process).unwrap_or(true))
     })
 }
 
@@ -33,33 +31,30 @@ pub(super) fn kill(main: &Process, data: &Path) -> io::Result<()> {
         // Otherwise it would react to the death of the others.
         main.stop()?;
     }
-    signal_until(Signal::SIGKILL, main, data, <[Pid]>::is_empty)?;
+    signal_until(Signal::SIGKILL, main, data, <[u32]>::is_empty)?;
     main.kill()
 }
 
 /// Sends a signal to all processes except the main one, until a condition on them is true.
-fn signal_until(signal: Signal, main: &Process, data: &Path, is_done: impl Fn(&[Pid]) -> bool) -> io::Result<()> {
+fn signal_until(signal: Signal, main: &Process, data: &Path, is_done: impl Fn(&[u32]) -> bool) -> io::Result<()> {
     let limit = Moment::now().saturating_add(SIGNAL_LIMIT);
     loop {
         let others = others(main, data)?;
         for process in &others {
-            match send(*process, signal) {
-                Ok(()) | Err(Errno::ESRCH) => {}
-                Err(error) => return Err(error.into()),
-            }
+            send(*process, signal)?;
         }
         if is_done(&others) {
             return Ok(());
         }
         if limit.remaining().is_zero() {
-            let message = format!("{signal} had no effect on the server's processes {others:?} within 10 s");
+            let message = format!("{signal:?} had no effect on the server's processes {others:?} within 10 s");
             return Err(io::Error::new(io::ErrorKind::TimedOut, message));
         }
         thread::sleep(Duration::from_millis(1));
     }
 }
 
-fn others(main: &Process, data: &Path) -> io::Result<Vec<Pid>> {
+fn others(main: &Process, data: &Path) -> io::Result<Vec<u32>> {
     let data = fs::canonicalize(data)?;
     let mut others = Vec::new();
     for process in fs::read_dir("/proc")? {
@@ -67,7 +62,7 @@ fn others(main: &Process, data: &Path) -> io::Result<Vec<Pid>> {
         let Some(pid) = process.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
         // The link of another user's process, or of one that has ended, cannot be read.
         if pid != main.pid() && fs::read_link(process.path().join("cwd")).is_ok_and(|folder| folder == data) {
-            others.push(Pid::from_raw(pid.cast_signed()));
+            others.push(pid);
         }
     }
     Ok(others)

@@ -1,12 +1,9 @@
 use std::ffi::{OsStr, OsString};
-use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
-use nix::unistd::Uid;
-
-use crate::Process;
+use crate::{Process, system};
 
 /// The environment variable with the folder of the programs.
 const VARIABLE: &str = "HASP_POSTGRES_BIN";
@@ -22,6 +19,7 @@ pub(super) struct Programs(PathBuf);
 impl Programs {
     /// The folder in the variable, that of Debian's newest version, or the first one on the path.
     pub(super) fn find() -> io::Result<Self> {
+        system::require_linux()?;
         Self::find_in(env::var_os(VARIABLE), Path::new("/usr/lib/postgresql"), env::var_os("PATH"))
     }
 
@@ -66,13 +64,13 @@ impl Programs {
 pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
     let user = [format!("--reuid={NOBODY}"), format!("--regid={NOBODY}"), "--clear-groups".to_owned()];
     let user: Vec<_> = user.iter().map(String::as_str).collect();
-    Process::command_as(if Uid::effective().is_root() { &user } else { &[] }, program)
+    Process::command_as(if system::is_root() { &user } else { &[] }, program)
 }
 
 /// Gives a folder or file to the user of the servers.
 pub(super) fn give(path: &Path) -> io::Result<()> {
-    if Uid::effective().is_root() {
-        chown(path, Some(NOBODY), Some(NOBODY))?;
+    if system::is_root() {
+        system::set_owner(path, NOBODY)?;
     }
     Ok(())
 }

@@ -5,8 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
-use nix::sys::signal::Signal;
-
 use super::cluster::{self, Tls, data_path};
 use super::launch::{Program, log_path, run};
 use super::processes;
@@ -17,6 +15,7 @@ use crate::fault::Proxy;
 use crate::port::Port;
 use crate::server::act;
 use crate::server::url::percent_encoded;
+use crate::system::Signal;
 use crate::{Process, TempFolder};
 
 /// A private `PostgreSQL` server on 127.0.0.1, with a reserved port and a temporary folder. Dropping it kills the

@@ -1,7 +1,8 @@
 use std::io::{self, Read, Write};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use crate::system::{self, UnixStream};
 
 /// The superuser of a private server, and the name of its database.
 pub(super) const NAME: &str = "hasp";
@@ -21,7 +22,7 @@ pub(super) fn socket(folder: &Path, port: u16) -> PathBuf {
 ///
 /// The format of the messages is in the chapter "Frontend/Backend Protocol" of `PostgreSQL`'s documentation.
 pub(super) fn query(socket: &Path, database: &str, sql: &str) -> io::Result<Rows> {
-    let mut session = Session(UnixStream::connect(socket)?);
+    let mut session = Session(system::connect(socket)?);
     session.0.set_read_timeout(Some(REPLY_LIMIT))?;
     session.0.set_write_timeout(Some(REPLY_LIMIT))?;
     // The version 3.0, and the parameters, each with a zero byte at its end.

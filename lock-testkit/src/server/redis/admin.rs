@@ -1,7 +1,6 @@
 use std::io::{self, Read, Write};
 use std::iter::repeat_with;
 use std::net::Shutdown;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -10,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use redis::{FromRedisValue, RedisResult, Value};
 
 use crate::resp;
+use crate::system::{self, UnixStream};
 
 /// The Redis user of the testkit.
 pub(super) const USER: &str = "testkit";
@@ -85,7 +85,7 @@ pub(super) struct Connection {
 
 impl Connection {
     fn open(socket: &Path) -> io::Result<Self> {
-        let stream = UnixStream::connect(socket)?;
+        let stream = system::connect(socket)?;
         stream.set_read_timeout(Some(REPLY_LIMIT))?;
         stream.set_write_timeout(Some(REPLY_LIMIT))?;
         Ok(Self { stream, received: BytesMut::new() })

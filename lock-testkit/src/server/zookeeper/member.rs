@@ -37,6 +37,7 @@ impl Program {
     }
 
     fn find_in(named: Option<OsString>, path: Option<OsString>, debian: &Path) -> io::Result<Self> {
+        crate::system::require_linux()?;
         let missing = |message: String| io::Error::new(io::ErrorKind::NotFound, message);
         let class_path = match named {
             Some(named) => named,
