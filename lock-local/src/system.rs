@@ -1,5 +1,7 @@
 //! What the store needs of Linux: its clock, the user's home, and the rights and the file system of a folder.
 
+mod acl;
+
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
@@ -108,13 +110,14 @@ pub(crate) fn prepare(folder: &Path, is_private: bool) -> Result<Rights> {
     }
     let all = AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK;
     eaccess(folder, all).map_err(|error| failed("write to the folder", error.into()))?;
-    Ok(Rights { user: found.uid(), group: found.gid(), mode: found.mode() & 0o2777 })
+    Ok(Rights { folder: folder.to_owned(), user: found.uid(), group: found.gid(), mode: found.mode() & 0o2777 })
 }
 
-/// The owner and the mode of a store's folder. Everything in it gets the same, so that every user of the folder can
-/// change every lock, whatever the umask of its creator.
+/// The owner, the mode and the ACL of a store's folder. Everything in it gets the same, so that every user of the
+/// folder can change every lock, whatever the umask of its creator.
 #[derive(Debug)]
 pub(crate) struct Rights {
+    folder: PathBuf,
     user: u32,
     group: u32,
     mode: u32,
@@ -133,6 +136,11 @@ impl Rights {
             }
             Err(error) => return Err(error),
         }
-        file.set_permissions(Permissions::from_mode(mode))
+        file.set_permissions(Permissions::from_mode(mode))?;
+        // The file system may lack ACLs, or the user namespace one of the ids. This user can still use the lock.
+        if let Err(error) = acl::copy(&self.folder, file) {
+            tracing::debug!(%error, "a new lock gets no ACL, so some users of its folder may lack access");
+        }
+        Ok(())
     }
 }
