@@ -91,7 +91,7 @@ async fn check_servers(
 ) -> (Vec<Finding>, &'static [(&'static str, &'static str)]) {
     match &store.kind {
         #[cfg(feature = "local")]
-        Kind::Local(kind) => (local::check(kind.folder.as_deref()), local::STRATEGIES),
+        Kind::Local(kind) => (local::check(kind.folder.as_deref(), backend.is_some()), local::STRATEGIES),
         #[cfg(feature = "redis")]
         Kind::Redis(kind) => (redis::check(&kind.server, backend, &kind.access).await, redis::STRATEGIES),
         #[cfg(feature = "redis")]

@@ -19,6 +19,7 @@ mod grant;
 mod hold;
 mod input;
 mod local;
+mod local_folders;
 mod loss;
 mod messages;
 mod modes;
