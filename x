@@ -1,6 +1,11 @@
 #!/usr/bin/env bash
 # All commands of this project, for people and for CI. Each has a file in `scripts`.
 set -euo pipefail
+# This comes first, because the bash of macOS is too old for the scripts.
+if [[ $OSTYPE != linux* ]]; then
+    echo "x: ./x needs Linux; on macOS and Windows, run it in a Linux container, or use plain \`cargo test\`" >&2
+    exit 1
+fi
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
 # The folder in which cargo builds.
@@ -13,6 +18,7 @@ source scripts/comparison.sh
 source scripts/dependencies.sh
 source scripts/install.sh
 source scripts/interop.sh
+source scripts/platforms.sh
 source scripts/programs.sh
 source scripts/setup.sh
 source scripts/simulate.sh
@@ -41,6 +47,7 @@ main() {
         interop) setup_stores "${STORES[*]}" languages; interop "$@" ;;
         compat) setup_stores "${STORES[*]}" git; compat/run.sh "$@" ;;
         packages) setup_stores redis protoc git; compat/packages.sh "$@"; check_features ;;
+        platforms) platforms "$@" ;;
         check) setup_stores "${STORES[*]}" shellcheck jq; check ;;
         api) setup_stores "${STORES[*]}"; update_api ;;
         help | -h | --help) print_help "${1:-}" ;;

@@ -248,3 +248,10 @@ fn the_full_tier_sweeps_every_sound_strategy() {
     let sound: BTreeSet<_> = subjects.iter().filter_map(|subject| subject.split(' ').next()).collect();
     assert_eq!(str::from_utf8(&listed).unwrap().lines().collect::<BTreeSet<_>>(), sound);
 }
+
+#[test]
+fn another_system_gets_one_sentence() {
+    let ended = Command::new(Path::new(ROOT).join("x")).env("OSTYPE", "darwin24").output().unwrap();
+    let said = String::from_utf8(ended.stderr).unwrap();
+    assert!(!ended.status.success() && said.starts_with("x: ./x needs Linux;") && said.lines().count() == 1, "{said}");
+}

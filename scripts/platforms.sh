@@ -1,0 +1,57 @@
+# shellcheck shell=bash
+# `./x platforms`: type checks for the systems on which no test runs.
+
+readonly PLATFORMS=(aarch64-apple-darwin x86_64-pc-windows-msvc)
+
+# A version of Rust for which conda-forge has both targets.
+readonly CONDA_RUST=1.96
+
+platforms() {
+    local platform crate crates=(-p lock-examples)
+    [ $# = 0 ] || misuse "./x platforms takes no arguments"
+    setup protoc
+    has_targets rustc || use_conda_rust
+    for crate in $(published_libraries); do crates+=(-p "$crate"); done
+    for platform in "${PLATFORMS[@]}"; do
+        echo "$platform"
+        step "  libraries and examples" type_check "$platform" "${crates[@]}" --all-features --lib --examples
+        step "  plain cargo test" type_check "$platform" --tests --examples
+    done
+}
+
+# Whether the compiler $1 has the standard library of each platform.
+has_targets() {
+    local platform
+    has "$1" || return 1
+    for platform in "${PLATFORMS[@]}"; do
+        [ -d "$("$1" --print target-libdir --target "$platform")" ] || return 1
+    done
+}
+
+use_conda_rust() {
+    local folder platform wanted=("rust=$CONDA_RUST")
+    folder=$(realpath --canonicalize-missing "$TARGET/platforms/rust")
+    if ! has_targets "$folder/bin/rustc"; then
+        has micromamba || fail "the compiler lacks a target; install micromamba, or run: rustup target add" \
+            "${PLATFORMS[*]}"
+        for platform in "${PLATFORMS[@]}"; do wanted+=("rust-std-$platform=$CONDA_RUST"); done
+        step "install Rust $CONDA_RUST" \
+            micromamba create --yes --prefix "$folder" --override-channels --channel conda-forge "${wanted[@]}"
+    fi
+    PATH=$folder/bin:$PATH
+}
+
+# Runs `cargo check` for the platform $1, and fails on a warning.
+#
+# The C code of ring and SQLite would need that platform's compiler and headers, and no type depends on it. So both are
+# declared as already built. For ring, cargo needs the value of `links` in its manifest.
+type_check() {
+    local ring said
+    ring=$(cargo pkgid ring) || return 1
+    ring=${ring##*@}
+    said=$(LIBSQLITE3_SYS_USE_PKG_CONFIG=1 SQLITE3_LIB_DIR=none cargo check --quiet --locked --keep-going \
+        --color never --config "target.$1.ring_core_${ring//./_}_.rustc-link-lib=[]" \
+        --target-dir "$TARGET/platforms" --target "$@" 2>&1) && ! grep --quiet '^warning' <<<"$said" && return
+    echo "$said"
+    return 1
+}
