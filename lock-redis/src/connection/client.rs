@@ -40,7 +40,6 @@ fn with_certificates(client: Client, options: &ConnectionOptions) -> Result<Clie
 /// dead server.
 pub(crate) fn with_settings(info: &ConnectionInfo) -> ConnectionInfo {
     const PROBE_AFTER: Duration = Duration::from_secs(10);
-    const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 
     #[cfg(feature = "tls")]
     provide_cryptography(info);
@@ -51,6 +50,7 @@ pub(crate) fn with_settings(info: &ConnectionInfo) -> ConnectionInfo {
     }
     #[cfg(any(target_os = "android", target_os = "fuchsia", target_os = "linux"))]
     if tcp.user_timeout().is_none() {
+        const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
         tcp = tcp.set_user_timeout(GIVE_UP_AFTER);
     }
     info.clone().set_redis_settings(redis).set_tcp_settings(tcp)
