@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::{Claim, Inspection};
-use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result};
+use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result, Secrets};
 use redis::aio::ConnectionManager;
 use redis::{Client, Cmd, ConnectionAddr, FromRedisValue, cmd};
 use tokio::time::timeout;
 
 use crate::NaiveOptions;
-use crate::error::{foreign, from_redis, is_wrong_type, unanswered, wrong_url};
+use crate::error::{foreign, from_redis, is_refused_login, is_wrong_type, outdated_secrets, unanswered, wrong_url};
 use crate::keys::Keys;
 use crate::link::{Link, Own};
 
@@ -29,9 +29,14 @@ impl Connection {
         if let Some(error) = wrong_url(url, strategy) {
             return Err(error);
         }
+        let login = options.secrets.as_ref().map(Secrets::current).unwrap_or_default();
+        if login.authority().is_some() || login.certificate().is_some() {
+            let message = "these strategies take no certificates from secrets; remove them, or use `from_manager`";
+            return Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", message));
+        }
         let client = Client::open(url).map_err(|error| from_redis(error, "the server", strategy, "connect"))?;
         let server = name(client.get_connection_info().addr()).into();
-        Self::new(Link::Own(Box::new(Own::new(client))), server, options, strategy).await
+        Self::new(Link::Own(Box::new(Own::new(client, options.secrets.clone()))), server, options, strategy).await
     }
 
     pub(crate) async fn from_manager(
@@ -154,6 +159,9 @@ impl Connection {
         self.check_options(operation)?;
         let (limit, since, mut sent) = (self.options.request_limit, Moment::now(), false);
         let answer = match timeout(limit, self.link.ask(command, self.options.login_limit(), &mut sent)).await {
+            Ok(Err(error)) if !sent && self.options.secrets.is_some() && is_refused_login(&error) => {
+                Err(outdated_secrets(&self.server, self.strategy, operation))
+            }
             Ok(answer) => answer.map_err(|error| from_redis(error, &self.server, self.strategy, operation)),
             Err(_elapsed) => {
                 // The connection may be dead although no error has shown it.

@@ -60,6 +60,17 @@ pub(crate) fn blames_server(error: &RedisError) -> bool {
     !matches!(error.code(), None | Some("NOPERM" | "WRONGTYPE"))
 }
 
+/// Whether the server has refused the user or the password.
+pub(crate) fn is_refused_login(error: &RedisError) -> bool {
+    error.code().map_or_else(|| error.kind() == Kind::AuthenticationFailed, |code| code == "WRONGPASS")
+}
+
+/// The error of a refused login that newer secrets may repair.
+pub(crate) fn outdated_secrets(server: &str, strategy: &str, operation: &'static str) -> Error {
+    let message = format!("{server} refused the credentials; give the `Secrets` a login that is valid for this server");
+    Error::new(ErrorKind::Unavailable, Effect::None, strategy, operation, message)
+}
+
 /// The error of a request that had no answer within its limit.
 pub(crate) fn unanswered(limit: Duration, server: &str, strategy: &str, operation: &'static str) -> Error {
     let message = format!(

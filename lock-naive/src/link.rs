@@ -1,7 +1,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use lock_core::Moment;
+use lock_core::{Moment, Secrets};
 use redis::aio::{ConnectionManager, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisError, RedisResult, cmd};
 use tokio::sync::{oneshot, watch};
@@ -69,6 +69,7 @@ impl Link {
 
 pub(crate) struct Own {
     client: Client,
+    secrets: Option<Secrets>,
     current: Arc<watch::Sender<Option<Open>>>,
     /// Held by the request that connects.
     connecting: tokio::sync::Mutex<()>,
@@ -92,8 +93,14 @@ struct Tasks {
 }
 
 impl Own {
-    pub(crate) fn new(client: Client) -> Self {
-        Self { client, current: Arc::default(), connecting: tokio::sync::Mutex::default(), tasks: Mutex::default() }
+    pub(crate) fn new(client: Client, secrets: Option<Secrets>) -> Self {
+        Self {
+            client,
+            secrets,
+            current: Arc::default(),
+            connecting: tokio::sync::Mutex::default(),
+            tasks: Mutex::default(),
+        }
     }
 
     async fn current(&self, connect_limit: Duration) -> RedisResult<Open> {
@@ -107,7 +114,7 @@ impl Own {
                 return opened;
             }
             // The address of the other login may be silent, and lead to another server by now.
-            log_in(self.client.clone(), Arc::clone(&self.current)).await
+            log_in(self.client.clone(), self.secrets.clone(), Arc::clone(&self.current)).await
         };
         let open = tokio::select! {
             biased;
@@ -126,7 +133,8 @@ impl Own {
         if !tasks.login.is_empty() {
             return None;
         }
-        let (login, (end, ended)) = (log_in(self.client.clone(), Arc::clone(&self.current)), oneshot::channel());
+        let (login, (end, ended)) =
+            (log_in(self.client.clone(), self.secrets.clone(), Arc::clone(&self.current)), oneshot::channel());
         tasks.login.spawn(async move {
             if let Ok(opened) = timeout(limit, login).await {
                 let _nobody_waits = end.send(opened);
@@ -161,7 +169,22 @@ impl Own {
 }
 
 /// Opens a connection, and makes it the current one.
-async fn log_in(client: Client, current: Arc<watch::Sender<Option<Open>>>) -> RedisResult<Open> {
+async fn log_in(
+    mut client: Client,
+    secrets: Option<Secrets>,
+    current: Arc<watch::Sender<Option<Open>>>,
+) -> RedisResult<Open> {
+    if let Some(secrets) = secrets {
+        let (login, info) = (secrets.reload().await, client.get_connection_info());
+        let mut settings = info.redis_settings().clone();
+        if let Some(user) = login.user() {
+            settings = settings.set_username(user);
+        }
+        if let Some(password) = login.password() {
+            settings = settings.set_password(password);
+        }
+        client = Client::open(info.clone().set_redis_settings(settings))?;
+    }
     // The callers have their own limits.
     let settings = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
     let connection = client.get_multiplexed_async_connection_with_config(&settings).await?;

@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use lock_core::Secrets;
+
 /// How long a waiter sleeps between two tries. Most published versions use this value.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -22,6 +24,7 @@ pub struct NaiveOptions {
     /// How long connecting and logging in may take; 10 s unless set. If the request limit is longer, that applies. A
     /// constructor waits for so long. A request waits only for its own limit, and the login continues for the next one.
     pub connect_limit: Duration,
+    pub(crate) secrets: Option<Secrets>,
 }
 
 impl NaiveOptions {
@@ -30,7 +33,12 @@ impl NaiveOptions {
     /// Returns the default options.
     #[must_use]
     pub fn new() -> Self {
-        Self { prefix: "hasp:".to_owned(), request_limit: Self::REQUEST_LIMIT, connect_limit: Duration::from_secs(10) }
+        Self {
+            prefix: "hasp:".to_owned(),
+            request_limit: Self::REQUEST_LIMIT,
+            connect_limit: Duration::from_secs(10),
+            secrets: None,
+        }
     }
 
     /// Sets the prefix of every key.
@@ -51,6 +59,19 @@ impl NaiveOptions {
     #[must_use]
     pub const fn with_connect_limit(mut self, limit: Duration) -> Self {
         self.connect_limit = limit;
+        self
+    }
+
+    /// Takes user and password from `secrets` at each login, as far as they are set there. Open connections keep their
+    /// user, and a `ConnectionManager` uses its own.
+    ///
+    /// # Errors
+    ///
+    /// A constructor fails at once if the login is refused, or with `InvalidInput` if it has certificates. Later a
+    /// refused login is `Unavailable`, because newer secrets may follow.
+    #[must_use]
+    pub fn with_secrets(mut self, secrets: Secrets) -> Self {
+        self.secrets = Some(secrets);
         self
     }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind};
+use lock_core::{Effect, Error, ErrorKind, Login};
 use redis::RedisError;
 
 pub(crate) use self::reply::{blames_server, is_about_key, is_acceptable, is_in_script, server_code};
@@ -17,6 +17,8 @@ pub(crate) struct Failure {
     pub(crate) cause: Cause,
     /// Whether the request failed before it was sent.
     unsent: bool,
+    /// Whether a login has failed because of secrets that may be replaced. That counts as an outage.
+    awaits_secrets: bool,
     /// The command or key that the server refuses, if it does not name it.
     forbidden: Option<String>,
     /// The server's address, or another name for it.
@@ -91,6 +93,27 @@ impl Failure {
         self.with_cause(Cause::Credentials(message))
     }
 
+    /// For an error of a connection attempt with `login`: notes if a part of it is the cause.
+    pub(crate) fn with_login(mut self, login: &Login) -> Self {
+        use redis::ErrorKind::{AuthenticationFailed, InvalidClientConfig, Io};
+
+        let Cause::Redis(error) = &self.cause else { return self };
+        let is_cause = match (server_code(error), error.kind()) {
+            (Some("WRONGPASS" | "NOAUTH"), _) | (None, AuthenticationFailed) => {
+                login.user().is_some() || login.password().is_some()
+            }
+            (None, Io | InvalidClientConfig) => login.authority().is_some() || login.certificate().is_some(),
+            _ => false,
+        };
+        self.awaits_secrets = is_cause && self.kind() != ErrorKind::Unavailable;
+        self
+    }
+
+    /// For an error of a constructor, which does not wait for newer secrets.
+    pub(crate) fn at_start(self) -> Self {
+        Self { awaits_secrets: false, ..self }
+    }
+
     /// Adds the command or key that the server refuses.
     pub(crate) fn forbidden(mut self, step: String) -> Self {
         self.forbidden = Some(step);
@@ -106,7 +129,8 @@ impl Failure {
     /// Combines the failures of several servers. The first that is not an outage decides the kind, because it does not
     /// go away by itself.
     pub(crate) fn combined(mut failures: Vec<Self>) -> Option<Self> {
-        let first = failures.iter().position(|failure| failure.diagnose().kind != ErrorKind::Unavailable).unwrap_or(0);
+        let is_lasting = |failure: &Self| failure.awaits_secrets || failure.kind() != ErrorKind::Unavailable;
+        let first = failures.iter().position(is_lasting).unwrap_or(0);
         let mut failure = (!failures.is_empty()).then(|| failures.remove(first))?;
         failure.others.extend(failures.iter().map(Self::problem));
         Some(failure)
@@ -177,6 +201,10 @@ impl Failure {
     fn diagnose(&self) -> Diagnosis {
         let server = self.server.as_deref().unwrap_or("the server");
         let mut diagnosis = self.cause.diagnose(server);
+        if self.awaits_secrets {
+            diagnosis.kind = ErrorKind::Unavailable;
+            diagnosis.remedy = "give the `Secrets` a login that is valid for this server";
+        }
         if self.unsent {
             diagnosis.effect = Effect::None;
             if self.is_closed() {
@@ -198,7 +226,7 @@ impl Failure {
 
 impl From<Cause> for Failure {
     fn from(cause: Cause) -> Self {
-        Self { cause, unsent: false, forbidden: None, server: None, others: Vec::new() }
+        Self { cause, unsent: false, awaits_secrets: false, forbidden: None, server: None, others: Vec::new() }
     }
 }
 

@@ -1,6 +1,7 @@
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind, Lease, Result};
+use lock_core::{Effect, Error, ErrorKind, Lease, Result, Secrets};
 use lock_redis::{ConnectionOptions, Ttl};
 
 /// Options of [`Redlock`](crate::Redlock).
@@ -44,6 +45,8 @@ pub struct RedlockOptions {
     /// [`node_limit`](field@RedlockOptions::node_limit), because it also ends the calls that a round no longer waits
     /// for.
     pub connection: ConnectionOptions,
+    secrets: Option<Secrets>,
+    pub(crate) node_secrets: BTreeMap<usize, Secrets>,
 }
 
 impl RedlockOptions {
@@ -60,7 +63,24 @@ impl RedlockOptions {
             max_retry_delay: Duration::from_millis(150),
             fence_outlives: Ttl::FENCE_OUTLIVES,
             connection: ConnectionOptions::new(),
+            secrets: None,
+            node_secrets: BTreeMap::new(),
         }
+    }
+
+    /// Takes the login for each node from `secrets`, as [`ConnectionOptions::with_secrets`] does. Connections that the
+    /// program passes have their own.
+    #[must_use]
+    pub fn with_secrets(mut self, secrets: Secrets) -> Self {
+        self.secrets = Some(secrets);
+        self
+    }
+
+    /// Gives one node secrets of its own instead. `node` is the index of its URL, from 0.
+    #[must_use]
+    pub fn with_node_secrets(mut self, node: usize, secrets: Secrets) -> Self {
+        self.node_secrets.insert(node, secrets);
+        self
     }
 
     /// Sets the prefix of every key.
@@ -131,6 +151,14 @@ impl RedlockOptions {
     pub(crate) fn retry_delay(&self) -> Duration {
         let spread = self.max_retry_delay.saturating_sub(self.min_retry_delay);
         self.min_retry_delay + spread.mul_f64(fastrand::f64())
+    }
+
+    /// The options of the connection to the node with this index.
+    pub(crate) fn connection_to(&self, node: usize) -> ConnectionOptions {
+        match self.node_secrets.get(&node).or(self.secrets.as_ref()) {
+            Some(secrets) => self.connection.clone().with_secrets(secrets.clone()),
+            None => self.connection.clone(),
+        }
     }
 }
 

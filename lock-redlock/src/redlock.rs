@@ -167,7 +167,10 @@ impl Redlock {
             if !seen.insert(url.as_ref().to_owned()) {
                 return Err(invalid("a URL is listed twice, and each node has one vote; list each node once"));
             }
-            nodes.push(Node::at(url.as_ref(), options.connection.clone())?);
+            nodes.push(Node::at(url.as_ref(), options.connection_to(nodes.len()))?);
+        }
+        if options.node_secrets.keys().any(|node| *node >= nodes.len()) {
+            return Err(invalid("there are secrets for a node without a URL; count the nodes from 0"));
         }
         Self::connect_nodes(nodes, options).await
     }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use lock_core::ErrorKind;
 use lock_core::backend::Backend;
+use lock_core::{ErrorKind, Login, Secrets};
 use lock_naive::{BlindDelete, NaiveOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
@@ -65,4 +65,26 @@ async fn a_connection_that_ends_at_any_byte_is_an_outage_for_one_request() {
         }
     };
     relay.cut_at_each(1, play).await;
+}
+
+#[tokio::test]
+async fn a_refused_password_is_an_outage_only_after_the_start() {
+    let server = RedisServer::start().unwrap();
+    let set =
+        |password| server.command::<()>(&["ACL", "SETUSER", "app", "reset", "on", password, "~*", "+@all"]).unwrap();
+    let secrets = Secrets::new(Login::new().with_user("app").with_password("first"));
+    let connect = async || BlindDelete::connect_with(&server.url(), long_limit().with_secrets(secrets.clone())).await;
+    set(">first");
+    let backend = connect().await.unwrap();
+    set(">second");
+    assert_eq!(server.command::<u64>(&["CLIENT", "KILL", "USER", "app"]).unwrap(), 1);
+    assert_eq!(connect().await.unwrap_err().kind(), ErrorKind::Rejected);
+    eventually("the login is refused", async || {
+        let error = backend.list("").await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        error.to_string().contains("refused the credentials")
+    })
+    .await;
+    secrets.replace(secrets.current().with_password("second"));
+    eventually("the new password is used", async || answers(&backend).await).await;
 }

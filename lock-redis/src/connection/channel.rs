@@ -28,7 +28,7 @@ pub struct Channel {
 impl Channel {
     /// Tests the user's rights on `sample`, a channel with the same kind of name as those of the locks.
     pub(crate) async fn probe(connection: &Connection, sample: &str, backend: &str) -> Result<Self> {
-        connection.transport().open_pubsub().await.map_err(|failure| explain(&failure, backend, CONNECT))?;
+        connection.transport().open_pubsub().await.map_err(|failure| explain(&failure.at_start(), backend, CONNECT))?;
         let rights = if connection.checks_later() {
             let (checked, rights) =
                 join(connection.transport().check_server(), rights(connection, sample, backend)).await;

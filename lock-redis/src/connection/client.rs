@@ -28,7 +28,9 @@ pub(crate) fn client_of(url: &str, options: &ConnectionOptions) -> Result<Client
 #[cfg(feature = "tls")]
 fn with_certificates(client: Client, options: &ConnectionOptions) -> Result<Client, crate::error::Failure> {
     let info = client.get_connection_info();
-    let (redis::ConnectionAddr::TcpTls { .. }, Some(certificates)) = (info.addr(), &options.certificates) else {
+    // With secrets, each login chooses its certificates.
+    let certificates = options.certificates.as_ref().filter(|_| options.secrets.is_none());
+    let (redis::ConnectionAddr::TcpTls { .. }, Some(certificates)) = (info.addr(), certificates) else {
         return Ok(client);
     };
     Client::build_with_tls(info.clone(), certificates.clone()).map_err(|error| {
@@ -59,7 +61,7 @@ pub(crate) fn with_settings(info: &ConnectionInfo) -> ConnectionInfo {
 /// Installs a cryptography provider, without which rustls panics. A provider that the program has installed has
 /// priority, and a URL without TLS installs none.
 #[cfg(feature = "tls")]
-fn provide_cryptography(info: &ConnectionInfo) {
+pub(crate) fn provide_cryptography(info: &ConnectionInfo) {
     if matches!(info.addr(), redis::ConnectionAddr::TcpTls { .. })
         && rustls::crypto::CryptoProvider::get_default().is_none()
     {

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{self, Stream, StreamExt};
-use lock_core::Moment;
+use lock_core::{Login, Moment};
 use redis::auth::{BasicAuth, StreamingCredentialsProvider};
-use redis::{Client, RedisResult};
+use redis::{Client, RedisConnectionInfo, RedisResult};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
@@ -226,10 +226,23 @@ async fn forward(mut value: impl Stream<Item = RedisResult<BasicAuth>> + Unpin, 
 }
 
 fn with_credentials(client: &Client, credentials: &BasicAuth) -> RedisResult<Client> {
+    with_login(client, &Login::new().with_user(credentials.username()).with_password(credentials.password()))
+}
+
+/// The client with the user and the password of `login`, as far as they are set.
+pub(crate) fn with_login(client: &Client, login: &Login) -> RedisResult<Client> {
     let info = client.get_connection_info();
-    let settings = info.redis_settings().clone();
-    let settings = settings.set_username(credentials.username()).set_password(credentials.password());
-    Client::open(info.clone().set_redis_settings(settings))
+    Client::open(info.clone().set_redis_settings(settings_with(info.redis_settings().clone(), login)))
+}
+
+pub(crate) fn settings_with(mut settings: RedisConnectionInfo, login: &Login) -> RedisConnectionInfo {
+    if let Some(user) = login.user() {
+        settings = settings.set_username(user);
+    }
+    if let Some(password) = login.password() {
+        settings = settings.set_password(password);
+    }
+    settings
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind, Result};
+use lock_core::{Effect, Error, ErrorKind, Login, Result, Secrets};
 use redis::auth::StreamingCredentialsProvider;
 
 use crate::connection::credentials::Source;
@@ -43,6 +43,7 @@ pub struct ConnectionOptions {
     /// if it routes by the names of the locks or gains shards without closing its connections.
     pub batches: bool,
     pub(crate) credentials: Option<Arc<Source>>,
+    pub(crate) secrets: Option<Secrets>,
     address_map: Option<AddressMap>,
     #[cfg(feature = "tls")]
     pub(crate) certificates: Option<redis::TlsCertificates>,
@@ -63,6 +64,7 @@ impl ConnectionOptions {
             quick_start: false,
             batches: true,
             credentials: None,
+            secrets: None,
             address_map: None,
             #[cfg(feature = "tls")]
             certificates: None,
@@ -115,6 +117,28 @@ impl ConnectionOptions {
     #[must_use]
     pub const fn with_batches(mut self, batches: bool) -> Self {
         self.batches = batches;
+        self
+    }
+
+    /// Takes user, password and certificates from `secrets` at each login, as far as they are set there.
+    ///
+    /// When the user or the password changes, open connections authenticate again, as they do with a
+    /// [provider](Self::with_credentials). If there is a provider too, its user and password apply. Sentinels get only
+    /// the certificates. A pool and a `ConnectionManager` use their own login.
+    ///
+    /// Certificates need the feature `tls`, and apply to `rediss://` URLs. The authority may be the server's own
+    /// self-signed certificate.
+    ///
+    /// # Errors
+    ///
+    /// A constructor fails at once if the login is refused. Later a refusal of these secrets is `Unavailable`, so
+    /// acquisitions and renewals try again until newer ones arrive.
+    ///
+    /// The certificates of a client from `Client::build_with_tls` can only be replaced together. Connecting fails with
+    /// `InvalidInput` if the secrets have only the authority or only the client's certificate.
+    #[must_use]
+    pub fn with_secrets(mut self, secrets: Secrets) -> Self {
+        self.secrets = Some(secrets);
         self
     }
 
@@ -186,6 +210,14 @@ impl ConnectionOptions {
     pub fn with_address_map(mut self, map: impl Fn(&str, u16) -> (String, u16) + Send + Sync + 'static) -> Self {
         self.address_map = Some(AddressMap(Arc::new(map)));
         self
+    }
+
+    /// The secrets for a new connection.
+    pub(crate) async fn login(&self) -> Login {
+        match &self.secrets {
+            Some(secrets) => secrets.reload().await,
+            None => Login::new(),
+        }
     }
 
     /// How long a login may take.

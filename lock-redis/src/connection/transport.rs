@@ -4,6 +4,7 @@ mod attempts;
 pub(crate) mod cluster;
 pub(crate) mod connector;
 pub(crate) mod dedicated;
+pub(crate) mod dialer;
 mod greeting;
 pub(crate) mod link;
 pub(crate) mod manager;
@@ -20,6 +21,8 @@ mod refusals;
 pub(crate) mod sentinel;
 mod session;
 mod shared;
+#[cfg(feature = "tls")]
+mod tls;
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -23,21 +23,21 @@ fn with_provider(credentials: &Credentials) -> ConnectionOptions {
     long_limit().with_credentials(credentials.clone())
 }
 
-async fn token(connection: Connection) -> Arc<dyn Backend> {
+pub(crate) async fn token(connection: Connection) -> Arc<dyn Backend> {
     Arc::new(Token::from_connection(connection, TokenOptions::new()).await.unwrap())
 }
 
-fn set_user(server: &RedisServer, user: &str, password: &str) {
+pub(crate) fn set_user(server: &RedisServer, user: &str, password: &str) {
     let password = format!(">{password}");
     server.command::<()>(&["ACL", "SETUSER", user, "on", "resetpass", &password, "~*", "&*", "+@all"]).unwrap();
 }
 
-fn delete_user(server: &RedisServer, user: &str) {
+pub(crate) fn delete_user(server: &RedisServer, user: &str) {
     assert_eq!(server.command::<u64>(&["ACL", "DELUSER", user]).unwrap(), 1);
 }
 
 /// The ids of our connections, and the user of each.
-fn sessions(server: &RedisServer) -> Vec<(String, String)> {
+pub(crate) fn sessions(server: &RedisServer) -> Vec<(String, String)> {
     let clients = server.command::<String>(&["CLIENT", "LIST"]).unwrap();
     let field = |line: &str, name| line.split(' ').find_map(|field| field.strip_prefix(name)).unwrap().to_owned();
     let ours = clients.lines().filter(|line| line.contains(" name=hasp "));
@@ -47,7 +47,7 @@ fn sessions(server: &RedisServer) -> Vec<(String, String)> {
     sessions
 }
 
-async fn until_all_are(server: &RedisServer, user: &str) {
+pub(crate) async fn until_all_are(server: &RedisServer, user: &str) {
     eventually("every connection has the new user", async || sessions(server).iter().all(|(_, is)| is == user)).await;
 }
 

@@ -34,6 +34,7 @@ mod rights;
 mod round_trips;
 mod runtimes;
 mod scale;
+mod secrets;
 mod secured;
 mod sentinel;
 mod server;

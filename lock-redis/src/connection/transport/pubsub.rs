@@ -12,10 +12,12 @@ use redis::aio::{PubSubSink, PubSubStream};
 use redis::{AsyncConnectionConfig, Client, ConnectionInfo, PushInfo, PushKind, RedisResult, Value};
 use tokio::task::AbortHandle;
 
+use crate::connection::credentials::with_login;
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubReply, Subscriptions};
 use crate::connection::transport::attempts::Attempts;
+use crate::connection::transport::dialer::Dialer;
 use crate::connection::transport::multiplexed::RECONNECT_AFTER;
 use crate::connection::transport::session::Session;
 use crate::connection::transport::shared::{Pushes, Shared};
@@ -124,11 +126,14 @@ async fn open(
     // This one first: if the address moves between the two, it leads to the former master, and both are replaced.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
     let for_role = Session::open(&client, config, &options, limit).await?;
-    let connect =
-        async |client: &Client| client.get_async_pubsub().await.map_err(|error| Failure::from(error).before_sending());
+    let login = options.login().await;
+    let connect = async |client: &Client| {
+        let connected = async { Dialer::new(client, &options, &login)?.connect_pubsub().await }.await;
+        connected.map_err(|error| Failure::from(error).before_sending().with_login(&login))
+    };
     let connected = match &options.credentials {
         Some(source) => source.connect(&client, limit, connect).await?.0,
-        None => connect(&client).await?,
+        None => connect(&with_login(&client, &login)?).await?,
     };
     let (sink, messages) = connected.split();
     let liveness = Arc::new(Liveness::default());

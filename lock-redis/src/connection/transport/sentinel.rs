@@ -7,12 +7,14 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use lock_core::Moment;
 use lock_core::backend::timeout;
+use lock_core::{Login, Moment};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisError};
+use tokio::task::JoinSet;
 
 use crate::connection::options::ConnectionOptions;
+use crate::connection::transport::dialer::Dialer;
 use crate::error::{Cause, Failure};
 use crate::wire::address::{self, Address, client_at};
 
@@ -28,6 +30,8 @@ pub(crate) struct Sentinels {
 struct Vote {
     master: Address,
     sentinel: MultiplexedConnection,
+    /// Reads and writes for that connection.
+    _tasks: JoinSet<()>,
 }
 
 impl Sentinels {
@@ -50,9 +54,9 @@ impl Sentinels {
     /// A sentinel has `limit` to log in and to answer. After the first one has named a master, a majority is waited
     /// for until half of the request limit has passed. Without the confirmation, the wait then goes on.
     pub(crate) async fn master(&self, options: &ConnectionOptions, limit: Duration) -> Result<Client, Failure> {
-        let config = AsyncConnectionConfig::new().set_connection_timeout(Some(limit)).set_response_timeout(Some(limit));
+        let login = options.login().await;
         let mut answers: FuturesUnordered<_> =
-            self.sentinels.iter().map(|sentinel| ask(sentinel, &self.name, &config)).collect();
+            self.sentinels.iter().map(|sentinel| ask(sentinel, &self.name, options, &login, limit)).collect();
         let mut votes = Vec::<Vote>::new();
         let mut unknown = false;
         let mut failed = Vec::new();
@@ -126,15 +130,27 @@ impl Sentinels {
     }
 }
 
-async fn ask(sentinel: &Client, master: &str, config: &AsyncConnectionConfig) -> Result<Option<Vote>, Failure> {
+/// A sentinel has its own users, so only the certificates of `login` apply.
+async fn ask(
+    sentinel: &Client,
+    master: &str,
+    options: &ConnectionOptions,
+    login: &Login,
+    limit: Duration,
+) -> Result<Option<Vote>, Failure> {
     let asking = async {
-        let mut connection = sentinel.get_multiplexed_async_connection_with_config(config).await?;
+        let (config, mut tasks) = (AsyncConnectionConfig::new().set_response_timeout(Some(limit)), JoinSet::new());
+        let mut connection = Dialer::new(sentinel, options, login)?.connect_within(limit, config, &mut tasks).await?;
         let mut command = redis::cmd("SENTINEL");
         command.arg("GET-MASTER-ADDR-BY-NAME").arg(master);
         let answer: Option<(String, u16)> = command.query_async(&mut connection).await?;
-        Ok(answer.map(|(host, port)| Vote { master: Address { host, port }, sentinel: connection }))
+        Ok(answer.map(|(host, port)| Vote { master: Address { host, port }, sentinel: connection, _tasks: tasks }))
     };
-    asking.await.map_err(|error: RedisError| Failure::from(error).before_sending().at(&name(sentinel)))
+    asking.await.map_err(|error: RedisError| {
+        let may_be_tls = error.is_io_error() || error.kind() == redis::ErrorKind::InvalidClientConfig;
+        let failure = Failure::from(error).before_sending().at(&name(sentinel));
+        if may_be_tls { failure.with_login(login) } else { failure }
+    })
 }
 
 fn name(sentinel: &Client) -> Arc<str> {
