@@ -10,7 +10,6 @@ use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResu
 use self::server::{Place, Server, connect};
 use super::clock::SYNCHRONISED_MS;
 use super::finding::{Finding, merged};
-use crate::store::Limits;
 use crate::store::redis::{Access, Server as Address};
 
 /// The strategies that can use one Redis, and what is special about each.
@@ -36,7 +35,7 @@ pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>, acce
 }
 
 async fn check_single(url: &str, access: &Access) -> Vec<Finding> {
-    let server = async { Server::ask(&access.client(url)?, access.limits).await };
+    let server = async { Server::ask(&Client::open(url)?, access).await };
     server.await.map_or_else(|error| vec![unreachable("this server", &error)], |server| server.findings(Place::Alone))
 }
 
@@ -47,7 +46,7 @@ async fn check_cluster(urls: &[String], access: &Access) -> Vec<Finding> {
             if masters.is_empty() {
                 findings.extend(Server::unknown("the cluster names no master"));
             }
-            findings.extend(check_each(&masters, Place::InCluster, access.limits).await);
+            findings.extend(check_each(&masters, Place::InCluster, access).await);
             findings
         }
         Err(error) => without_topology(&format!("CLUSTER NODES failed: {}", reason(&error))),
@@ -61,8 +60,8 @@ fn without_topology(why: &str) -> Vec<Finding> {
 
 /// Asks a node for the masters of its cluster.
 async fn masters(url: &str, access: &Access) -> RedisResult<(Vec<Finding>, Vec<Client>)> {
-    let client = access.client(url)?;
-    let mut connection = connect(&client, access.limits).await?;
+    let client = Client::open(url)?;
+    let mut connection = connect(&client, access).await?;
     let nodes: String = cmd("CLUSTER").arg("NODES").query_async(&mut connection).await?;
     let (mut masters, mut replicas, mut failed, mut findings) = (Vec::new(), 0, Vec::new(), Vec::new());
     for node in nodes.lines() {
@@ -102,7 +101,7 @@ async fn masters(url: &str, access: &Access) -> RedisResult<(Vec<Finding>, Vec<C
 
 /// Checks the sentinels, and the master that they name.
 async fn check_sentinel(sentinels: &[String], master: &str, access: &Access) -> Vec<Finding> {
-    let settings = match access.client(master) {
+    let settings = match Client::open(master) {
         Ok(settings) => settings,
         Err(error) => return vec![unreachable("the master", &error)],
     };
@@ -132,7 +131,7 @@ async fn check_sentinel(sentinels: &[String], master: &str, access: &Access) -> 
     findings.extend(silent.first().map(|error| unreachable("a sentinel", error)));
     for address in addresses {
         match client_at(&settings, &address) {
-            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel, access.limits).await),
+            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel, access).await),
             Err(error) => findings.push(unreachable(&address, &error)),
         }
     }
@@ -140,7 +139,7 @@ async fn check_sentinel(sentinels: &[String], master: &str, access: &Access) -> 
 }
 
 async fn ask_sentinel(url: &str, master: &str, access: &Access) -> RedisResult<String> {
-    let mut connection = connect(&access.client(url)?, access.limits).await?;
+    let mut connection = connect(&Client::open(url)?, access).await?;
     let address: (String, u16) =
         cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(master).query_async(&mut connection).await?;
     Ok(format!("{}:{}", address.0, address.1))
@@ -148,7 +147,7 @@ async fn ask_sentinel(url: &str, master: &str, access: &Access) -> RedisResult<S
 
 /// Checks the nodes of a Redlock, and that their clocks agree.
 pub(super) async fn check_redlock(urls: &[String], access: &Access) -> Vec<Finding> {
-    let clients: RedisResult<Vec<_>> = urls.iter().map(|url| access.client(url)).collect();
+    let clients: RedisResult<Vec<_>> = urls.iter().map(|url| Client::open(url.as_str())).collect();
     let clients = match clients {
         Ok(clients) => clients,
         Err(error) => return vec![unreachable("a node", &error)],
@@ -168,14 +167,14 @@ pub(super) async fn check_redlock(urls: &[String], access: &Access) -> Vec<Findi
         _ => Finding::ok("topology", found, format!("a majority decides, so {spare} may fail")),
     };
     let mut findings = vec![topology];
-    findings.extend(check_each(&clients, Place::InRedlock, access.limits).await);
+    findings.extend(check_each(&clients, Place::InRedlock, access).await);
     findings
 }
 
 /// Checks several servers at once.
-async fn check_each(clients: &[Client], place: Place, limits: Limits) -> Vec<Finding> {
+async fn check_each(clients: &[Client], place: Place, access: &Access) -> Vec<Finding> {
     let asked =
-        join_all(clients.iter().map(async |client| (address_of(client), Server::ask(client, limits).await))).await;
+        join_all(clients.iter().map(async |client| (address_of(client), Server::ask(client, access).await))).await;
     let clocks: Vec<_> =
         asked.iter().filter_map(|(_, server)| server.as_ref().ok()?.clock_ahead.clone().ok()).collect();
     let of_servers = asked.into_iter().map(|((host, port), server)| {

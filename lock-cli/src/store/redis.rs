@@ -4,8 +4,8 @@ mod access;
 
 use std::sync::Arc;
 
-use lock_core::Result;
 use lock_core::backend::Backend;
+use lock_core::{Result, Secrets};
 use lock_redis::{Connection, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
 
 pub(crate) use self::access::Access;
@@ -21,6 +21,7 @@ const PARAMETERS: &str = "db, strategy, prefix, retention, sslrootcert, sslcert,
 pub(crate) struct Redis {
     pub(crate) server: Server,
     pub(crate) access: Access,
+    secrets: Secrets,
     strategy: Strategy,
 }
 
@@ -61,11 +62,11 @@ impl Redis {
             };
         }
         let access = Access::read(Files::take(&mut url), url.is_tls, limits)?;
-        Ok(Self { server: Server::read(url)?, access, strategy })
+        Ok(Self { secrets: access.secrets(&url), server: Server::read(url)?, access, strategy })
     }
 
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
-        let options = self.access.options();
+        let options = self.access.options().with_secrets(self.secrets.clone());
         let connection = match &self.server {
             Server::At(url) => Connection::connect_with(url, options).await?,
             Server::Cluster(nodes) => Connection::connect_cluster(nodes, options).await?,

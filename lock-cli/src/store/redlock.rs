@@ -37,6 +37,9 @@ impl Redlock {
         }
         let access = Access::read(files, nodes.iter().any(|node| node.is_tls), limits)?;
         options.connection = access.options();
+        for (at, node) in nodes.iter().enumerate() {
+            options = options.with_node_secrets(at, access.secrets(node));
+        }
         options.node_limit = limits.request;
         let known = "db, and after the last node strategy, prefix, retention, sslrootcert, sslcert, sslkey";
         let nodes = nodes.into_iter().map(|node| redis::server(node, known)).collect::<Result<_, _>>()?;

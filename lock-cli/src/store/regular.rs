@@ -19,3 +19,28 @@ pub(super) fn is_regular(path: impl AsRef<Path>) -> bool {
     let mut folders = names.filter_map(|name| name.parent()?.canonicalize().ok());
     path.is_file() && !folders.any(|folder| folder.starts_with("/proc"))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+    use std::os::fd::AsRawFd;
+    use std::os::unix::fs::symlink;
+
+    use lock_testkit::TempFolder;
+
+    use super::*;
+
+    #[test]
+    fn a_link_to_a_file_counts_but_no_descriptor_or_pipe() {
+        let folder = TempFolder::new("hasp-regular-").unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let file = File::create(path("file")).unwrap();
+        let descriptor = format!("/dev/fd/{}", file.as_raw_fd());
+        for (link, target) in [("link", "file"), ("stdin", &descriptor), ("circle", "circle")] {
+            symlink(target, path(link)).unwrap();
+        }
+        nix::unistd::mkfifo(&path("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let names = ["file", "file\r", "link", "stdin", &descriptor, "circle", "pipe", "missing"];
+        assert_eq!(Vec::from_iter(names.into_iter().filter(|name| is_regular(path(name)))), names[..3]);
+    }
+}

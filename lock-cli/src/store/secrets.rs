@@ -10,11 +10,20 @@ use crate::failure::Failure;
 
 /// The password of `url`, and what `files` contain. Regular files are read again for each login.
 pub(super) fn read(url: &Url, files: &Files) -> Result<Secrets, Failure> {
-    let login = if url.password.is_empty() { Login::new() } else { Login::new().with_password(&url.password) };
-    let login = with_files(login, files).map_err(Failure::usage)?;
+    Ok(reloading(url, files, read_certificates(files)?))
+}
+
+/// The first step of [`read`], for URLs that share their files. A pipe can be read only once.
+pub(super) fn read_certificates(files: &Files) -> Result<Login, Failure> {
+    with_files(Login::new(), files).map_err(Failure::usage)
+}
+
+/// The second step of [`read`].
+pub(super) fn reloading(url: &Url, files: &Files, certificates: Login) -> Secrets {
+    let login = if url.password.is_empty() { certificates } else { certificates.with_password(&url.password) };
     let secrets = Secrets::new(login.clone());
     let mut reader = Reader::new(url, files, login);
-    Ok(if reader.parts.is_empty() { secrets } else { secrets.with_reload(move || Ok(reader.read())) })
+    if reader.parts.is_empty() { secrets } else { secrets.with_reload(move || Ok(reader.read())) }
 }
 
 struct Reader {

@@ -28,6 +28,7 @@ mod once;
 mod postgres;
 mod program;
 mod recipes;
+mod redis_logins;
 mod request_limit;
 mod run;
 mod servers;

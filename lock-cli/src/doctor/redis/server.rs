@@ -4,14 +4,15 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::time::Duration;
 
+use lock_redis::Connection;
 use lock_redis::redis::aio::MultiplexedConnection;
-use lock_redis::redis::{AsyncConnectionConfig, Client, RedisResult, cmd};
+use lock_redis::redis::{Client, RedisResult, cmd};
 
 use super::fences::{self, Fences};
 use super::reason;
 use crate::doctor::clock::{self, unix_ms};
 use crate::doctor::finding::Finding;
-use crate::store::Limits;
+use crate::store::redis::Access;
 
 /// How long a server may take for each answer, unless the request limit is longer.
 const LIMIT: Duration = Duration::from_secs(2);
@@ -47,8 +48,8 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) async fn ask(client: &Client, limits: Limits) -> RedisResult<Self> {
-        let mut connection = connect(client, limits).await?;
+    pub(super) async fn ask(client: &Client, access: &Access) -> RedisResult<Self> {
+        let mut connection = connect(client, access).await?;
         let asked = unix_ms();
         let time = known("TIME", cmd("TIME").query_async::<(i64, i64)>(&mut connection).await);
         let answered = unix_ms();
@@ -274,12 +275,9 @@ fn known<T>(command: &str, answer: RedisResult<T>) -> Known<T> {
     answer.map_err(|error| format!("{command} failed: {}", reason(&error)))
 }
 
-pub(super) async fn connect(client: &Client, limits: Limits) -> RedisResult<MultiplexedConnection> {
-    // The response timeout would also limit the login.
-    let config = AsyncConnectionConfig::new().set_response_timeout(None).set_connection_timeout(Some(limits.connect));
-    let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
-    connection.set_response_timeout(LIMIT.max(limits.request.unwrap_or_default()));
-    Ok(connection)
+pub(super) async fn connect(client: &Client, access: &Access) -> RedisResult<MultiplexedConnection> {
+    let limit = access.limits.request.unwrap_or_default().max(LIMIT);
+    Connection::open_plain(client, &access.options().with_request_limit(limit)).await
 }
 
 #[cfg(test)]

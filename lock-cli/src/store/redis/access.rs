@@ -1,40 +1,41 @@
 //! What all connections to the servers of one store have in common.
 
+use lock_core::{Login, Secrets};
 use lock_redis::ConnectionOptions;
-use lock_redis::redis::{Client, ClientTlsConfig, ConnectionAddr, RedisResult, TlsCertificates};
 
 use crate::failure::Failure;
-use crate::store::Limits;
 use crate::store::tls::Files;
+use crate::store::url::Url;
+use crate::store::{Limits, secrets};
 
 #[derive(Clone)]
 pub(crate) struct Access {
     pub(crate) limits: Limits,
-    certificates: TlsCertificates,
+    files: Files,
+    /// What the files contained at the start.
+    certificates: Login,
 }
 
 impl Access {
     pub(in crate::store) fn read(files: Files, is_tls: bool, limits: Limits) -> Result<Self, Failure> {
-        let read = files.read_for(is_tls, "rediss")?;
-        let client_tls = read
-            .client
-            .map(|(certificate, key)| ClientTlsConfig { client_cert: certificate.into(), client_key: key.into() });
-        Ok(Self { limits, certificates: TlsCertificates { client_tls, root_cert: read.authority.map(Vec::from) } })
+        files.check_scheme(is_tls, "rediss")?;
+        Ok(Self { limits, certificates: secrets::read_certificates(&files)?, files })
     }
 
-    /// For the connections of the locks.
-    pub(in crate::store) fn options(&self) -> ConnectionOptions {
+    /// The options with the certificates of the start.
+    pub(crate) fn options(&self) -> ConnectionOptions {
         let mut options = ConnectionOptions::new().with_quick_start(true).with_connect_limit(self.limits.connect);
         options.request_limit = self.limits.request.unwrap_or(options.request_limit);
-        options.with_certificates(self.certificates.clone())
+        options.with_secrets(Secrets::new(self.certificates.clone()))
     }
 
-    /// A client for other requests.
-    pub(crate) fn client(&self, url: &str) -> RedisResult<Client> {
-        let client = Client::open(url)?;
-        match client.get_connection_info().addr() {
-            ConnectionAddr::TcpTls { .. } => Client::build_with_tls(url, self.certificates.clone()),
-            _ => Ok(client),
+    /// The secrets for the locks at `url`.
+    pub(in crate::store) fn secrets(&self, url: &Url) -> Secrets {
+        let mut url = url.clone();
+        if url.password_file.is_none() {
+            // No newer password can follow, so its refusal must not count as an outage.
+            url.password.clear();
         }
+        secrets::reloading(&url, &self.files, self.certificates.clone())
     }
 }

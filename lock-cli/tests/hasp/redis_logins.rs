@@ -1,0 +1,95 @@
+//! Logins to Redis: secrets that are replaced, and the forms that providers hand out.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::process::Stdio;
+
+use lock_testkit::support::block_until;
+use lock_testkit::{Certificates, RedisServer, TempFolder};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+
+use crate::program::{Running, hasp, outcome, run};
+
+fn write(folder: &TempFolder, name: &str, text: &str) -> String {
+    let path = folder.path().join(name);
+    fs::write(&path, text).unwrap();
+    path.display().to_string()
+}
+
+fn send(server: &RedisServer, line: &str) {
+    server.command::<()>(&line.split(' ').collect::<Vec<_>>()).unwrap();
+}
+
+#[test]
+fn a_holder_and_a_standby_outlive_a_late_password_and_certificate() {
+    let (old, new) = (Certificates::new().unwrap(), Certificates::new().unwrap());
+    for is_redlock in [false, true] {
+        let folder = TempFolder::new("hasp-secrets-").unwrap();
+        let write = |name, text: &str| write(&folder, name, text);
+        let server = RedisServer::builder().tls(old.server(), old.key()).config("tls-auth-clients", "yes");
+        let server = server.config("tls-ca-cert-file", &write("ca", old.authority())).start().unwrap();
+        send(&server, "ACL SETUSER app on >first ~* &* +@all");
+        // A Redlock of two needs both nodes, and this one has a password of its own.
+        let other = RedisServer::start().unwrap();
+        send(&other, "ACL SETUSER app on >own ~* &* +@all");
+        let start = if is_redlock { format!("redlock:redis://app:own@{},", other.addr()) } else { String::new() };
+        let store = start + &server.tls_url().unwrap().replace("://", "://app@") + "?sslrootcert=ca&sslcert=client";
+        write("client", &[old.server(), old.key()].concat());
+        symlink(write("password", "\"first\"\n"), folder.path().join("link")).unwrap();
+        let start = |script| {
+            let mut command = hasp(&store, "run --password-file link --ttl 10m --wait 10m job -- sh -c");
+            Running::start(command.arg(script).current_dir(folder.path()).stdin(Stdio::piped()))
+        };
+        let mut holder = start("echo held; cat");
+        assert_eq!(holder.line(), "held", "{}", holder.messages());
+        let standby = start("true");
+        block_until("the standby waits", || {
+            server.command::<Vec<String>>(&["PUBSUB", "CHANNELS"]).unwrap().iter().any(|name| name.contains("job"))
+        });
+
+        write("password", "");
+        write("client", &new.server()[..100]);
+        send(&server, &format!("CONFIG SET tls-ca-cert-file {}", write("new-ca", new.authority())));
+        for line in ["ACL SETUSER app resetpass >second", "ACL LOG RESET", "CLIENT KILL USER app"] {
+            send(&server, line);
+        }
+        standby.wait_for_message("it is empty");
+        standby.wait_for_message("no whole certificate");
+        write("client", &[new.server(), new.key()].concat());
+        block_until("the last password is refused", || {
+            !server.command::<Vec<lock_redis::redis::Value>>(&["ACL", "LOG"]).unwrap().is_empty()
+        });
+        write("password", "\"second\"\n");
+        drop(holder.take_input());
+        for ended in [holder.end(), standby.end()] {
+            assert_eq!(ended.code, 0, "{}", ended.messages);
+            assert!(ended.messages.matches("it is empty").count() <= 1, "{}", ended.messages);
+        }
+    }
+}
+
+#[test]
+fn a_self_signed_server_must_be_the_named_one_and_have_the_right_name_and_dates() {
+    let (folder, key) = (TempFolder::new("hasp-secrets-").unwrap(), KeyPair::generate().unwrap());
+    let certificate = |name: &str, last_year, key: &KeyPair| {
+        let mut settings = CertificateParams::new([name.to_owned()]).unwrap();
+        (settings.is_ca, settings.not_after) =
+            (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(last_year, 1, 1));
+        settings.self_signed(key).unwrap().pem()
+    };
+    let other = certificate("127.0.0.1", 4000, &KeyPair::generate().unwrap());
+    for (name, last_year, named, message) in [
+        ("127.0.0.1", 4000, None, ""),
+        ("127.0.0.1", 4000, Some(&other), "CaUsedAsEndEntity"),
+        ("127.0.0.1", 2000, None, "expired"),
+        ("db.example", 4000, None, "not valid for name"),
+    ] {
+        let own = certificate(name, last_year, &key);
+        let server = RedisServer::builder().tls(&own, &key.serialize_pem()).start().unwrap();
+        let store =
+            format!("{}?sslrootcert={}", server.tls_url().unwrap(), write(&folder, "ca", named.unwrap_or(&own)));
+        let ended = run(&store, "run job -- true");
+        assert!((ended.code == 0) == message.is_empty() && ended.messages.contains(message), "{ended:?}");
+        assert_eq!(run(&store, "doctor --json").output.contains("locks need"), message.is_empty());
+    }
+}
