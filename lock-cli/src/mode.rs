@@ -26,6 +26,9 @@ impl ModeOptions {
         }
         let name = backend.name();
         let remedy = match name {
+            "redis-token" | "redis-fair" if !Mode::permit(1).is_ok_and(|permit| backend.supports(permit)) => {
+                "upgrade the server to Redis 6.2 or newer"
+            }
             "redis-token" | "redis-reentrant" => {
                 "use ?strategy=fair in the URL of the store, for all clients of the key"
             }

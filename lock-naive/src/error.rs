@@ -181,6 +181,9 @@ fn refused(code: &str, detail: &str) -> (ErrorKind, &'static str) {
         "MOVED" | "ASK" | "CROSSSLOT" => {
             (ErrorKind::Unsupported, "these strategies need a single server, so do not use them with a cluster")
         }
+        "ERR" if detail.starts_with("unknown command") && detail.contains("GETDEL") => {
+            (ErrorKind::Unsupported, "this needs Redis 6.2 or newer, so upgrade it, or delete the key with DEL")
+        }
         _ => (ErrorKind::Backend, "check that the server is Redis 6.2 or newer, and look the message up"),
     }
 }
@@ -229,6 +232,7 @@ mod tests {
             (reply("DENIED Running in protected mode"), ErrorKind::Rejected, Effect::None, "protected-mode no"),
             (reply("ERR DB index is out of range"), ErrorKind::Rejected, Effect::None, "number of the database"),
             (reply("ERR unknown command"), ErrorKind::Backend, Effect::None, "Redis 6.2"),
+            (reply("ERR unknown command `GETDEL`"), ErrorKind::Unsupported, Effect::None, "Redis 6.2"),
             (reply("SURPRISE what"), ErrorKind::Backend, Effect::None, "Redis 6.2"),
         ];
         for (source, kind, effect, advice) in table {

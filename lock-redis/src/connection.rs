@@ -92,7 +92,7 @@ use crate::wire::address;
 ///
 /// # What it checks
 ///
-/// Every constructor checks that the server is Redis 6.2 or newer, and logs a warning (with `tracing`) if its
+/// Every constructor checks that the server is Redis 6.0 or newer, and logs a warning (with `tracing`) if its
 /// `maxmemory-policy` may evict locks. The constructor of the strategy tests the rights of the user.
 /// [`ConnectionOptions::quick_start`] makes fewer checks.
 ///

@@ -372,7 +372,7 @@ fn diagnose(error: &RedisError, server: &str) -> Diagnosis {
             ErrorKind::Unsupported,
             Effect::None,
             format!("{server} does not speak RESP3 (it refused HELLO 3)"),
-            "use Redis 6.2 or newer, or `Connection::from_manager` or `from_pool` (with `with_pubsub` for wake-ups)",
+            "use Redis 6.0 or newer, or `Connection::from_manager` or `from_pool` (with `with_pubsub` for wake-ups)",
         ),
         Kind::Parse => Diagnosis::new(
             ErrorKind::Backend,

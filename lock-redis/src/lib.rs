@@ -34,7 +34,7 @@
 //!
 //! # Rights
 //!
-//! The server must be Redis 6.2 or newer, and the user needs the right to run scripts. Without rights on the channels
+//! The server must be Redis 6.0 or newer, and the user needs the right to run scripts. Without rights on the channels
 //! locks still work: waiters poll, and the [`Guarantees`](lock_core::backend::Guarantees) say so.
 //!
 //! # Your own clients

@@ -255,7 +255,7 @@ fn old_redis() -> SocketAddr {
 }
 
 fn answer_as_old_redis(stream: &TcpStream) -> Option<()> {
-    const INFO: &str = "redis_version:6.0.16\r\n";
+    const INFO: &str = "redis_version:5.0.14\r\n";
 
     let (mut reader, mut writer) = (BufReader::new(stream), stream);
     let number = |reader: &mut BufReader<&TcpStream>| {
@@ -299,7 +299,7 @@ fn servers_that_cannot_be_used_are_refused_with_a_sentence() {
             69,
             format!("redis: {} is a replica, which refuses writes; name its master", replica.addr()),
         ),
-        (format!("redis=redis://{}", old_redis()), 69, "is Redis 6.0.16, and 6.2 or newer is needed".to_owned()),
+        (format!("redis=redis://{}", old_redis()), 69, "is Redis 5.0.14, and 6.0 or newer is needed".to_owned()),
         (format!("etcd=http://{free}"), 69, format!("etcd: cannot connect to {free} (")),
         (format!("zookeeper={free}"), 69, format!("zookeeper: cannot connect to {free} (")),
         (format!("redis=:{PASSWORD}@host"), 64, "needs a Redis URL such as redis://".to_owned()),

@@ -25,7 +25,7 @@ mod shared;
 mod tls;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -56,6 +56,8 @@ pub(crate) struct Transport {
     limit: Duration,
     /// The last known identity and when it was read, for connections that this crate does not open itself.
     identity: Mutex<Option<(Moment, Arc<Identity>)>>,
+    /// The first version that the server has reported.
+    version: OnceLock<(u32, u32)>,
 }
 
 pub(crate) enum ConnectionKind {
@@ -72,7 +74,13 @@ pub(crate) enum ConnectionKind {
 
 impl Transport {
     pub(crate) fn new(connection: ConnectionKind, limit: Duration) -> Self {
-        Self { connection: Arc::new(connection), pubsub: None, limit, identity: Mutex::default() }
+        Self {
+            connection: Arc::new(connection),
+            pubsub: None,
+            limit,
+            identity: Mutex::default(),
+            version: OnceLock::new(),
+        }
     }
 
     /// The same connection for requests, with a separate one for subscriptions.
@@ -82,6 +90,7 @@ impl Transport {
             pubsub: Some(pubsub),
             limit: self.limit,
             identity: Mutex::default(),
+            version: self.version.clone(),
         }
     }
 
@@ -119,6 +128,7 @@ impl Transport {
                 Err(failure) => return Err(explain(&failure, "redis", CONNECT)),
             };
             let version = info::check_version(&info, &self.server())?;
+            self.version.get_or_init(|| version);
             if let Some(cluster) = self.cluster() {
                 cluster.set_sharded(version >= info::SHARDED);
             }
@@ -133,6 +143,11 @@ impl Transport {
             }
             Ok(())
         })
+    }
+
+    /// Whether the server can keep readers and permits. One that hides its version is given the chance.
+    pub(crate) fn has_groups(&self) -> bool {
+        self.version.get().is_none_or(|version| *version >= info::GROUPS)
     }
 
     /// Returns the reply as the server sent it. The callers convert it, so that this is compiled only once.

@@ -1,4 +1,4 @@
-//! The error replies of Redis 6.2 to 8.8 and of Valkey up to 9.1.
+//! The error replies of Redis 6.0 to 8.8 and of Valkey up to 9.1.
 
 use lock_core::{Error, ErrorKind};
 use redis::RedisError;
@@ -48,6 +48,10 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, &'static st
         }
         "ERR" if is_unknown_command(detail) => {
             (ErrorKind::Unsupported, "the server or a proxy in front of it lacks this command, so use one that has it")
+        }
+        // Redis 6.0 at `ZADD GT`, if the user may not ask for the version.
+        "ERR" if detail.starts_with("Error running script") && detail.contains("syntax error") => {
+            (ErrorKind::Unsupported, "shared locks and semaphores need Redis 6.2 or newer, so upgrade it")
         }
         "ERR" if detail.contains("cluster support disabled") => {
             (ErrorKind::Unsupported, "it is not a node of a Redis Cluster, so use `Connection::connect`")

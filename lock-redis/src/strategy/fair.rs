@@ -218,7 +218,8 @@ impl Backend for Fair {
     }
 
     fn supports(&self, mode: Mode) -> bool {
-        matches!(mode, Mode::Exclusive | Mode::Shared | Mode::Permit { .. })
+        mode.is_exclusive()
+            || (matches!(mode, Mode::Shared | Mode::Permit { .. }) && self.queue.connection.transport().has_groups())
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

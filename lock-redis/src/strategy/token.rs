@@ -177,7 +177,8 @@ impl Backend for Token {
     }
 
     fn supports(&self, mode: Mode) -> bool {
-        mode.is_exclusive() || (matches!(mode, Mode::Permit { .. }) && self.options.min_replicas.is_none())
+        let has_permits = self.options.min_replicas.is_none() && self.connection.transport().has_groups();
+        mode.is_exclusive() || (matches!(mode, Mode::Permit { .. }) && has_permits)
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

@@ -142,7 +142,7 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
         (reply("EXECABORT Transaction discarded because of: LOADING a").into(), K::Unavailable, E::None, "loading"),
         (reply("ERR something new").into(), K::Backend, E::None, "report it"),
         (RedisError::from((Kind::AuthenticationFailed, "no")).into(), K::Rejected, E::None, "user and password"),
-        (RedisError::from((Kind::RESP3NotSupported, "no")).into(), K::Unsupported, E::None, "6.2 or newer"),
+        (RedisError::from((Kind::RESP3NotSupported, "no")).into(), K::Unsupported, E::None, "6.0 or newer"),
         (RedisError::from((Kind::UnexpectedReturnType, "no")).into(), K::Backend, E::Unknown, "report it"),
     ];
     let server: Arc<str> = "10.0.0.7:6379".into();

@@ -154,10 +154,10 @@ proptest! {
         let info = format!("redis_version_x:1\r\nx_redis_version:1\r\nredis_version:{version}\r\nos:a:b\r\n");
         prop_assert_eq!((info::field(&info, "os"), info::field(&info, "redis")), (Some("a:b"), None));
         match info::check_version(&info, "host:1") {
-            Ok(read) => prop_assert!(read == (major, minor) && read >= (6, 2)),
+            Ok(read) => prop_assert!(read == (major, minor) && read >= (6, 0)),
             Err(error) => {
-                prop_assert!((major, minor) < (6, 2) && error.kind() == ErrorKind::Unsupported);
-                let message = format!("host:1 is Redis {version}, and 6.2 or newer");
+                prop_assert!((major, minor) < (6, 0) && error.kind() == ErrorKind::Unsupported);
+                let message = format!("host:1 is Redis {version}, and 6.0 or newer");
                 prop_assert!(error.to_string().contains(&message), "{}", error);
             }
         }
@@ -166,7 +166,7 @@ proptest! {
     #[test]
     fn a_damaged_version_is_supported_or_refused(version in damaged(one_of(&["8.0-rc1", "6.2.1"]))) {
         let info = format!("redis_version:{version}");
-        prop_assert!(info::check_version(&info, "host:1").ok().is_none_or(|version| version >= (6, 2)));
+        prop_assert!(info::check_version(&info, "host:1").ok().is_none_or(|version| version >= (6, 0)));
     }
 
     #[test]

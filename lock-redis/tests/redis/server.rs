@@ -4,14 +4,16 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use lock_core::ErrorKind;
+use lock_core::backend::Backend;
+use lock_core::{ErrorKind, Mode};
+use lock_redis::{Connection, Fair, FairOptions, Token, TokenOptions};
 use lock_testkit::RedisServer;
 use lock_testkit::support::{acquire, fixed_claim};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::Level;
 
-use crate::fixture::{millis, reentrant_at, token_at};
+use crate::fixture::{long_limit, millis, reentrant_at, token_at};
 use crate::log::Log;
 
 /// Simulates a server. It answers each command with the text from `script`, and with `+OK` if there is none.
@@ -62,16 +64,35 @@ async fn a_server_without_resp3_is_refused() {
     let error = token_at(&format!("redis://{addr}")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
     assert!(error.to_string().contains("does not speak RESP3"), "{error}");
-    assert!(error.to_string().contains("6.2 or newer"), "{error}");
+    assert!(error.to_string().contains("6.0 or newer"), "{error}");
 }
 
 #[tokio::test]
 async fn a_server_that_is_too_old_is_refused_with_its_version() {
-    let info = bulk("# Server\r\nredis_version:6.0.16\r\n");
+    let info = bulk("# Server\r\nredis_version:5.0.14\r\n");
     let addr = responder(&[("HELLO", HELLO), ("INFO", &info)]).await;
     let error = reentrant_at(&format!("redis://{addr}")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
-    assert!(error.to_string().contains("Redis 6.0.16, and 6.2 or newer is needed"), "{error}");
+    assert!(error.to_string().contains("Redis 5.0.14, and 6.0 or newer is needed"), "{error}");
+}
+
+#[tokio::test]
+async fn redis_6_0_has_only_exclusive_locks() {
+    let syntax = "-ERR Error running script (call to f_1): @user_script:9: ERR syntax error\r\n";
+    let denied = "-NOPERM this user has no permissions to run this command\r\n";
+    for (info, is_known) in [(&*bulk("redis_version:6.0.14\r\n"), true), (denied, false)] {
+        let script = [("HELLO", HELLO), ("INFO", info), ("EVAL", syntax), ("EVALSHA", syntax)];
+        let script = [&script[..], &["PUBLISH", "SUBSCRIBE", "UNSUBSCRIBE"].map(|command| (command, denied))].concat();
+        let url = format!("redis://{}", responder(&script).await);
+        let connection = Connection::connect_with(&url, long_limit().with_quick_start(true)).await.unwrap();
+        let token = Token::from_connection(connection.clone(), TokenOptions::new()).await.unwrap();
+        let fair = Fair::from_connection(connection, FairOptions::new()).await.unwrap();
+        for (backend, mode) in [(&token as &dyn Backend, Mode::permit(2).unwrap()), (&fair, Mode::Shared)] {
+            assert_eq!((backend.supports(Mode::Exclusive), backend.supports(mode)), (true, !is_known));
+            let error = backend.try_acquire(&fixed_claim("a", millis(5_000)).with_mode(mode)).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
+        }
+    }
 }
 
 #[tokio::test]

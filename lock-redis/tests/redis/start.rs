@@ -98,9 +98,9 @@ async fn after_a_quick_start_the_first_lock_names_the_missing_right() {
 
 #[tokio::test]
 async fn a_quick_start_refuses_a_server_that_is_too_old() {
-    let info = bulk("# Server\r\nredis_version:6.0.16\r\n");
+    let info = bulk("# Server\r\nredis_version:5.0.14\r\n");
     let addr = responder(&[("HELLO", HELLO), ("INFO", &info)]).await;
     let error = token(&format!("redis://{addr}"), true).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unsupported, "{error}");
-    assert!(error.to_string().contains("Redis 6.0.16, and 6.2 or newer is needed"), "{error}");
+    assert!(error.to_string().contains("Redis 5.0.14, and 6.0 or newer is needed"), "{error}");
 }

@@ -18,7 +18,9 @@ use crate::store::redis::Access;
 const LIMIT: Duration = Duration::from_secs(2);
 
 /// The oldest version that can keep locks.
-const MIN_VERSION: (u32, u32) = (6, 2);
+const MIN_VERSION: (u32, u32) = (6, 0);
+/// The oldest version that can keep readers and permits.
+const SHARING_VERSION: (u32, u32) = (6, 2);
 
 /// The checks that each server gets.
 const CHECKS: [&str; 7] = ["version", "eviction", "persistence", "saving", "replication", "clock", fences::CHECK];
@@ -102,9 +104,12 @@ impl Server {
         let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
             return Err(format!("the version `{version}` is not understood"));
         };
-        let (found, meaning) = (format!("{name} {version}"), "locks need 6.2 or newer");
+        let (found, meaning) = (format!("{name} {version}"), "locks need 6.0 or newer");
         Ok(if (major, minor) < MIN_VERSION {
             Finding::danger("version", found, meaning).fix("upgrade the server")
+        } else if (major, minor) < SHARING_VERSION {
+            let meaning = "exclusive locks work, but --shared and --permits need 6.2 or newer";
+            Finding::note("version", found, meaning).fix("upgrade the server if you need them")
         } else {
             Finding::ok("version", found, meaning)
         })
@@ -303,6 +308,13 @@ mod tests {
     }
 
     #[test]
+    fn a_version_without_readers_and_permits_gets_a_note() {
+        for (info, level) in [("redis_version:6.0.14", Level::Note), ("redis_version:6.2.0", Level::Ok)] {
+            assert_eq!(findings(info).iter().find(|finding| finding.check == "version").unwrap().level, level);
+        }
+    }
+
+    #[test]
     fn a_wrong_server_is_found_in_each_spelling() {
         for info in [
             "redis_mode:cluster",
@@ -310,7 +322,7 @@ mod tests {
             "server_mode:sentinel",
             "role:slave",
             "role:replica",
-            "redis_version:6.0.16",
+            "redis_version:5.0.14",
         ] {
             assert!(findings(info).iter().any(|finding| finding.level == Level::Danger), "{info}");
         }
