@@ -23,6 +23,7 @@ mod regular;
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper"))]
 mod secrets;
 mod sources;
+mod system_authorities;
 #[cfg(any(feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper"))]
 mod tls;
 mod url;
@@ -65,6 +66,9 @@ impl Store {
         if urls.iter().any(|url| url.password.len() > password::LIMIT) {
             let (source, limit) = (sources.password, password::LIMIT / 1024);
             return Err(Failure::usage(format!("the password in {source} is larger than {limit} KiB; correct it")));
+        }
+        if urls.iter().any(|url| url.is_tls || url.scheme == Scheme::Postgres) {
+            system_authorities::check()?;
         }
         let kind = Kind::read(&urls, is_redlock, &mut limits).map_err(|failure| sources.blame_url(failure))?;
         let store = Self { urls, is_redlock, sources, limits, kind };
@@ -147,7 +151,7 @@ impl Store {
 
     /// The URL without the password.
     pub(crate) fn url_without_password(&self) -> String {
-        self.text(Url::without_password)
+        self.text(Url::for_display)
     }
 
     /// The value of `HASP_STORE` for the command of `hasp run`.

@@ -209,8 +209,8 @@ impl Failure {
             diagnosis.effect = Effect::None;
             if self.is_closed() {
                 // The server's reason was lost with the connection.
-                diagnosis.remedy = "check that a Redis server listens on this port (without TLS), and that it accepts \
-                                  this client (see maxclients, protected-mode and its log)";
+                diagnosis.remedy = "check that a Redis server listens on this port (write rediss:// if it expects \
+                                    TLS), and that it accepts this client (see maxclients, protected-mode and its log)";
             }
         }
         if let Some(step) = &self.forbidden {

@@ -24,7 +24,11 @@ const SERVER_CERTIFICATE: &[(&str, &str)] = &[
     ("not valid for name", "write a host that the certificate names, or add this one to its subjectAltName"),
     ("expired", "renew the server's certificate, or correct the clock of this machine"),
     ("not valid yet", "correct the clock of this machine, or wait"),
-    ("CaUsedAsEndEntity", "it is the certificate of an authority, so issue one with CA:FALSE for the server"),
+    (
+        "CaUsedAsEndEntity",
+        "it is the certificate of an authority, so issue one with CA:FALSE for the server, or for Redis and PostgreSQL \
+         name it in ?sslrootcert=FILE",
+    ),
     ("UnsupportedCertVersion", "it is of X.509 version 1, so issue it again with a subjectAltName"),
 ];
 
@@ -75,6 +79,9 @@ fn advice(store: &Store, error: &Error) -> Option<String> {
             .to_owned()
     } else if error.kind() == ErrorKind::Rejected && lacks_password && env::var_os(KEY).is_some() {
         "`hasp run` hides its password from its command, so give this `hasp` one with --password-file".to_owned()
+    } else if is_refused_login(error) && store.urls.iter().any(Url::may_have_password_as_user) {
+        "the URL has no password, so write :PASSWORD@HOST with the colon or USER:PASSWORD@HOST, or use --password-file"
+            .to_owned()
     } else if is_refused_login(error) && store.urls.iter().all(|url| !url.password.is_empty()) {
         let (url, password) = (&store.sources.url, &store.sources.password);
         let extras = store.login_extras().map(|(_, extras)| format!(" ({extras})")).unwrap_or_default();

@@ -269,6 +269,12 @@ impl Url {
         self.password.is_empty() && self.scheme != Scheme::Local
     }
 
+    /// Whether it has the form `redis://WORD@HOST`. redis-cli takes that word for the password, and our client ignores it.
+    pub(super) fn may_have_password_as_user(&self) -> bool {
+        let is_redis = matches!(self.scheme, Scheme::Redis | Scheme::RedisCluster | Scheme::RedisSentinel);
+        is_redis && self.password.is_empty() && !self.user.is_empty()
+    }
+
     /// The password, and then the other parts of the logins.
     pub(super) fn login(&mut self) -> impl Iterator<Item = &mut String> {
         let of_sentinels =
@@ -298,6 +304,15 @@ impl Url {
         url.password.clear();
         url.take(SENTINEL_PASSWORD);
         url.with_password()
+    }
+
+    /// The URL without anything that may be a password.
+    pub(super) fn for_display(&self) -> String {
+        let mut url = self.clone();
+        if url.may_have_password_as_user() {
+            url.user.clear();
+        }
+        url.without_password()
     }
 
     /// The URL for a process with the same options. It has the password, unless that process can read its file.

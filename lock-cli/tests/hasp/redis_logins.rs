@@ -93,3 +93,30 @@ fn a_self_signed_server_must_be_the_named_one_and_have_the_right_name_and_dates(
         assert_eq!(run(&store, "doctor --json").output.contains("locks need"), message.is_empty());
     }
 }
+
+#[test]
+fn the_forms_of_redis_cli_get_advice_without_the_password() {
+    let own = Certificates::new().unwrap();
+    let server = RedisServer::builder().tls(own.server(), own.key()).start().unwrap();
+    let plain = run(&server.tls_url().unwrap().replace("rediss", "redis"), "status --connect-limit 10ms job");
+    assert!(plain.messages.contains("rediss://"), "{plain:?}");
+    let store = format!("redis://hunter2@{}", server.addr());
+    let open = run(&store, "doctor");
+    send(&server, "CONFIG SET requirepass hunter2");
+    let closed = run(&store, "status job");
+    assert!(closed.messages.contains(":PASSWORD@HOST"), "{closed:?}");
+    assert!(!format!("{open:?} {closed:?}").contains("hunter2"), "{open:?} {closed:?}");
+}
+
+#[test]
+fn an_oversized_file_among_the_authorities_of_the_system_is_refused_for_each_store() {
+    let (folder, server) = (TempFolder::new("hasp-secrets-").unwrap(), RedisServer::start().unwrap());
+    let huge = folder.path().join("huge");
+    fs::File::create(&huge).unwrap().set_len(65 << 20).unwrap();
+    for scheme in ["rediss", "redlock:rediss", "etcds", "postgres"] {
+        for (variable, path) in [("SSL_CERT_FILE", &*huge), ("SSL_CERT_DIR", folder.path())] {
+            let ended = outcome(hasp(&format!("{scheme}://{}", server.addr()), "status job").env(variable, path));
+            assert!(ended.code == 64 && ended.messages.contains(&format!("MiB; correct {variable}")), "{ended:?}");
+        }
+    }
+}
