@@ -1,8 +1,12 @@
 //! The errors of `hasp`, and the exit codes that a script can rely on.
 
+mod wording;
+
 use std::fmt;
 
 use lock_core::{Error, ErrorKind};
+
+pub(crate) use self::wording::for_users;
 
 /// The command line, a URL or a key is wrong. `EX_USAGE` of sysexits.h.
 pub(crate) const USAGE: u8 = 64;
@@ -61,11 +65,7 @@ impl From<Error> for Failure {
             ErrorKind::Lost => LOST,
             _ => UNAVAILABLE,
         };
-        let message = error.to_string();
-        let message = match message.strip_suffix("raise the request limit") {
-            Some(start) => format!("{start}raise --request-limit"),
-            None => message,
-        };
+        let message = for_users(&error.to_string());
         Self { code, message, is_temporary: error.is_temporary() }
     }
 }

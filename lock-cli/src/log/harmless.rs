@@ -4,9 +4,11 @@ use std::env;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 
+use crate::failure::for_users;
 use crate::input;
 
 /// Writes lines without the passwords in the arguments, and with escapes for what a terminal would obey or not show.
+/// It also words the libraries' advice [for users](for_users).
 ///
 /// Each call of `write` must contain one whole line. The escapes are those of JSON, so a line of JSON stays valid.
 pub(super) struct Harmless<W> {
@@ -30,7 +32,7 @@ impl<W: Write> Write for Harmless<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(line));
         let mut harmless = String::new();
-        for char in input::masked(&text, &self.passwords).chars() {
+        for char in for_users(&input::masked(&text, &self.passwords)).chars() {
             match char {
                 '\n' | '\r' | '\t' => harmless.extend(char.escape_default()),
                 _ if char != ' ' && input::is_invisible(char) => {
@@ -45,5 +47,17 @@ impl<W: Write> Write for Harmless<W> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.output.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_of_a_library_names_the_option() {
+        let mut log = Harmless::new(Vec::new());
+        log.write_all(b"a node is down (error: raise the request limit)\n").unwrap();
+        assert_eq!(log.output, b"a node is down (error: raise --request-limit)\n");
     }
 }

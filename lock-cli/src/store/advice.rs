@@ -1,4 +1,4 @@
-//! Replaces the libraries' advice for programmers with advice for users of `hasp`.
+//! Advice for a failed connection that depends on what the user has written.
 
 use std::env;
 
@@ -41,9 +41,6 @@ pub(super) fn is_refused_login(error: &Error) -> bool {
 pub(super) fn explain(store: &Store, error: Error) -> Failure {
     let (kind, advice) = (error.kind(), advice(store, &error));
     let mut failure = Failure::from(error);
-    let option = "use `LeaseOptions::with_pooler(true)`";
-    failure.message = failure.message.replace(option, "add ?pooler=true to the URL of the store");
-    failure.message = failure.message.replace("raise the connect limit", "raise --connect-limit");
     if let Some(advice) = advice {
         // Each message of lock-core is a problem and then its remedy.
         let problem = failure.message.rsplit_once("; ").map_or(&*failure.message, |(problem, _)| problem);

@@ -269,7 +269,7 @@ impl Url {
         self.password.is_empty() && self.scheme != Scheme::Local
     }
 
-    /// Whether it has the form `redis://WORD@HOST`. redis-cli takes that word for the password, and our client ignores it.
+    /// Whether it is `redis://WORD@HOST`. redis-cli takes that word for the password, and our client ignores it.
     pub(super) fn may_have_password_as_user(&self) -> bool {
         let is_redis = matches!(self.scheme, Scheme::Redis | Scheme::RedisCluster | Scheme::RedisSentinel);
         is_redis && self.password.is_empty() && !self.user.is_empty()

@@ -72,6 +72,6 @@ impl Fences {
             megabytes(self.bytes_at_last)
         );
         let finding = Finding::note(CHECK, format!("about {} MB", megabytes(self.bytes)), meaning);
-        finding.fix("shorten `with_fence_outlives` (?retention=1h for hasp) where many names are used, or add memory")
+        finding.fix("write ?retention=1h (`with_fence_outlives` in Rust) where many names are used, or add memory")
     }
 }
