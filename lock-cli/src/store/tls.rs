@@ -45,12 +45,6 @@ impl Files {
         Self { authority: take(AUTHORITY), certificate: take(CERTIFICATE), key: take(KEY) }
     }
 
-    /// Reads the files for a store whose scheme decides about TLS. `scheme` is the one with TLS.
-    pub(super) fn read_for(self, is_tls: bool, scheme: &str) -> Result<Certificates, Failure> {
-        self.check_scheme(is_tls, scheme)?;
-        self.read().map_err(Failure::usage)
-    }
-
     /// Fails if there are files, but the URL's scheme is not `scheme`, the one with TLS. It reads nothing.
     pub(super) fn check_scheme(&self, is_tls: bool, scheme: &str) -> Result<(), Failure> {
         if !is_tls && *self != Self::default() {

@@ -113,7 +113,7 @@ fn an_oversized_file_among_the_authorities_of_the_system_is_refused_for_each_sto
     let (folder, server) = (TempFolder::new("hasp-secrets-").unwrap(), RedisServer::start().unwrap());
     let huge = folder.path().join("huge");
     fs::File::create(&huge).unwrap().set_len(65 << 20).unwrap();
-    for scheme in ["rediss", "redlock:rediss", "etcds", "postgres"] {
+    for scheme in ["rediss", "redlock:rediss", "etcds", "zookeepers", "postgres"] {
         for (variable, path) in [("SSL_CERT_FILE", &*huge), ("SSL_CERT_DIR", folder.path())] {
             let ended = outcome(hasp(&format!("{scheme}://{}", server.addr()), "status job").env(variable, path));
             assert!(ended.code == 64 && ended.messages.contains(&format!("MiB; correct {variable}")), "{ended:?}");
