@@ -25,7 +25,8 @@ fn urls() -> impl Strategy<Value = Url> {
 
 /// Everything that decides about the store and the login.
 fn parts(url: &Url) -> impl PartialEq {
-    let Url { scheme, is_tls, name, user, password, hosts, path, parameters, after_password: _ } = url.clone();
+    let Url { scheme, is_tls, name, user, password, password_file: _, hosts, path, parameters, after_password: _ } =
+        url.clone();
     (scheme, is_tls, name, user, password, hosts, path, parameters)
 }
 
