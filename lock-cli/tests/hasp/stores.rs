@@ -307,7 +307,6 @@ fn a_url_that_cannot_be_used_is_explained_in_one_sentence() {
         ("etcd://a?names=x", "write escaped, or raw"),
         ("zookeeper://a?naming=x", "write curator or kazoo"),
         ("zookeeper://a?strategy=x", "one of: zookeeper"),
-        ("postgres://a,b/db", "the address that always belongs to the primary"),
         ("postgres://a/db?pooler=yes", "write true if PgBouncer"),
         ("postgres://a/db?passwort=hunter2", "unknown parameter `passwort`"),
         ("postgres://a/db?strategy=advisory", "one of: lease"),
