@@ -78,13 +78,13 @@ impl Mode {
         let message = match self {
             Self::Exclusive => return Ok(()),
             Self::Shared => {
-                "this strategy has no shared locks; use `Fair` on Redis, `Lease` on PostgreSQL without a pooler, etcd \
-                 or ZooKeeper"
+                "this strategy has no shared locks; use `Fair` on Redis 6.2 or newer, `Lease` on PostgreSQL without a \
+                 pooler, etcd or ZooKeeper"
             }
             Self::Permit { of } => {
                 Self::permit(of.get().into())?;
-                "this strategy has no semaphores; use `Fair` or `Token` on Redis without `min_replicas`, `Lease` on \
-                 PostgreSQL, etcd or ZooKeeper"
+                "this strategy has no semaphores; use `Fair` or `Token` on Redis 6.2 or newer without \
+                 `min_replicas`, `Lease` on PostgreSQL, etcd or ZooKeeper"
             }
         };
         if backend.supports(self) {

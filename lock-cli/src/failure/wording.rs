@@ -54,6 +54,8 @@ const WORDS: &[(&str, &str)] = &[
     ("`Login::with_certificate`", "?sslcert=FILE&sslkey=FILE"),
     ("set both in the `Login`", "set both with USER@HOST and --password-file"),
     ("`ZooKeeperOptions::with_tls`", "zookeepers://HOST"),
+    ("write tcp+tls:// before its host", "begin the URL with zookeepers://"),
+    ("(tcp+tls://)", "(zookeepers://)"),
     ("`creator_all`", "?acl=creator"),
     ("`Connector::with_auth`", "USER@HOST and --password-file"),
     ("raise `LeaseOptions::connections`, or check", "check"),

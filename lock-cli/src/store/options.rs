@@ -40,7 +40,8 @@ and ?sslcert=FILE&sslkey=FILE the certificate of the client. Regular files are r
 
 ?prefix=TEXT changes the beginning of the keys. On Redis, ?strategy=fair serves the waiters in order, and \
 ?strategy=reentrant shares Redisson's locks. ?strategy=plain is a Redlock without fencing tokens, \
-?prefix=&names=raw shares the locks of `etcdctl lock`, and ?naming=kazoo shares those of kazoo.
+?prefix=&names=raw shares the locks of `etcdctl lock`, and ?naming=kazoo shares those of kazoo. On ZooKeeper, \
+?acl=creator admits only clients with the same login.
 
 In PostgreSQL, locks are rows of a table, which hasp creates on its first use. ?prefix=jobs changes its name to \
 jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.
