@@ -181,6 +181,7 @@ pub(crate) struct Limits {
 
 /// The stores that this program was built for.
 #[derive(Clone)]
+#[allow(clippy::large_enum_variant, reason = "a process has one store, and the sizes depend on the features")]
 pub(crate) enum Kind {
     #[cfg(feature = "local")]
     Local(local::Local),

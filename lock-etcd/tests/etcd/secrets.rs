@@ -15,16 +15,16 @@ use crate::fixture::{admin, answered, locks, one, patient, renew, secs};
 #[tokio::test]
 async fn a_new_password_may_arrive_late() {
     let (cluster, mut root) = with_users().await;
-    let change = async { drop(root.user_change_password("app", "second").await.unwrap()) };
+    let change = async { _ = root.user_change_password("app", "second").await.unwrap() };
     rotate(cluster.urls(), login("app", "first"), change, login("app", "second")).await;
 }
 
 #[tokio::test]
 async fn a_user_may_be_dropped_or_lose_its_rights_while_its_connections_stay_open() {
     let (cluster, mut root) = with_users().await;
-    let delete = async { drop(root.user_delete("app").await.unwrap()) };
+    let delete = async { _ = root.user_delete("app").await.unwrap() };
     rotate(cluster.urls(), login("app", "first"), delete, login("next", "first")).await;
-    let revoke = async { drop(root.user_revoke_role("next", "root").await.unwrap()) };
+    let revoke = async { _ = root.user_revoke_role("next", "root").await.unwrap() };
     rotate(cluster.urls(), login("next", "first"), revoke, login("root", "first")).await;
 }
 
