@@ -31,13 +31,13 @@ async fn invalid_urls_and_options_are_refused() {
 
 #[tokio::test]
 async fn one_node_that_refuses_the_password_is_an_error() {
-    let (open, locked) = (RedisNodes::start(2).unwrap(), RedisServer::builder().password("secret").start().unwrap());
+    let (open, locked) = (RedisNodes::start(2).unwrap(), RedisServer::builder().password("hunter2").start().unwrap());
     let mut urls = open.urls();
     urls.push(format!("redis://:wrong@{}", locked.addr()));
     let error = connect(urls).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");
     let redlock = connect([locked.url()]).await.unwrap();
-    assert!(!format!("{redlock:?}").contains("secret"), "{redlock:?}");
+    assert!(!format!("{redlock:?}").contains("hunter2"), "{redlock:?}");
 }
 
 #[tokio::test]
