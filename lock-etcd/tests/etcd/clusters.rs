@@ -38,7 +38,7 @@ async fn no_answer_of_another_cluster_counts() {
 
         // The repair leaves the connections to the other cluster open, as a change in DNS does.
         proxy.set_server(ours.member(0).addr());
-        eventually("the lock is renewed", async || renew(&etcd, &held).await.is_ok()).await;
+        renew(&etcd, &held).await.unwrap();
     }
     assert_eq!(keys(&admin(&other).await, "hasp/").await, []);
 }
