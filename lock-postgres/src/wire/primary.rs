@@ -33,13 +33,19 @@ impl Primary {
         if is_read_only { Err(Failure::Replica) } else { Ok(Self { host, client, started }) }
     }
 
-    /// Asks all hosts at once, so that a silent one costs no lease. After the first primary, the others have `patience`
-    /// to answer. Two primaries would both grant a lock, so neither is used.
-    pub(super) async fn search(
-        mut answers: FuturesUnordered<impl Future<Output = Result<Self, Failure>> + Send>,
+    /// Asks the `known` primary, and then all other hosts at once, so that a silent one costs no lease. After the first
+    /// primary, the others have `patience` to answer. Two primaries would both grant a lock, so neither is used.
+    ///
+    /// The known one is no exception, because a client may have missed the failover that has replaced it.
+    pub(super) async fn search<F: Future<Output = Result<Self, Failure>> + Send>(
+        hosts: usize,
+        known: Option<usize>,
+        ask: impl Fn(usize) -> F + Send,
         patience: Duration,
     ) -> Result<Self, Failure> {
         let (began, mut failures) = (Moment::now(), Vec::new());
+        let others: FuturesUnordered<_> = (0..hosts).filter(|host| Some(*host) != known).map(&ask).collect();
+        let mut answers = known.map(ask).into_iter().collect::<FuturesUnordered<_>>().chain(others);
         let first = loop {
             match answers.next().await {
                 Some(Ok(primary)) => break primary,

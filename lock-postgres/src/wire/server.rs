@@ -149,16 +149,9 @@ impl Server {
         }
         let ask = |host| async move { Primary::ask(host, connect(host).await?).await };
         let last = || self.primary.lock().unwrap_or_else(PoisonError::into_inner);
-        // It is forgotten meanwhile, so that the next login searches if this one hangs.
+        // It is forgotten meanwhile, so that the next login does not wait for it if it is silent.
         let known = last().take();
-        let found = match known {
-            Some(host) => ask(host).await.ok(),
-            None => None,
-        };
-        let primary = match found {
-            Some(primary) => primary,
-            None => Primary::search((0..address.hosts.len()).map(ask).collect(), limits.request / 4).await?,
-        };
+        let primary = Primary::search(address.hosts.len(), known, ask, limits.request / 4).await?;
         *last() = Some(primary.host);
         Ok(primary.client)
     }

@@ -48,3 +48,24 @@ async fn two_primaries_are_refused_but_two_addresses_of_one_are_not() {
     assert!(error.to_string().contains("two of the hosts are primaries"), "{error}");
     connect(Proxy::start_opaque(first.addr()).unwrap().addr()).await.unwrap();
 }
+
+/// The client is idle during the failover, so none of its logins fails.
+#[tokio::test]
+async fn a_former_primary_that_starts_again_grants_no_lock() {
+    let primary = Fixture::own().await.server;
+    let replica = PostgresServer::builder().replica_of(&primary).start().unwrap();
+    let both = url(&[primary.addr(), replica.addr()]);
+    let connect = async || Lease::connect_with(&both, patient().with_request_limit(LONG)).await.unwrap();
+    let idle = connect().await;
+
+    primary.kill().unwrap();
+    replica.promote().unwrap();
+    let holder = connect().await;
+    let _held = acquire(&holder, &claim("a", LONG)).await;
+    primary.restart().unwrap();
+    eventually("the idle client finds both primaries", async || {
+        let error = idle.try_acquire(&claim("a", LONG)).await.expect_err("the lock has a holder");
+        error.to_string().contains("two of the hosts are primaries")
+    })
+    .await;
+}
