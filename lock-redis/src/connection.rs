@@ -27,10 +27,9 @@ use std::sync::Arc;
 #[cfg(feature = "deadpool")]
 use deadpool_redis::Pool;
 use lock_core::{Effect, Error, ErrorKind, Result};
-use redis::aio::{ConnectionManager, MultiplexedConnection};
-use redis::{AsyncConnectionConfig, Client, FromRedisValue, ProtocolVersion, PushInfo, RedisResult, Value};
+use redis::aio::ConnectionManager;
+use redis::{Client, FromRedisValue, ProtocolVersion, PushInfo, Value};
 use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::task::JoinSet;
 
 pub use self::channel::Channel;
 use self::client::{client_of, clients_of, with_settings};
@@ -46,7 +45,6 @@ use self::subscriptions::Subscriptions;
 use self::transport::cluster::Cluster;
 use self::transport::connector::Server;
 use self::transport::dedicated::Purpose;
-use self::transport::dialer::Dialer;
 use self::transport::manager::Managed;
 use self::transport::multiplexed::Multiplexed;
 use self::transport::pinned::Pinned;
@@ -473,29 +471,6 @@ impl Connection {
     /// `InvalidInput` for a URL that [`connect_with`](Connection::connect_with) does not accept.
     pub fn server_at(url: &str) -> Result<Arc<str>> {
         Ok(address::name(client_of(url, &ConnectionOptions::new())?.get_connection_info().addr()))
-    }
-
-    /// Opens a plain connection of the redis crate, for a tool that sends its own commands to a server of the locks.
-    ///
-    /// It has the user and password of `client`, and the limits and the certificates in the
-    /// [secrets](ConnectionOptions::with_secrets) of `options`. It does not reconnect. It closes when it is dropped and
-    /// all its requests are answered.
-    ///
-    /// # Errors
-    ///
-    /// Those of the redis crate.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: nothing is kept.
-    pub async fn open_plain(client: &Client, options: &ConnectionOptions) -> RedisResult<MultiplexedConnection> {
-        // The response timeout would also limit the login.
-        let config = AsyncConnectionConfig::new().set_response_timeout(None);
-        let (dialer, mut tasks) = (Dialer::new(client, options, &options.login().await)?, JoinSet::new());
-        let mut connection = dialer.connect_within(options.connect_limit, config, &mut tasks).await?;
-        connection.set_response_timeout(options.request_limit);
-        tasks.detach_all();
-        Ok(connection)
     }
 }
 

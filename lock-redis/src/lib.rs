@@ -66,6 +66,8 @@
 
 #![cfg_attr(not(feature = "deadpool"), allow(rustdoc::broken_intra_doc_links, reason = "some links lead to pools"))]
 
+#[doc(hidden)]
+pub mod cli;
 mod connection;
 mod deprecated;
 mod error;

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::time::Duration;
 
-use lock_redis::Connection;
 use lock_redis::redis::aio::MultiplexedConnection;
 use lock_redis::redis::{Client, RedisResult, cmd};
 
@@ -282,7 +281,7 @@ fn known<T>(command: &str, answer: RedisResult<T>) -> Known<T> {
 
 pub(super) async fn connect(client: &Client, access: &Access) -> RedisResult<MultiplexedConnection> {
     let limit = access.limits.request.unwrap_or_default().max(LIMIT);
-    Connection::open_plain(client, &access.options().with_request_limit(limit)).await
+    lock_redis::cli::connect(client, &access.options().with_request_limit(limit)).await
 }
 
 #[cfg(test)]
