@@ -1,14 +1,17 @@
 //! Endpoints that lead to another cluster: while a client runs, when it starts, and after a restore.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, Permission};
+use futures_util::FutureExt;
 use lock_core::backend::Backend;
 use lock_core::{Effect, Error, ErrorKind, Release, Result};
 use lock_etcd::Etcd;
 use lock_testkit::fault::{Direction, Proxy, Request, WrongAddress};
 use lock_testkit::support::{acquire, eventually, fixed_claim, renewed_claim, soon};
 use lock_testkit::{EtcdCluster, EtcdSnapshot, TempFolder};
+use tokio::runtime::{Builder, Runtime};
 
 use crate::fixture::{SHORT_LIMIT, admin, builder, etcd, keys, one, patient, proxy, renew, revoke, secs, url};
 
@@ -21,8 +24,8 @@ async fn no_answer_of_another_cluster_counts() {
     let held = acquire(&holder, &renewed_claim("held", secs(600))).await;
     for call in ["read", "lease grant", "transaction", "transaction with a lease", "keep-alive"] {
         let proxy = proxy(&ours);
-        // This client has no lease, and so no watch that would notice the other cluster first.
         let etcd = Etcd::connect_with([url(&proxy)], patient()).await.unwrap();
+        park_watch(&etcd);
         redirect(&proxy, &other);
         let error = refusal("another cluster", async || match call {
             "read" => etcd.inspect(&held.claim.key).await.map(drop),
@@ -181,6 +184,15 @@ async fn refusal(message: &str, call: impl AsyncFn() -> Result<()>) -> Error {
     })
     .await;
     refusal.unwrap()
+}
+
+/// Starts the watch on the leases in a runtime that never runs. Otherwise it could notice the other cluster first, or
+/// connect to it again just before the repair.
+fn park_watch(etcd: &Etcd) {
+    static PARKED: LazyLock<Runtime> = LazyLock::new(|| Builder::new_current_thread().build().unwrap());
+
+    let _entered = PARKED.enter();
+    etcd.renew(&[]).now_or_never().expect("an empty batch sends nothing");
 }
 
 fn redirect(proxy: &Proxy, cluster: &EtcdCluster) {
