@@ -113,7 +113,7 @@ impl EtcdOptions {
     /// next secrets may be on their way.
     ///
     /// Set user and password together. A certificate or an authority needs `https://` endpoints and the feature `tls`.
-    /// Either replaces all `TlsOptions` of [`client`](Self::client); without an authority, the system's are trusted.
+    /// [`client`](Self::client) must then have no `TlsOptions`. Without an authority, the system's are trusted.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = Some(secrets);

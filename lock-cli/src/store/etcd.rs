@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use etcd_client::{Certificate, Identity, TlsOptions};
 use lock_core::backend::Backend;
-use lock_core::{Result, Secrets};
+use lock_core::{Login, Result, Secrets};
 use lock_etcd::{EtcdOptions, Names};
 
 use crate::failure::Failure;
@@ -16,7 +16,7 @@ use crate::store::{Limits, login};
 #[derive(Clone)]
 pub(crate) struct Etcd {
     pub(crate) endpoints: Vec<String>,
-    pub(crate) options: EtcdOptions,
+    options: EtcdOptions,
 }
 
 impl Etcd {
@@ -45,27 +45,45 @@ impl Etcd {
         url.check_login("etcd")?;
         files.check_scheme(url.is_tls, "etcds")?;
         options.secrets = login::read(&url, &files)?;
-        // `hasp doctor` creates its own clients, which know no secrets.
-        let first = options.secrets.as_ref().map(Secrets::current).unwrap_or_default();
         if !url.user.is_empty() {
             options.client = options.client.with_user(&url.user, &url.password);
         }
-        if url.is_tls {
-            let mut tls = match first.authority() {
-                Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
-                // Without this the client trusts no certificate at all.
-                None => TlsOptions::new().with_enabled_roots(),
-            };
-            if let Some((certificate, key)) = first.certificate() {
-                tls = tls.identity(Identity::from_pem(certificate, key));
-            }
-            options.client = options.client.with_tls(tls);
+        if url.is_tls && certificates(&options).is_none() {
+            options.client = options.client.with_tls(tls(&Login::new()));
         }
         let scheme = if url.is_tls { "https" } else { "http" };
         Ok(Self { endpoints: url.hosts.iter().map(|host| format!("{scheme}://{host}")).collect(), options })
     }
 
+    /// The options for `hasp doctor`. It creates its own clients, which know no secrets.
+    pub(crate) fn without_secrets(&self) -> EtcdOptions {
+        let mut options = self.options.clone();
+        if let Some(login) = certificates(&options) {
+            options.client = options.client.with_tls(tls(&login));
+        }
+        options.secrets = None;
+        options
+    }
+
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
         Ok(Arc::new(lock_etcd::Etcd::connect_with(self.endpoints.clone(), self.options.clone()).await?))
+    }
+}
+
+/// The login of the secrets, if it decides on TLS.
+fn certificates(options: &EtcdOptions) -> Option<Login> {
+    let login = options.secrets.as_ref().map(Secrets::current);
+    login.filter(|login| login.authority().is_some() || login.certificate().is_some())
+}
+
+fn tls(login: &Login) -> TlsOptions {
+    let tls = match login.authority() {
+        Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
+        // Without this the client trusts no certificate at all.
+        None => TlsOptions::new().with_enabled_roots(),
+    };
+    match login.certificate() {
+        Some((certificate, key)) => tls.identity(Identity::from_pem(certificate, key)),
+        None => tls,
     }
 }

@@ -61,10 +61,16 @@ fn user(login: &Login) -> Result<Option<(String, String)>, Failure> {
 }
 
 #[cfg(feature = "tls")]
-#[allow(clippy::unnecessary_wraps, reason = "it fails without the feature")]
 fn with_certificates(options: ConnectOptions, login: &Login) -> Result<ConnectOptions, Failure> {
     use etcd_client::{Certificate, Identity, TlsOptions};
 
+    // Only `Debug` shows whether the options have TLS. Its parts cannot be read, and so cannot be kept.
+    if !format!("{:?}", options.clone().with_user("", "")).contains(" tls: None") {
+        return Err(Failure::Secrets(
+            "have certificates that would replace all of the client's options for TLS",
+            "remove those options, and put the authority and the certificate into the secrets",
+        ));
+    }
     let mut tls = match login.authority() {
         Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
         None => TlsOptions::new().with_enabled_roots(),

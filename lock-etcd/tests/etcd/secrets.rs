@@ -56,8 +56,43 @@ async fn a_new_certificate_and_authority_may_arrive_late() {
     rotate(urls.clone(), login(&old), restart, login(&new)).await;
 
     let mixed = Secrets::new(login(&new).with_certificate(new.server(), old.key()));
-    let error = Etcd::connect_with(urls, patient().with_secrets(mixed)).await.unwrap_err();
+    let error = Etcd::connect_with(&urls, patient().with_secrets(mixed.clone())).await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
     assert!(error.to_string().contains("certificates that cannot be used"), "{error}");
+
+    // A running client may read the new certificate before its key is written.
+    let secrets = Secrets::new(login(&new));
+    let holder = Etcd::connect_with(&urls, patient().with_secrets(secrets.clone())).await.unwrap();
+    let held = acquire(&holder, &renewed_claim("b", secs(600))).await;
+    secrets.replace(mixed.current());
+    cluster.member(0).kill().unwrap();
+    eventually("the mixed files are reported", async || {
+        let error = renew(&holder, &held).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+        error.to_string().contains("certificates that cannot be used")
+    })
+    .await;
+}
+
+/// Otherwise the client would trust the system's authorities instead of the one that the program has named.
+#[cfg(feature = "tls")]
+#[tokio::test]
+async fn certificates_never_silently_replace_the_options_for_tls() {
+    use etcd_client::{Certificate, ConnectOptions, TlsOptions};
+
+    let own = lock_testkit::Certificates::new().unwrap();
+    let cluster = crate::fixture::builder().tls(own.server(), own.key()).start().unwrap();
+    let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(own.authority()));
+    let connect = async |login| {
+        let options = patient().with_client(ConnectOptions::new().with_tls(tls.clone()));
+        Etcd::connect_with(cluster.member(0).tls_url(), options.with_secrets(Secrets::new(login))).await
+    };
+    connect(Login::new()).await.unwrap();
+    let certificate = Login::new().with_certificate(own.server(), own.key());
+    for login in [certificate, Login::new().with_authority(own.authority())] {
+        let error = connect(login).await.unwrap_err();
+        assert!(error.kind() == ErrorKind::InvalidInput && error.to_string().contains("would replace"), "{error}");
+    }
 }
 
 #[tokio::test]
