@@ -46,13 +46,13 @@ impl Address {
             passfiles: Passfiles::new(parameters, defaults.get_host()),
             security: Security::read(parameters, hosts.iter().all(Host::is_socket))?,
             connect_limit: Duration::from_secs(parameters.positive("connect_timeout").unwrap_or(0).into()),
-            config: config(parameters),
+            config: config(parameters, &hosts),
             hosts,
         })
     }
 }
 
-fn config(parameters: &Parameters) -> Config {
+fn config(parameters: &Parameters, hosts: &[Host]) -> Config {
     let mut config = Config::new();
     if let Some(database) = parameters.value("dbname", "PGDATABASE") {
         config.dbname(database);
@@ -72,10 +72,9 @@ fn config(parameters: &Parameters) -> Config {
     if !options.is_empty() {
         config.options(options.join(" "));
     }
-    if matches!(
-        parameters.word("target_session_attrs", "PGTARGETSESSIONATTRS").as_deref(),
-        Some("read-write" | "primary")
-    ) {
+    // The search among several hosts must also see those that are read-only.
+    let target = parameters.word("target_session_attrs", "PGTARGETSESSIONATTRS");
+    if hosts.len() == 1 && matches!(target.as_deref(), Some("read-write" | "primary")) {
         config.target_session_attrs(TargetSessionAttrs::ReadWrite);
     }
 

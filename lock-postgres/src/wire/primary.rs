@@ -10,8 +10,11 @@ use lock_core::backend::timeout;
 use super::client::Client;
 use crate::error::Failure;
 
-/// A former primary may have been made read-only.
-const ASK: &str = "/* hasp primary */ SELECT pg_is_in_recovery() OR current_setting('transaction_read_only')::boolean,
+/// A former primary may have been made read-only. If that is set only for a database or a role, its open sessions go on
+/// renewing locks.
+const ASK: &str = "/* hasp primary */ SELECT pg_is_in_recovery() OR (
+        SELECT setting = 'on' AND source IN ('configuration file', 'command line')
+        FROM pg_settings WHERE name = 'default_transaction_read_only'),
     extract(epoch FROM pg_postmaster_start_time())::text";
 
 pub(super) struct Primary {
@@ -23,7 +26,7 @@ pub(super) struct Primary {
 }
 
 impl Primary {
-    /// Fails unless the server accepts writes.
+    /// Fails if no session of the server can write.
     pub(super) async fn ask(host: usize, mut client: Client) -> Result<Self, Failure> {
         let ask = async {
             let row = client.text(ASK).await?.pop().ok_or(sqlx::Error::RowNotFound)?;
@@ -59,8 +62,20 @@ impl Primary {
         };
         // If logins are slow, those of the other hosts are, too.
         let patience = patience.max(Moment::now().saturating_duration_since(began));
-        let started = first.started.clone();
-        let has_rival = answers.any(|other| std::future::ready(other.is_ok_and(|other| other.started != started)));
-        if timeout(patience, has_rival).await.unwrap_or(false) { Err(Failure::TwoPrimaries) } else { Ok(first) }
+        let until = Moment::now().saturating_add(patience);
+        while let Ok(Some(other)) = timeout(until.remaining(), answers.next()).await {
+            match other {
+                Ok(other) if other.started != first.started => return Err(Failure::TwoPrimaries),
+                other => failures.extend(other.err()),
+            }
+        }
+        // It may just as well be a replica that restarts, which must not stop all locks.
+        if failures.iter().any(|failure| failure.is_refused_secret() || failure.says("shutting down")) {
+            tracing::warn!(
+                "another host refuses the login, and so does not tell its role; if it was the primary, end its \
+                 sessions, because they may still hold locks"
+            );
+        }
+        Ok(first)
     }
 }

@@ -69,3 +69,18 @@ async fn a_former_primary_that_starts_again_grants_no_lock() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_read_only_primary_counts_unless_its_open_sessions_are_read_only_too() {
+    let (former, next) = (Fixture::own().await.server, Fixture::empty().server);
+    let both = url(&[former.addr(), next.addr()]) + "?target_session_attrs=read-write";
+    let connect = async || Lease::connect_with(&both, patient().with_request_limit(LONG)).await;
+    former.query("ALTER DATABASE hasp SET default_transaction_read_only = on").unwrap();
+    let error = connect().await.unwrap_err();
+    assert!(error.to_string().contains("two of the hosts are primaries"), "{error}");
+
+    former.query("BEGIN READ WRITE; ALTER DATABASE hasp RESET ALL; COMMIT").unwrap();
+    former.query("ALTER SYSTEM SET default_transaction_read_only = on").unwrap();
+    former.query("SELECT pg_reload_conf()").unwrap();
+    eventually("only one primary is left", async || connect().await.is_ok()).await;
+}
