@@ -19,8 +19,11 @@ pub(crate) struct File {
 impl File {
     pub(super) fn at(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
+        // Instead of the name of a file, it may be a key in base64.
+        let may_be_key = path.is_relative() && path.as_os_str().len() >= 64;
+        let name = if may_be_key { "the file".to_owned() } else { format!("the file `{}`", path.display()) };
         // The program may change its working directory.
-        let (name, path) = (format!("the file `{}`", path.display()), path::absolute(&path).unwrap_or(path));
+        let path = path::absolute(&path).unwrap_or(path);
         Self { name, path: Some(path), last: Mutex::default() }
     }
 

@@ -2,7 +2,9 @@
 
 use std::env;
 use std::path::Path;
+use std::sync::{Mutex, PoisonError};
 
+use lock_core::Login;
 use sqlx::postgres::PgSslMode::{self, Allow, Disable, Prefer, Require, VerifyCa, VerifyFull};
 use tokio_postgres::config::ChannelBinding;
 
@@ -16,7 +18,8 @@ pub(crate) struct Security {
     pub(crate) authority: Option<File>,
     pub(crate) certificate: Option<File>,
     /// Without it, the key follows the certificate.
-    pub(crate) key: Option<File>,
+    key: Option<File>,
+    last_usable: Mutex<Option<Login>>,
 }
 
 impl Security {
@@ -58,6 +61,7 @@ impl Security {
             authority: authority.map(File::path_or_pem),
             certificate: file("sslcert", "PGSSLCERT"),
             key: file("sslkey", "PGSSLKEY"),
+            last_usable: Mutex::default(),
         })
     }
 
@@ -67,6 +71,37 @@ impl Security {
 
     pub(crate) const fn needs_tls(&self) -> bool {
         matches!(self.mode, Require | VerifyCa | VerifyFull)
+    }
+
+    /// Returns the current certificates, and what `build` makes of them. If they are unusable, it takes the last ones,
+    /// because a key may be written later than its certificate. It blocks.
+    pub(crate) fn prepare<T>(
+        &self,
+        login: Login,
+        build: impl Fn(&Login) -> Result<T, String>,
+    ) -> Result<(Login, T), String> {
+        let build = |login| build(&login).map(|built| (login, built));
+        let last = || self.last_usable.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = self.add_files(login).and_then(build);
+        current.inspect(|(login, _)| *last() = Some(login.clone())).or_else(|problem| {
+            let Some(login) = last().clone() else { return Err(problem) };
+            tracing::warn!("{problem} (the last certificates stay in use)");
+            build(login)
+        })
+    }
+
+    /// The certificates of `login` come before the files.
+    fn add_files(&self, mut login: Login) -> Result<Login, String> {
+        let read = |file: &File, name| file.read().map_err(|error| format!("cannot use {file} of `{name}`: {error}"));
+        if let (None, Some(file)) = (login.authority(), &self.authority) {
+            login = login.with_authority(read(file, "sslrootcert")?);
+        }
+        if let (None, Some(file)) = (login.certificate(), &self.certificate) {
+            let certificate = read(file, "sslcert")?;
+            let key = self.key.as_ref().map(|file| read(file, "sslkey")).transpose()?;
+            login = login.with_certificate(&certificate, key.as_ref().unwrap_or(&certificate));
+        }
+        Ok(login)
     }
 }
 

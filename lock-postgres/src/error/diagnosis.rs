@@ -22,7 +22,7 @@ const ZERO_BYTE: &str = "invalid message format";
 pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's server connections are in use, perhaps by \
     transactions that wait for a lock, so give the locks another URL: of the server itself, or of a pool of their own";
 
-const WRONG_LOGIN: &str = "check user and password in the URL, and the server's pg_hba.conf";
+const WRONG_LOGIN: &str = "check user and password in the URL or .pgpass, and the server's pg_hba.conf";
 pub(crate) const WRONG_DATABASE: &str = "check the name of the database in the URL";
 
 /// The kind and the effect of an error, what has happened, and what to do.
@@ -79,7 +79,7 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
             Effect::None,
             "`channel_binding` or PGCHANNELBINDING is `require`, but this login has no channel binding",
             match cfg!(feature = "tls") {
-                true => "use TLS and scram-sha-256 on the server, or remove that setting",
+                true => "use TLS and scram-sha-256 on the server, with no RSA-PSS certificate, or remove that setting",
                 false => "enable the feature `tls` of this crate",
             },
         ),
@@ -148,6 +148,11 @@ fn diagnose_io(error: &io::Error) -> Diagnosis {
                 "name one in `sslcert` and `sslkey`",
             )
         }
+        _ if text.contains("HandshakeFailure") => Diagnosis::outage(
+            Effect::None,
+            format!("the server ended the TLS handshake ({error})"),
+            "check its log, and that its key is RSA, P-256, P-384 or Ed25519",
+        ),
         _ if text.contains("failed to lookup address") => Diagnosis::outage(
             Effect::None,
             format!("the host name cannot be resolved ({error})"),

@@ -16,7 +16,6 @@ use super::client::driven::Driven;
 use super::client::{Client, Library};
 use super::tls::{self, Connector};
 use crate::address::Address;
-use crate::address::file::File;
 use crate::address::hosts::Host;
 use crate::error::{Failure, convert};
 
@@ -54,8 +53,7 @@ impl Attempt {
             let found = if password.is_none() { address.passfiles.find(&host, &user) } else { Vec::new() };
             let uses_files = !found.is_empty() || security.certificate.is_some() || security.authority.is_some();
             let passwords = if found.is_empty() { vec![password.unwrap_or_default()] } else { found };
-            let tls = with_certificates(&address, login)
-                .and_then(|login| tls::connector(security, &host, &login).map(|connector| (login, connector)));
+            let tls = security.prepare(login, |login| tls::connector(security, &host, login));
             Self { address, host, user, passwords, tls, uses_files }
         };
         // The program may keep all threads for blocking work busy.
@@ -199,21 +197,6 @@ impl Attempt {
         let options = options.host(&self.host.target).port(self.host.port).ssl_mode(mode);
         with_sqlx(options, &login.with_user(&self.user).with_password(password), profile).await
     }
-}
-
-/// Adds the files of the address, unless the login has such certificates. It blocks.
-fn with_certificates(address: &Address, mut login: Login) -> Result<Login, String> {
-    let read = |file: &File, name| file.read().map_err(|error| format!("cannot use {file} of `{name}`: {error}"));
-    let security = &address.security;
-    if let (None, Some(file)) = (login.authority(), &security.authority) {
-        login = login.with_authority(read(file, "sslrootcert")?);
-    }
-    if let (None, Some(file)) = (login.certificate(), &security.certificate) {
-        let certificate = read(file, "sslcert")?;
-        let key = security.key.as_ref().map(|file| read(file, "sslkey")).transpose()?;
-        login = login.with_certificate(&certificate, key.as_ref().unwrap_or(&certificate));
-    }
-    Ok(login)
 }
 
 pub(super) async fn with_sqlx(options: PgConnectOptions, login: &Login, profile: &Profile) -> Result<Client, Failure> {

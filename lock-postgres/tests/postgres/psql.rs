@@ -111,7 +111,10 @@ impl Hosted {
 async fn each_mode_accepts_the_certificates_that_psql_accepts() {
     let hosted = Hosted::start().await;
     let (ours, own, expired) = (&hosted.authority, authority("own", 4000), authority("expired", 2000));
-    let trusted = hosted.write("trusted", &[ours.pem(), own.pem(), expired.pem()].concat());
+    let mut long = settings("long", &["db.test"], 4000);
+    (long.is_ca, long.serial_number) = (IsCa::Ca(BasicConstraints::Unconstrained), Some(vec![1; 23].into()));
+    let long = CertifiedIssuer::self_signed(long, KeyPair::generate().unwrap()).unwrap();
+    let trusted = hosted.write("trusted", &[ours.pem(), own.pem(), expired.pem(), long.pem()].concat());
     let itself = |authority: &Authority| (authority.pem(), authority.key().serialize_pem());
     let strings = ["prefer", "require", "verify-ca", "verify-full", "verify-full host=127.0.0.1"]
         .map(|mode| format!("sslrootcert='{trusted}' sslmode={mode}"));
@@ -122,6 +125,7 @@ async fn each_mode_accepts_the_certificates_that_psql_accepts() {
         ("an address as common name", issue(ours, "127.0.0.1", &["other.test"], 4000), "yyy-y"),
         ("expired", issue(ours, "server", &["db.test"], 2000), "y----"),
         ("self-signed", itself(&own), "yyyy-"),
+        ("self-signed with too long a serial number", itself(&long), "yyyy-"),
         ("self-signed and expired", itself(&expired), "y----"),
         ("self-signed and unknown", itself(&authority("own", 4000)), "y----"),
         ("of another authority", issue(&authority("ours", 4000), "server", &["db.test"], 4000), "y----"),
@@ -211,5 +215,28 @@ async fn a_client_certificate_can_be_replaced() {
         assert_eq!(lease.list("").await.unwrap_err().kind(), ErrorKind::Unavailable);
         secrets.replace(login(4000));
         eventually("the new certificate is used", async || lease.list("").await.is_ok()).await;
+    }
+}
+
+#[tokio::test]
+async fn files_that_are_replaced_in_part_leave_the_last_ones_in_use_and_no_key_is_shown() {
+    let hosted = Hosted::start().await;
+    let proxy = Proxy::start_opaque(hosted.server.addr()).unwrap();
+    let [old, new] = [(); 2].map(|()| issue(&hosted.authority, "cert", &[], 4000));
+    let files = [("sslrootcert", &hosted.authority.pem()), ("sslcert", &old.0), ("sslkey", &old.1)]
+        .map(|(name, text)| format!("{name}='{}'", hosted.write(name, text)));
+    let address =
+        hosted.address(&format!("user=cert sslmode=require port={} {}", proxy.addr().port(), files.join(" ")));
+    let lease = lease_at(&address).await.unwrap();
+
+    let key = old.1.lines().nth(1).unwrap();
+    let error = lease_at(&format!("{address} sslkey={key}")).await.unwrap_err().to_string();
+    assert!(error.contains("of `sslkey`") && !error.contains(key), "{error}");
+
+    for (name, text) in [("sslcert", &*new.0), ("sslrootcert", "")] {
+        hosted.write(name, text);
+        proxy.cut_connections();
+        lease.list("").await.unwrap();
+        assert_eq!(lease_at(&address).await.unwrap_err().kind(), ErrorKind::Rejected);
     }
 }

@@ -6,13 +6,16 @@ use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner};
 use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::ext::pkix::name::GeneralName;
 use x509_cert::ext::pkix::{NameConstraints, SubjectAltName};
-use x509_cert::{Certificate, TbsCertificate};
 
 use crate::address::hosts::Host;
+
+/// `Raw` accepts a serial number of any length, as libpq and rustls do.
+type Fields = TbsCertificateInner<Raw>;
 
 #[derive(Debug)]
 pub(super) enum Trust {
@@ -96,11 +99,11 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-fn fields(certificate: &CertificateDer<'_>) -> Option<TbsCertificate> {
-    Certificate::from_der(certificate).ok().map(|certificate| certificate.tbs_certificate)
+fn fields(certificate: &CertificateDer<'_>) -> Option<Fields> {
+    CertificateInner::from_der(certificate).ok().map(|certificate| certificate.tbs_certificate)
 }
 
-fn check_dates(fields: &TbsCertificate, time: UnixTime) -> Result<(), CertificateError> {
+fn check_dates(fields: &Fields, time: UnixTime) -> Result<(), CertificateError> {
     let [not_before, not_after] = [fields.validity.not_before, fields.validity.not_after]
         .map(|date| UnixTime::since_unix_epoch(date.to_unix_duration()));
     if time < not_before {
@@ -118,7 +121,7 @@ fn may_sign_any_name(authority: &CertificateDer<'_>) -> bool {
 
 /// Whether the certificate names the host in a way that only libpq still accepts: an address as a DNS name, or by its
 /// common name if it has no alternative name of that kind.
-fn has_old_name(fields: &TbsCertificate, host: &ServerName<'_>) -> bool {
+fn has_old_name(fields: &Fields, host: &ServerName<'_>) -> bool {
     let (is_address, host) = (matches!(host, ServerName::IpAddress(_)), host.to_str());
     let fits = |name: &[u8]| match (name.strip_prefix(b"*."), host.split_once('.')) {
         (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest.as_bytes()),
