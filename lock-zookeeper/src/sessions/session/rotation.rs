@@ -32,7 +32,10 @@ pub(super) async fn follow(session: Weak<Session>, secrets: Secrets, options: Zo
         let digests = session.present_digests();
         if extends && digests > admitted {
             match extend_acls(&session, &options.prefix, &of_creator).await {
-                Ok(()) => admitted = digests,
+                Ok(()) => {
+                    tracing::info!("the ACLs admit a new password; the earlier ones stay until they are removed");
+                    admitted = digests;
+                }
                 Err(error) => tracing::debug!(?error, "not all ACLs admit the new password yet; trying again later"),
             }
         }
