@@ -29,6 +29,7 @@ const SERVER_CERTIFICATE: &[(&str, &str)] = &[
         "it is the certificate of an authority, so issue one with CA:FALSE for the server, or for Redis and PostgreSQL \
          name it in ?sslrootcert=FILE",
     ),
+    ("UnsupportedSignatureAlgorithm", "have it signed with RSA, Ed25519, or ECDSA with SHA-256 or SHA-384"),
     ("UnsupportedCertVersion", "it is of X.509 version 1, so issue it again with a subjectAltName"),
 ];
 
@@ -55,7 +56,10 @@ fn advice(store: &Store, error: &Error) -> Option<String> {
     let lacks_password = store.urls.iter().any(Url::lacks_password);
     let is_tls = store.urls.iter().any(|url| url.is_tls);
     let has_certificate = store.urls.iter().any(|url| url.has("sslcert"));
-    Some(if has(&["invalid peer certificate"]) {
+    let has_authority = store.urls.iter().any(|url| url.has("sslrootcert"));
+    Some(if has_authority && has(&["UnknownIssuer"]) {
+        "its authority is unknown, so name the right one in ?sslrootcert=FILE".to_owned()
+    } else if has(&["invalid peer certificate"]) {
         let known = SERVER_CERTIFICATE.iter().find(|(words, _)| message.contains(words));
         known.map_or("correct the server's certificate", |(_, advice)| advice).to_owned()
     } else if has(&["client certificate", "certificate authentication failed"]) {

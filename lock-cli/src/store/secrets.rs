@@ -7,6 +7,7 @@ use super::regular::is_regular;
 use super::tls::Files;
 use super::url::Url;
 use crate::failure::Failure;
+use crate::input;
 
 /// The password of `url`, and what `files` contain. Regular files are read again for each login.
 pub(super) fn read(url: &Url, files: &Files) -> Result<Secrets, Failure> {
@@ -68,6 +69,10 @@ impl Part {
         match self {
             Self::Password(file) => {
                 let password = file.read_again().map_err(|failure| failure.message)?;
+                let new = password.as_deref().filter(|password| Some(*password) != login.password());
+                if let Some(extras) = new.and_then(input::extras) {
+                    tracing::warn!("the new password in its file {extras}; unless that is intended, correct the file");
+                }
                 Ok(password.into_iter().fold(login, Login::with_password))
             }
             Self::Tls(files) if are_regular(files) => with_files(login, files),

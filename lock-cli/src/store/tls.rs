@@ -117,5 +117,7 @@ fn read_pem(parameter: &str, file: &str) -> Result<String, String> {
 }
 
 fn unusable(parameter: &str, file: &str, problem: &str) -> String {
-    format!("cannot use the file `{file}` of `{parameter}`: {problem}")
+    // Instead of the name of a file, it may be a key in base64.
+    let name = if Path::new(file).is_relative() && file.len() >= 64 { String::new() } else { format!(" `{file}`") };
+    format!("cannot use the file{name} of `{parameter}`: {problem}")
 }

@@ -87,6 +87,7 @@ fn a_redis_and_a_redlock_take_a_private_authority_and_a_client_certificate() {
         ("sslcert=own.crt&sslkey=locked.key", 64, "the key has a passphrase"),
         ("sslcert=own.crt", 64, "no private key"),
         ("sslcert=own.key&sslkey=own.crt", 64, "`own.key` of `sslcert`: it contains no whole certificate"),
+        (&format!("sslcert=own.crt&sslkey={}", "A".repeat(64)), 64, "the file of `sslkey`: No such file"),
         ("sslkey=own.key", 64, "add sslcert=FILE"),
         ("sslcert=missing.crt", 64, "`missing.crt` of `sslcert`: No such file"),
     ] {

@@ -120,3 +120,18 @@ fn an_oversized_file_among_the_authorities_of_the_system_is_refused_for_each_sto
         }
     }
 }
+
+#[test]
+fn a_space_after_a_new_password_is_reported() {
+    let (server, folder) = (RedisServer::start().unwrap(), TempFolder::new("hasp-secrets-").unwrap());
+    send(&server, "ACL SETUSER app on >first ~* &* +@all");
+    let store = format!("redis://app@{}", server.addr());
+    let arguments = format!("--ttl 10m --password-file {} job", write(&folder, "password", "first"));
+    let (holder, input) = Running::hold(&store, &arguments);
+    write(&folder, "password", "second ");
+    server.command::<()>(&["ACL", "SETUSER", "app", "resetpass", ">second "]).unwrap();
+    send(&server, "CLIENT KILL USER app");
+    drop(input);
+    let ended = holder.end();
+    assert!(ended.code == 0 && ended.messages.contains("the new password in its file"), "{ended:?}");
+}

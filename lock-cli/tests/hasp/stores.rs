@@ -118,8 +118,10 @@ fn etcd_is_reached_with_a_password_and_tls() {
     cluster.call("/v3/auth/user/add", &json!({ "name": "root", "password": PASSWORD })).unwrap();
     cluster.call("/v3/auth/user/grant", &json!({ "user": "root", "role": "root" })).unwrap();
     cluster.call("/v3/auth/enable", &json!({})).unwrap();
-    let store = format!("etcds://root:{ENCODED}@{tls}");
-    assert!(has_token(&succeeds(hold(&store).env("SSL_CERT_FILE", &authority))));
+    for query in ["", "?sslrootcert=system"] {
+        let store = format!("etcds://root:{ENCODED}@{tls}{query}");
+        assert!(has_token(&succeeds(hold(&store).env("SSL_CERT_FILE", &authority))));
+    }
     let message = fails(hold(&format!("etcd://root@{plain}")).env("HASP_PASSWORD", "hunter2"), UNAVAILABLE);
     assert!(message.contains("password"), "{message}");
 }
