@@ -46,6 +46,8 @@ pub(crate) enum Failure {
     Replica,
     /// Two of the hosts are different servers, and both accept writes.
     TwoPrimaries,
+    /// Beside a primary, this host refuses the login, and so may be a second one.
+    UnknownRole(String, Box<Self>),
     /// What is wrong with the client's certificate, its key, or the certificates of the authorities.
     Certificates(String),
     /// The server refuses a login or a role that has worked, and a new one may arrive. It counts as an outage.
@@ -89,6 +91,11 @@ impl Failure {
     pub(crate) fn is_refused_secret(&self) -> bool {
         let Diagnosis { kind, remedy, is_full, .. } = self.diagnosis();
         kind == ErrorKind::Rejected && remedy != WRONG_DATABASE && !is_full
+    }
+
+    /// Whether a login was refused by a server on which earlier sessions may still work.
+    pub(crate) fn may_leave_sessions(&self) -> bool {
+        self.is_refused_secret() || self.says("shutting down") || self.sqlstate().as_deref() == Some("53300")
     }
 
     /// Whether the request may have failed for want of a right. Without the right to a schema, its tables are missing.
@@ -185,6 +192,11 @@ impl Failure {
                 Effect::None,
                 "two of the hosts are primaries, and each would grant the same lock",
                 "name only the servers of one cluster, and stop a former primary",
+            ),
+            Self::UnknownRole(host, refusal) => Diagnosis::outage(
+                Effect::None,
+                format!("{host} may be a former primary that still has holders: {}", refusal.diagnosis().problem),
+                "let this client log in there, or stop that server with `pg_ctl stop -m fast`",
             ),
             Self::Certificates(problem) => Diagnosis::new(
                 ErrorKind::Rejected,

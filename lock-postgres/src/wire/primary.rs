@@ -1,13 +1,16 @@
 //! Finds the primary among several hosts.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _, TryFutureExt as _};
 use lock_core::Moment;
 use lock_core::backend::timeout;
 
 use super::client::Client;
+use crate::address::hosts::Host;
 use crate::error::Failure;
 
 /// A former primary may have been made read-only. If that is set only for a database or a role, its open sessions go on
@@ -17,65 +20,82 @@ const ASK: &str = "/* hasp primary */ SELECT pg_is_in_recovery() OR (
         FROM pg_settings WHERE name = 'default_transaction_read_only'),
     extract(epoch FROM pg_postmaster_start_time())::text";
 
-pub(super) struct Primary {
-    /// Its position in the list.
-    pub(super) host: usize,
-    pub(super) client: Client,
+/// What one backend remembers between its logins.
+#[derive(Default)]
+pub(super) struct Search {
+    /// The host that was the primary at the last successful login.
+    known: Mutex<Option<usize>>,
+    /// False during a login and after a failed one, so that only one login waits for a host that has fallen silent.
+    asks_known_first: AtomicBool,
+}
+
+impl Search {
+    /// Asks the known primary, and then all other hosts at once. After the first primary, the others have `patience` to
+    /// answer. Two primaries would both grant a lock, so neither is used. The known one is no exception, because a
+    /// client may have missed the failover that has replaced it.
+    pub(super) async fn run<F: Future<Output = Result<Client, Failure>> + Send>(
+        &self,
+        hosts: &[Host],
+        connect: impl Fn(usize) -> F + Send + Sync,
+        patience: Duration,
+    ) -> Result<Client, Failure> {
+        let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let favourite = known().filter(|_| self.asks_known_first.swap(false, Ordering::Relaxed));
+        let ask = |host| connect(host).and_then(Primary::ask).map(move |answer| (host, answer));
+        let others: FuturesUnordered<_> = (0..hosts.len()).filter(|host| Some(*host) != favourite).map(ask).collect();
+        let mut answers = FuturesUnordered::from_iter(favourite.map(ask)).chain(others);
+
+        let (began, mut failures) = (Moment::now(), Vec::new());
+        let (host, primary) = loop {
+            match answers.next().await {
+                Some((host, Ok(primary))) => break (host, primary),
+                Some((host, Err(failure))) => failures.push((host, failure)),
+                None => {
+                    // A wrong password says more than a host that is down, and that says more than a replica.
+                    let weight = |one: &Failure| (one.is_refused_secret(), !matches!(one, Failure::Replica));
+                    return Err(failures
+                        .into_iter()
+                        .map(|(_, one)| one)
+                        .max_by_key(weight)
+                        .unwrap_or(Failure::Replica));
+                }
+            }
+        };
+        // If logins are slow, those of the other hosts are, too.
+        let until = Moment::now().saturating_add(patience.max(Moment::now().saturating_duration_since(began)));
+        while let Ok(Some((other, answer))) = timeout(until.remaining(), answers.next()).await {
+            match answer {
+                Ok(rival) if rival.started != primary.started => return Err(Failure::TwoPrimaries),
+                Ok(_) => {}
+                Err(failure) => failures.push((other, failure)),
+            }
+        }
+        // A client that stays with its primary goes on, so that a replica's restart costs no lock.
+        if *known() != Some(host)
+            && let Some((other, refusal)) = failures.into_iter().find(|(_, failure)| failure.may_leave_sessions())
+        {
+            return Err(Failure::UnknownRole(hosts[other].to_string(), refusal.into()));
+        }
+        *known() = Some(host);
+        self.asks_known_first.store(true, Ordering::Relaxed);
+        Ok(primary.client)
+    }
+}
+
+struct Primary {
+    client: Client,
     /// Tells two servers apart, but not two poolers or addresses of one server.
     started: String,
 }
 
 impl Primary {
     /// Fails if no session of the server can write.
-    pub(super) async fn ask(host: usize, mut client: Client) -> Result<Self, Failure> {
+    async fn ask(mut client: Client) -> Result<Self, Failure> {
         let ask = async {
             let row = client.text(ASK).await?.pop().ok_or(sqlx::Error::RowNotFound)?;
             Ok((row.try_get(0)?, row.try_get(1)?))
         };
         let (is_read_only, started) = ask.await.map_err(Failure::Connect)?;
-        if is_read_only { Err(Failure::Replica) } else { Ok(Self { host, client, started }) }
-    }
-
-    /// Asks the `known` primary, and then all other hosts at once, so that a silent one costs no lease. After the first
-    /// primary, the others have `patience` to answer. Two primaries would both grant a lock, so neither is used.
-    ///
-    /// The known one is no exception, because a client may have missed the failover that has replaced it.
-    pub(super) async fn search<F: Future<Output = Result<Self, Failure>> + Send>(
-        hosts: usize,
-        known: Option<usize>,
-        ask: impl Fn(usize) -> F + Send,
-        patience: Duration,
-    ) -> Result<Self, Failure> {
-        let (began, mut failures) = (Moment::now(), Vec::new());
-        let others: FuturesUnordered<_> = (0..hosts).filter(|host| Some(*host) != known).map(&ask).collect();
-        let mut answers = known.map(ask).into_iter().collect::<FuturesUnordered<_>>().chain(others);
-        let first = loop {
-            match answers.next().await {
-                Some(Ok(primary)) => break primary,
-                Some(Err(failure)) => failures.push(failure),
-                None => {
-                    // A wrong password says more than a host that is down, and that says more than a replica.
-                    let weight = |one: &Failure| (one.is_refused_secret(), !matches!(one, Failure::Replica));
-                    return Err(failures.into_iter().max_by_key(weight).unwrap_or(Failure::Replica));
-                }
-            }
-        };
-        // If logins are slow, those of the other hosts are, too.
-        let patience = patience.max(Moment::now().saturating_duration_since(began));
-        let until = Moment::now().saturating_add(patience);
-        while let Ok(Some(other)) = timeout(until.remaining(), answers.next()).await {
-            match other {
-                Ok(other) if other.started != first.started => return Err(Failure::TwoPrimaries),
-                other => failures.extend(other.err()),
-            }
-        }
-        // It may just as well be a replica that restarts, which must not stop all locks.
-        if failures.iter().any(|failure| failure.is_refused_secret() || failure.says("shutting down")) {
-            tracing::warn!(
-                "another host refuses the login, and so does not tell its role; if it was the primary, end its \
-                 sessions, because they may still hold locks"
-            );
-        }
-        Ok(first)
+        if is_read_only { Err(Failure::Replica) } else { Ok(Self { client, started }) }
     }
 }

@@ -1,8 +1,8 @@
 //! Opens connections: to which host, with which secrets, and within which limit.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lock_core::backend::timeout;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::client::Client;
 use super::login::{self, Attempt, Profile};
-use super::primary::Primary;
+use super::primary::Search;
 use crate::address::Address;
 use crate::address::parameters::{Parameters, has_keywords};
 use crate::error::{self, Failure};
@@ -49,14 +49,13 @@ pub(crate) struct Server {
     /// Whether a later login may have other secrets.
     may_rotate: AtomicBool,
     has_logged_in: AtomicBool,
-    /// Which of several hosts was the primary at the last login.
-    primary: Mutex<Option<usize>>,
+    search: Search,
 }
 
 impl Server {
     pub(crate) fn new(source: Source, secrets: Option<Secrets>) -> Self {
         let may_rotate = AtomicBool::new(secrets.is_some() || matches!(source, Source::Pool(_)));
-        Self { source, secrets, may_rotate, has_logged_in: AtomicBool::new(false), primary: Mutex::default() }
+        Self { source, secrets, may_rotate, has_logged_in: AtomicBool::new(false), search: Search::default() }
     }
 
     /// The URL may raise the connect limit.
@@ -147,13 +146,7 @@ impl Server {
         if address.hosts.len() == 1 {
             return connect(0).await;
         }
-        let ask = |host| async move { Primary::ask(host, connect(host).await?).await };
-        let last = || self.primary.lock().unwrap_or_else(PoisonError::into_inner);
-        // It is forgotten meanwhile, so that the next login does not wait for it if it is silent.
-        let known = last().take();
-        let primary = Primary::search(address.hosts.len(), known, ask, limits.request / 4).await?;
-        *last() = Some(primary.host);
-        Ok(primary.client)
+        self.search.run(&address.hosts, connect, limits.request / 4).await
     }
 }
 

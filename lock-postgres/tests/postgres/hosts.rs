@@ -1,6 +1,7 @@
 //! A URL with several hosts.
 
 use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 
 use lock_core::ErrorKind;
@@ -9,6 +10,7 @@ use lock_postgres::{Advisory, Lease};
 use lock_testkit::PostgresServer;
 use lock_testkit::fault::{Proxy, WrongAddress};
 use lock_testkit::support::{acquire, block_until, eventually, renewed_claim as claim};
+use sqlx::{Connection as _, PgConnection};
 
 use crate::fixture::{BRIEF, Fixture, lease_at, patient};
 
@@ -83,4 +85,32 @@ async fn a_read_only_primary_counts_unless_its_open_sessions_are_read_only_too()
     former.query("ALTER SYSTEM SET default_transaction_read_only = on").unwrap();
     former.query("SELECT pg_reload_conf()").unwrap();
     eventually("only one primary is left", async || connect().await.is_ok()).await;
+}
+
+#[tokio::test]
+async fn a_host_that_hides_its_role_stops_new_clients_but_not_running_ones() {
+    let (primary, other) = (Fixture::start().await.server, PostgresServer::start().unwrap());
+    let [to_primary, to_other] = [primary.addr(), other.addr()].map(|addr| Proxy::start_opaque(addr).unwrap());
+    let both = url(&[to_primary.addr(), to_other.addr()]);
+    let connect = async || Lease::connect_with(&both, patient().with_request_limit(LONG)).await;
+    to_other.refuse_connections();
+    let running = connect().await.unwrap();
+
+    let _session = PgConnection::connect(&other.url()).await.unwrap();
+    other.query("ALTER ROLE hasp NOLOGIN").unwrap();
+    to_other.accept_connections().unwrap();
+    let check = async |refusal| {
+        eventually(refusal, async || {
+            let error = connect().await.expect_err("a session on the other host may hold a lock");
+            assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
+            error.to_string().contains(refusal)
+        })
+        .await;
+        to_primary.cut_connections();
+        running.list("").await.unwrap();
+    };
+    check("not permitted to log in").await;
+    // A smart shutdown waits for the open session.
+    assert!(Command::new("sh").args(["-c", &format!("kill -TERM {}", other.pid())]).status().unwrap().success());
+    check("shutting down").await;
 }
