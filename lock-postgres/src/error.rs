@@ -95,7 +95,10 @@ impl Failure {
 
     /// Whether a login was refused by a server on which earlier sessions may still work.
     pub(crate) fn may_leave_sessions(&self) -> bool {
-        self.is_refused_secret() || self.says("shutting down") || self.sqlstate().as_deref() == Some("53300")
+        // The class 53 is a lack of connections, memory or disk space.
+        let is_full = self.sqlstate().is_some_and(|code| code.starts_with("53"))
+            || diagnosis::TOO_MANY_CLIENTS.iter().any(|words| self.says(words));
+        is_full || self.is_refused_secret() || self.says("shutting down")
     }
 
     /// Whether the request may have failed for want of a right. Without the right to a schema, its tables are missing.

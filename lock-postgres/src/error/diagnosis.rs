@@ -22,6 +22,9 @@ const ZERO_BYTE: &str = "invalid message format";
 pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's server connections are in use, perhaps by \
     transactions that wait for a lock, so give the locks another URL: of the server itself, or of a pool of their own";
 
+/// How PgBouncer refuses a client beyond its limits.
+pub(super) const TOO_MANY_CLIENTS: &[&str] = &["no more connections", "client connections exceeded"];
+
 const WRONG_LOGIN: &str = "check user and password in the URL or .pgpass, and the server's pg_hba.conf";
 pub(crate) const WRONG_DATABASE: &str = "check the name of the database in the URL";
 
@@ -255,7 +258,7 @@ fn diagnose_pooler(message: &str) -> (ErrorKind, Effect, &'static str) {
         (Rejected, if cfg!(feature = "tls") { "write sslmode=verify-full in the URL" } else { without_feature })
     } else if has(&["statement pooling mode"]) {
         (Rejected, "set the pooler's pool_mode to transaction")
-    } else if has(&["no more connections", "client connections exceeded"]) {
+    } else if has(TOO_MANY_CLIENTS) {
         (Unavailable, "raise the pooler's max_client_conn, or use fewer connections (`LeaseOptions::with_connections`)")
     } else if has(&["query_wait_timeout"]) {
         (Unavailable, FULL_POOLER)

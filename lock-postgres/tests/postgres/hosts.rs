@@ -7,9 +7,9 @@ use std::time::Duration;
 use lock_core::ErrorKind;
 use lock_core::backend::{Backend as _, Renew};
 use lock_postgres::{Advisory, Lease};
-use lock_testkit::PostgresServer;
 use lock_testkit::fault::{Proxy, WrongAddress};
 use lock_testkit::support::{acquire, block_until, eventually, renewed_claim as claim};
+use lock_testkit::{PgBouncer, PostgresServer};
 use sqlx::{Connection as _, PgConnection};
 
 use crate::fixture::{BRIEF, Fixture, lease_at, patient};
@@ -113,4 +113,20 @@ async fn a_host_that_hides_its_role_stops_new_clients_but_not_running_ones() {
     // A smart shutdown waits for the open session.
     assert!(Command::new("sh").args(["-c", &format!("kill -TERM {}", other.pid())]).status().unwrap().success());
     check("shutting down").await;
+}
+
+#[tokio::test]
+async fn a_full_server_or_pooler_may_hide_a_primary() {
+    let (primary, other) = (Fixture::start().await, Fixture::start().await);
+    primary.add_user("app");
+    other.add_user("app");
+    other.server.query("ALTER ROLE app CONNECTION LIMIT 0").unwrap();
+    let pooler = PgBouncer::start(&other.server).unwrap();
+    pooler.command("SET max_client_conn = 0").unwrap();
+    for (user, full) in [("app@", other.server.addr()), ("hasp@", pooler.addr())] {
+        let both = url(&[primary.server.addr(), full]).replace("hasp@", user);
+        let options = patient().with_pooler(true).with_request_limit(LONG);
+        let error = Lease::connect_with(&both, options).await.expect_err(user);
+        assert!(error.to_string().contains(&format!("{full} may be a former primary")), "{error}");
+    }
 }
