@@ -47,4 +47,4 @@ list_api() {
     "$TARGET/debug/compat-interface" list "$TARGET" "$TARGET/api"
 }
 
-keeps_released_api() { "$TARGET/debug/compat-interface" compare compat/released "$TARGET/api"; }
+keeps_released_api() { "$TARGET/debug/compat-interface" compare testing/compat/released "$TARGET/api"; }

@@ -4,7 +4,7 @@
 check() {
     step "formatting" cargo fmt --all --check
     step "lints" cargo clippy --quiet --workspace --all-targets --all-features -- -D warnings
-    step "lints of scripts" shellcheck x scripts/*.sh benches/tests/path/cargo compat/*.sh docs/rustdoc .ci/run
+    step "lints of scripts" shellcheck x scripts/*.sh benches/tests/path/cargo testing/compat/*.sh docs/rustdoc .ci/run
     step "plain cargo test compiles" cargo check --quiet --tests
     step "programs for Redis alone" programs_for_redis
     step "docs" build_docs

@@ -12,7 +12,7 @@ interop() {
         fail "$(command -v go) is version $found, and this command needs $OLDEST_GO or newer;" \
             "put a newer one on PATH (https://go.dev/dl)"
 
-    for pin in interop/drivers/*/{pom.xml,go.mod,requirements.txt}; do
+    for pin in testing/interop/drivers/*/{pom.xml,go.mod,requirements.txt}; do
         [ -e "$pin" ] || continue
         client=$(basename "$(dirname "$pin")")
         is_fetched "$client" || missing+=("$client")
@@ -31,14 +31,14 @@ interop() {
 # Whether a client has been downloaded, and its driver has been built since the last change of its files.
 is_fetched() {
     local file
-    for file in "interop/drivers/$1"/*; do
+    for file in "testing/interop/drivers/$1"/*; do
         [ "$TARGET/interop/$1/done" -nt "$file" ] || return 1
     done
 }
 
 # Downloads a client in the version that its pom.xml, go.mod or requirements.txt names, and builds its driver.
 fetch() {
-    local from=$PWD/interop/drivers/$1 into cache
+    local from=$PWD/testing/interop/drivers/$1 into cache
     mkdir -p "$TARGET/interop"
     cache=$(realpath "$TARGET/interop") into=$cache/$1
     rm -rf "$into"

@@ -21,7 +21,7 @@ use self::script::{Mutant, Script};
 use crate::failure::Failure;
 use crate::progress::Progress;
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
 const EQUIVALENTS: &str = "tests/equivalent-mutants.txt";
 

@@ -32,7 +32,7 @@ async fn every_scenario_has_the_documented_effect_on_every_strategy() {
         assert_eq!(shows_harm, outcome.damage().is_some(), "{}, {}: {recording:#?}", scenario.id, strategy.name());
     }
 
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/faults.md")).unwrap();
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/faults.md")).unwrap();
     let effect = |Cell { scenario, strategy, outcome, .. }| Effect {
         scenario: scenario.id,
         strategy: strategy.name(),

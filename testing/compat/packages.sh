@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `./x packages`: installs the last commit as users do, outside the checkout, and takes a lock with each result.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 fail() {
     echo "x: $*" >&2
@@ -26,7 +26,7 @@ cargo package --quiet --no-verify "${crates[@]/#/--package=}"
 mkdir -p "$folder/packages/.cargo" "$folder/packages/program/src"
 cd "$folder/packages"
 echo '[patch.crates-io]' >.cargo/config.toml
-cp ../repository/compat/src/installed.rs program/src/main.rs
+cp ../repository/testing/compat/src/installed.rs program/src/main.rs
 cat >program/Cargo.toml <<'MANIFEST'
 [package]
 name = "program"

@@ -1,4 +1,4 @@
-// Locks and unlocks redsync's Mutex as standard input commands; interop/README.md describes the protocol. Arguments: the
+// Locks and unlocks redsync's Mutex as standard input commands; ../../README.md describes the protocol. Arguments: the
 // URLs of one or more Redis servers, separated by commas, and the expiry in milliseconds. The driver does not renew it.
 package main
 

@@ -1,4 +1,4 @@
-// Locks and unlocks Curator's InterProcessMutex as standard input commands; interop/README.md describes the protocol.
+// Locks and unlocks Curator's InterProcessMutex as standard input commands; ../../README.md describes the protocol.
 // Arguments: the servers' hosts, and the session's timeout in milliseconds. A lock's name is its path.
 
 import java.io.BufferedReader;

@@ -1,4 +1,4 @@
-// Locks and unlocks etcd's concurrency.Mutex as standard input commands; interop/README.md describes the protocol.
+// Locks and unlocks etcd's concurrency.Mutex as standard input commands; ../../README.md describes the protocol.
 // Arguments: the endpoint's URL, and the ttl of the session in milliseconds, which the session renews.
 package main
 

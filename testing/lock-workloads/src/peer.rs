@@ -60,7 +60,7 @@ impl Peer {
 
     /// The version of the library, as in `Cargo.lock`.
     pub fn version(self) -> &'static str {
-        const PACKAGES: &str = include_str!("../../Cargo.lock");
+        const PACKAGES: &str = include_str!("../../../Cargo.lock");
 
         let library = self.name().trim_end_matches("-quorum");
         let package = PACKAGES.split_once(&format!("name = \"{library}\"\nversion = \""));

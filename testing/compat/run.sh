@@ -5,7 +5,7 @@
 # features as for `./x check` and `./x test`, and compiles no dependency again.
 set -euo pipefail
 shopt -s inherit_errexit
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 source scripts/common.sh
 source scripts/stores.sh
@@ -91,6 +91,7 @@ create_workspace() {
     rm -rf "$WORKSPACE"
     mkdir -p "$WORKSPACE"
     for manifest in */Cargo.toml; do ln -s "$PWD/${manifest%/*}" "$WORKSPACE/"; done
+    ln -s "$PWD/testing" "$WORKSPACE/"
     sed 's|^members = \[|&"earlier/*", |' Cargo.toml >"$WORKSPACE/Cargo.toml"
     cp Cargo.lock "$WORKSPACE/"
 }
@@ -134,7 +135,7 @@ add_programs() {
     cat >"$package/Cargo.toml" <<MANIFEST
 bin = [
     { name = "hasp-$suffix", path = "../../../$1/hasp.rs" },
-    { name = "compat-client-$suffix", path = "../../compat/src/client/main.rs" },
+    { name = "compat-client-$suffix", path = "../../testing/compat/src/client/main.rs" },
 ]
 
 [package]

@@ -72,8 +72,8 @@ fn excludes(fixture: &Fixture, client: &ForeignClient, holding: Side) {
 
 /// Our side has the key of the README's program, and theirs the name that the README gives for it.
 fn shares_the_lock_of_the_readme(_: &Fixture, client: &ForeignClient) {
-    const ETCD: &str = include_str!("../../lock-etcd/README.md");
-    const ZOOKEEPER: &str = include_str!("../../lock-zookeeper/README.md");
+    const ETCD: &str = include_str!("../../../lock-etcd/README.md");
+    const ZOOKEEPER: &str = include_str!("../../../lock-zookeeper/README.md");
 
     let (page, their_call, ours) = match client.name {
         "etcdctl" => (ETCD, "etcdctl lock ", "etcd"),

@@ -1,4 +1,4 @@
-"""Locks and unlocks with `etcdctl lock` as standard input commands; interop/README.md describes the protocol.
+"""Locks and unlocks with `etcdctl lock` as standard input commands; ../../README.md describes the protocol.
 
 Arguments: the endpoint's URL, and the ttl of the lease in milliseconds, which etcdctl renews. The driver starts one
 etcdctl process for each lock. This process is the holder, and dies with the driver.

@@ -1,4 +1,4 @@
-"""Locks and unlocks redis-py's Lock as standard input commands; interop/README.md describes the protocol.
+"""Locks and unlocks redis-py's Lock as standard input commands; ../../README.md describes the protocol.
 
 Arguments: the server's URL, and the timeout in milliseconds. The driver does not renew it.
 """

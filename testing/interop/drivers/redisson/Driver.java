@@ -1,4 +1,4 @@
-// Locks and unlocks Redisson's RLock as standard input commands; interop/README.md describes the protocol.
+// Locks and unlocks Redisson's RLock as standard input commands; ../../README.md describes the protocol.
 // Arguments: the server's address as a URL, and the lease in milliseconds, which Redisson's watchdog renews.
 
 import java.io.BufferedReader;
