@@ -4,17 +4,17 @@ use lock_core::LockKey;
 use lock_core::backend::Claim;
 
 pub use crate::strategy::Scripts;
-pub use crate::strategy::fair::holds::HoldScripts;
-use crate::strategy::{fair, keys};
+pub use crate::strategy::queue::holds::HoldScripts;
+use crate::strategy::{keys, queue};
 use crate::{Fair, Reentrant, Script, Token, TokenOptions};
 
 pub const TOKEN_SCRIPTS: Scripts<&str> = Token::SCRIPTS;
 pub const REENTRANT_SCRIPTS: Scripts<&str> = Reentrant::SCRIPTS;
-pub const FAIR_SCRIPTS: Scripts<&str> = Fair::SCRIPTS;
-pub const HOLD_SCRIPTS: HoldScripts<&str> = fair::holds::SCRIPTS;
+pub const FAIR_SCRIPTS: Scripts<&str> = queue::SCRIPTS;
+pub const HOLD_SCRIPTS: HoldScripts<&str> = queue::holds::SCRIPTS;
 
 /// The beginning of the channels on which fair locks are handed over.
-pub const FAIR_CHANNELS: &str = fair::texts::GRANTED;
+pub const FAIR_CHANNELS: &str = queue::texts::GRANTED;
 
 /// The same strategy with other scripts, for example one with a deliberate flaw.
 pub fn token_with_scripts(mut token: Token, texts: Scripts<&'static str>) -> Token {

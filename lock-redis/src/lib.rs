@@ -90,9 +90,11 @@ pub use deadpool_redis;
 pub use deprecated::*;
 /// The client crate whose types the constructors of [`Connection`] take.
 pub use redis;
+#[doc(hidden)]
+pub use strategy::REPLICA_LUA;
 pub use strategy::fair::Fair;
-pub use strategy::fair::options::FairOptions;
 pub use strategy::keys::key_beside;
+pub use strategy::queue::options::FairOptions;
 pub use strategy::reentrant::Reentrant;
 pub use strategy::reentrant::options::ReentrantOptions;
 pub use strategy::replication::MinReplicas;

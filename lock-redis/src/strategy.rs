@@ -1,4 +1,8 @@
-//! The strategies, and what they share: the names of keys, the renewal, the wait for replicas and the test lock.
+//! The strategies, and what they share: the names of keys, the renewal, the queue with its holds, the wait for replicas
+//! and the test lock.
+//!
+//! A script is the text of its own file, after those with the functions that it calls: `mint.lua`, `fence.lua`,
+//! `replica.lua` and `force.lua`. It names its keys in one line, `… = unpack(KEYS)`, which an error about rights reads.
 
 mod answer;
 pub(crate) mod entry;
@@ -7,6 +11,7 @@ mod fence;
 mod force;
 pub(crate) mod keys;
 mod probe;
+pub(crate) mod queue;
 pub(crate) mod reentrant;
 mod renewal;
 pub(crate) mod replication;
@@ -15,6 +20,11 @@ pub(crate) mod token;
 mod watch;
 
 use std::fmt;
+
+/// The Lua functions `replica_error` and `read_error`, for the scripts of `lock-redlock`. A released one may be built
+/// with a later version of this crate, so they stay, although they are not meant for other programs.
+#[doc(hidden)]
+pub const REPLICA_LUA: &str = include_str!("strategy/replica.lua");
 
 /// The scripts of a strategy, or their texts.
 #[doc(hidden)]

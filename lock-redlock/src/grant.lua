@@ -1,4 +1,4 @@
--- The scripts that renew and release begin with this text.
+-- The scripts that renew and release contain this text.
 
 -- Whether the claim's vote of `round` can be part of the grant that was won in the round `won`, with `token` if there
 -- is a fence. A vote of a lost round may have arrived after the end of the grant. So may any vote on a node that has

@@ -1,6 +1,7 @@
--- Reads a lock and changes nothing. KEYS: lock; with fencing also the fence. Returns {value, remaining ms (0: no ttl),
--- fence}, or nil if the lock is free.
+-- Reads a lock and changes nothing. Returns {value, remaining ms (0: no ttl), fence}, or nil if the lock is free.
 
-local held = redis.call('GET', KEYS[1])
+local lock, fence = unpack(KEYS) -- The fence comes only with fencing.
+
+local held = redis.call('GET', lock)
 if not held then return false end
-return {held, math.max(redis.call('PTTL', KEYS[1]), 0), KEYS[2] and redis.call('GET', KEYS[2]) or ''}
+return {held, math.max(redis.call('PTTL', lock), 0), fence and redis.call('GET', fence) or ''}

@@ -1,12 +1,15 @@
 -- Stores a fencing token, if the lock still belongs to this claim and no other claim has stored an equal or greater
--- token. KEYS: lock, fence. ARGV: claim, token, ttl of the fence in ms. Returns 1 if the token is stored, 0 if not.
+-- token. Returns 1 if the token is stored, 0 if not.
 
-local held = redis.call('GET', KEYS[1])
-if not held or string.match(held, '^%x+') ~= ARGV[1] then return 0 end
-local last, minter = string.match(redis.call('GET', KEYS[2]) or '', '^(%d+) (%x+)$')
-if last and tonumber(last) >= tonumber(ARGV[2]) then
+local lock, fence = unpack(KEYS)
+local claim, token, fence_ttl = unpack(ARGV)
+
+local held = redis.call('GET', lock)
+if not held or string.match(held, '^%x+') ~= claim then return 0 end
+local last, minter = string.match(redis.call('GET', fence) or '', '^(%d+) (%x+)$')
+if last and tonumber(last) >= tonumber(token) then
   -- The stored token never decreases, and no two claims share one.
-  return (minter == ARGV[1] and tonumber(last) == tonumber(ARGV[2])) and 1 or 0
+  return (minter == claim and tonumber(last) == tonumber(token)) and 1 or 0
 end
-redis.call('SET', KEYS[2], ARGV[2] .. ' ' .. ARGV[1], 'PX', ARGV[3])
+redis.call('SET', fence, token .. ' ' .. claim, 'PX', fence_ttl)
 return 1

@@ -409,7 +409,7 @@ async fn check_rights(connection: &Connection, prefix: &str) -> Result<Checked> 
         (&*scripts::RELEASE, Call { keys, args: &[&claim, ""] }),
     ];
     let channel = channel_of(&format!("{prefix}probe"));
-    let [mut renew, mut release] = [scripts::RENEW_TEXT, scripts::RELEASE_TEXT].map(Script::new);
+    let [mut renew, mut release] = [&scripts::RENEW_TEXT, &scripts::RELEASE_TEXT].map(|text| Script::new(text));
     let (rehearsed, channel, _has_batches) = join3(
         connection.rehearse(&runs, !prefix.is_empty()),
         connection.test_channel(&channel),

@@ -1,24 +1,21 @@
 -- Deletes a lock if it belongs to this claim, and wakes the waiters. A server that is out of memory still accepts every
--- command used here. KEYS: lock. ARGV: claim; the number of a lost round, so that votes of later rounds stay (or empty:
--- any round); to wake the waiters also the channel (empty: no message), and PUBLISH or SPUBLISH. For a grant also
--- the round that won it; with fencing also its token, and the fence as a second key.
+-- command used here.
 -- Returns 1 if the lock was deleted; 2 if it was and the server refused the message; 0 if not, or if the vote was
 -- not part of the grant.
 
-local held = redis.pcall('GET', KEYS[1])
--- If the key has another type, another program wrote it: the lock is not ours.
-if type(held) == 'table' and not string.find(held.err, 'WRONGTYPE') then return held end
-if type(held) ~= 'string' or string.sub(held, 1, #ARGV[1] + 1) ~= ARGV[1] .. ':' then
-  -- Not ours, unless this server is a replica that lags. Try a write without effect: a replica answers READONLY.
-  local answer = redis.pcall('PEXPIRE', KEYS[1], 'never')
-  if string.find(answer.err, 'READONLY') then return answer end
-  return 0
-end
+local lock, fence = unpack(KEYS) -- The fence comes only with a token.
+-- `lost` is the number of a lost round, so that votes of later rounds stay; empty means any round. The others may be
+-- missing: the channel (empty: no message) with PUBLISH or SPUBLISH, and the round and the token of a grant.
+local claim, lost, channel, publish, won, token = unpack(ARGV)
+
+local held = redis.pcall('GET', lock)
+if read_error(held) then return held end
+if type(held) ~= 'string' or string.sub(held, 1, #claim + 1) ~= claim .. ':' then return replica_error(lock) or 0 end
 local round = string.match(held, '^%x+:(%d+)')
-if ARGV[2] ~= '' and tonumber(round) > tonumber(ARGV[2]) then return 0 end
-local counts = is_of_grant(round, ARGV[5] or 0, KEYS[2], ARGV[6])
-redis.call('DEL', KEYS[1])
+if lost ~= '' and tonumber(round) > tonumber(lost) then return 0 end
+local counts = is_of_grant(round, won or 0, fence, token)
+redis.call('DEL', lock)
 -- The message is only a hint, so the lock is released even if the server refuses the message.
-local sent = (ARGV[3] or '') == '' or redis.pcall(ARGV[4], ARGV[3], '0')
+local sent = (channel or '') == '' or redis.pcall(publish, channel, '0')
 if not counts then return 0 end
 return type(sent) == 'table' and 2 or 1

@@ -209,21 +209,28 @@ impl Script {
     /// The commands that were refused inside the script, and their key. Servers before 7.2 report only the line number.
     /// Without a line number it was the first `redis.pcall` on a key, whose error the script returns.
     pub(crate) fn step(&self, call: &Call<'_>, message: &str) -> Option<String> {
+        // What stands before the names are functions, which do not return such an error.
+        let (names, body) = self.source.split_once(" = unpack(KEYS)").map_or(("", &*self.source), |(before, body)| {
+            (before.rsplit('\n').next().unwrap_or_default().trim_start_matches("local "), body)
+        });
+        let key_in = |line: &str| {
+            if let Some((_, rest)) = line.split_once("KEYS[") {
+                return call.keys.get(rest.split(']').next()?.parse::<usize>().ok()?.checked_sub(1)?);
+            }
+            let name = line.split_once("call('")?.1.split([',', ')']).nth(1)?.trim();
+            let at = names.split(", ").position(|known| known == name && !name.is_empty())?;
+            // The release of a hold may leave out the keys before its last one.
+            call.keys.get(at).or_else(|| call.keys.last())
+        };
         let number =
             message.split_once("user_script:").map(|(_, rest)| rest.split(|c: char| !c.is_ascii_digit()).next());
         let line = match number {
             Some(number) => self.source.lines().nth(number?.parse::<usize>().ok()?.checked_sub(1)?)?,
-            None => self.source.lines().find(|line| line.contains("redis.pcall('") && line.contains("KEYS["))?,
+            None => body.lines().find(|line| line.contains("redis.pcall('") && key_in(line).is_some())?,
         };
         let commands: Vec<_> = line.split("call('").skip(1).filter_map(|rest| rest.split('\'').next()).collect();
-        let key = line.split_once("KEYS[").and_then(|(_, rest)| rest.split(']').next()?.parse::<usize>().ok());
-        // The scripts for shared locks and permits have this name for their last key.
-        let key = key.or_else(|| line.contains("HOLDS").then_some(call.keys.len()));
         let commands = (!commands.is_empty()).then(|| commands.join(", "))?;
-        match key.and_then(|at| call.keys.get(at.checked_sub(1)?)) {
-            Some(key) => Some(format!("{commands} on the key `{key}`")),
-            None => Some(commands),
-        }
+        Some(key_in(line).map_or_else(|| commands.clone(), |key| format!("{commands} on the key `{key}`")))
     }
 }
 
@@ -312,6 +319,27 @@ impl Target<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refused_step_names_its_key_by_name_or_by_number() {
+        let named = Script::new(
+            "local function last(fence) return redis.pcall('GET', fence) end\n\
+             local lock, fence, holds = unpack(KEYS)\n\
+             local held = fence and redis.pcall('HGET', lock, 'field')\n\
+             local time = fence and redis.call('TIME')\n\
+             redis.call('ZREM', holds, '')",
+        );
+        let numbered = Script::new("redis.pcall('PING')\nreturn redis.pcall('DEL', KEYS[2])");
+        for (script, keys, message, expected) in [
+            (&named, &["a", "b", "c"][..], "user_script:1", "GET on the key `b`"),
+            (&named, &["a", "b", "c"], "no line", "HGET on the key `a`"),
+            (&named, &["a", "b", "c"], "user_script:4", "TIME"),
+            (&named, &["a", "c"], "user_script:5", "ZREM on the key `c`"),
+            (&numbered, &["a", "b"], "no line", "DEL on the key `b`"),
+        ] {
+            assert_eq!(script.step(&Call { keys, args: &[] }, message).as_deref(), Some(expected));
+        }
+    }
 
     #[test]
     fn a_pipeline_is_limited_in_scripts_and_in_bytes() {

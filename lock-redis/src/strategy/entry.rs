@@ -14,6 +14,12 @@ use crate::connection::{Channel, Connection, Ttl, listing};
 use crate::error::{Failure, explain};
 use crate::strategy::{answer, keys};
 
+/// The scripts that renew and release an entry, whichever strategy has made it.
+pub(crate) const RENEW: &str =
+    concat!(include_str!("fence.lua"), include_str!("replica.lua"), include_str!("token/renew.lua"));
+pub(crate) const RELEASE: &str =
+    concat!(include_str!("fence.lua"), include_str!("replica.lua"), include_str!("token/release.lua"));
+
 /// The entries of one strategy.
 #[derive(Clone, Debug)]
 pub(crate) struct Entries {
@@ -151,6 +157,11 @@ impl Found {
         }
         inspection
     }
+}
+
+/// Whether readers or permits hold the lock.
+pub(crate) fn is_group(inspection: &Inspection) -> bool {
+    inspection.holder.as_deref() == Some(keys::GROUP)
 }
 
 /// The claim in a value that this crate has written, whether it is a reader or a permit to which the lock is handed

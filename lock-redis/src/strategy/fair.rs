@@ -1,12 +1,5 @@
-//! [`Fair`], its constructors and its inspection. The algorithm is in [`queue`], and that of shared locks and permits
-//! in [`holds`].
-
-pub(crate) mod holds;
-pub(crate) mod options;
-pub(crate) mod place;
-mod queue;
-pub(crate) mod texts;
-pub(crate) mod tickets;
+//! [`Fair`], its constructors and its inspection. The algorithm is in [`queue`](super::queue), and that of shared locks
+//! and permits in [`holds`].
 
 use std::sync::atomic::AtomicU64;
 
@@ -15,14 +8,12 @@ use lock_core::backend::{
 };
 use lock_core::{LockKey, Mode, Owner, Release, Result};
 
-use self::options::FairOptions;
-use self::queue::Queue;
-use self::texts::Texts;
-use self::tickets::Tickets;
-use crate::connection::{Call, Channel, Connection, Script};
-use crate::strategy::entry::{Entries, Found};
-use crate::strategy::token::Token;
-use crate::strategy::{Scripts, keys, probe};
+use crate::connection::{Call, Connection, Script, guarantees};
+use crate::strategy::entry::{Found, is_group};
+use crate::strategy::queue::options::FairOptions;
+use crate::strategy::queue::texts::Texts;
+use crate::strategy::queue::{Queue, holds};
+use crate::strategy::{keys, probe};
 
 const NAME: &str = "redis-fair";
 
@@ -84,6 +75,8 @@ const NAME: &str = "redis-fair";
 /// # Ok(())
 /// # }
 /// ```
+///
+/// [`Token`]: crate::Token
 #[derive(Debug)]
 pub struct Fair {
     pub(crate) queue: Queue,
@@ -93,24 +86,7 @@ pub struct Fair {
 impl Fair {
     /// The guarantees with default options, for a user who has the rights to publish and subscribe. An instance
     /// may differ in `wake_up` and `request_limit`.
-    pub const GUARANTEES: Guarantees = Guarantees { fair: true, wake_up: WakeUp::Queue, ..Token::GUARANTEES };
-
-    /// The texts of the scripts.
-    pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
-        acquire: concat!(
-            include_str!("fair/queue.lua"),
-            include_str!("fair/join.lua"),
-            include_str!("fair/acquire.lua")
-        ),
-        renew: Token::SCRIPTS.renew,
-        release: concat!(include_str!("fence.lua"), include_str!("fair/queue.lua"), include_str!("fair/release.lua")),
-        force_release: concat!(
-            include_str!("fence.lua"),
-            include_str!("force.lua"),
-            include_str!("fair/queue.lua"),
-            include_str!("fair/force_release.lua")
-        ),
-    };
+    pub const GUARANTEES: Guarantees = Guarantees { fair: true, wake_up: WakeUp::Queue, ..guarantees::ONE_SERVER };
 
     /// Connects to the server at `url` with the default options. [`Connection::connect_with`] describes the forms of a
     /// URL.
@@ -153,7 +129,8 @@ impl Fair {
     ///
     /// Cancel safe: nothing is kept.
     pub async fn from_connection(connection: Connection, options: FairOptions) -> Result<Self> {
-        let mut fair = Self::untested(connection.clone(), options, NAME).await?;
+        let queue = Queue::new(connection.clone(), options, NAME).await?;
+        let mut fair = Self { queue, inspect: Script::new(include_str!("queue/inspect.lua")) };
         if !fair.queue.connection.options().quick_start {
             let entries = fair.queue.entries.clone();
             let is_prefixed = !entries.prefix.is_empty();
@@ -164,31 +141,6 @@ impl Fair {
             fair.queue.entries = entries;
         }
         Ok(fair)
-    }
-
-    /// Tests only the rights on the channels. `name` is that of the strategy in errors.
-    pub(crate) async fn untested(connection: Connection, options: FairOptions, name: &'static str) -> Result<Self> {
-        options.check(name)?;
-        let entries = Entries::new(name, &options.prefix, Some(options.fence_outlives))?;
-        let sample = texts::channels(&connection, &format!("{}probe", entries.prefix)) + "probe";
-        let channel = Channel::probe(&connection, &sample, name).await?;
-        // A lock is kept for the pickup ttl until its next holder asks for it.
-        let channel = channel.with_longest_poll_interval(options.pickup_ttl() / 2);
-        let queue = Queue {
-            connection,
-            entries,
-            channel,
-            scripts: Self::SCRIPTS.map(Script::new),
-            holds: holds::SCRIPTS.map(Script::new),
-            release_alone: Script::new(Token::SCRIPTS.release),
-            life: options.life().as_millis().to_string(),
-            pickup_ttl: options.pickup_ttl().as_millis().to_string(),
-            options,
-            client: format!("{:016x}", Owner::random().bits() >> 64),
-            tickets: Tickets::default(),
-            hears_token: false,
-        };
-        Ok(Self { queue, inspect: Script::new(include_str!("fair/inspect.lua")) })
     }
 
     /// Lets a claim wait for a test lock and acquire it. So a missing right or command is reported now, and not when a
@@ -253,7 +205,7 @@ impl Backend for Fair {
         let (value, remaining, token, waiters) =
             found.map_err(|failure| self.queue.entries.explain(&failure, "inspect", key))?;
         let inspection = Found { value, remaining: Some(remaining), token }.inspection(Some(waiters));
-        if holds::is_group(&inspection) {
+        if is_group(&inspection) {
             return holds::inspect(&self.queue.connection, &self.queue.entries, key).await;
         }
         Ok(inspection)

@@ -1,34 +1,31 @@
 -- Ends the grants that a forced release has read, and returns whether there was one. From `first` on, the ARGV are the
--- value of the lock (`%XX` is a byte), the last token, and the holds of a group. Without the key of the holds, or the
--- right to change it, the token stands for the whole group. On a replica, it also returns the error.
-local function end_seen(first, HOLDS)
-  local value = string.gsub(ARGV[first], '%%(%x%x)', function(hex) return string.char(tonumber(hex, 16)) end)
+-- value of the lock (`%XX` is a byte), the last token, and the holds of a group. Without the key `holds`, or the right
+-- to change it, the token stands for the whole group. On a replica, it also returns the error.
+local function end_seen(lock, fence, holds, first)
+  -- Not the holds, which may be more than `unpack` can return.
+  local escaped, token = unpack(ARGV, first, first + 1)
+  local value = string.gsub(escaped, '%%(%x%x)', function(hex) return string.char(tonumber(hex, 16)) end)
   -- GET fails for a key of another type, which is not a lock.
-  local held = redis.call('GET', KEYS[1])
+  local held = redis.call('GET', lock)
   -- A reader or a permit to which the lock was handed over may have started its group since.
   local is_group = held == '~shared' and string.find(value, '^%x*~')
-  if (held ~= value and not is_group) or is_interrupted(KEYS[2], ARGV[first + 1]) then
-    -- A replica may lag, so try a write without effect, which a replica refuses.
-    local answer = redis.pcall('PEXPIRE', KEYS[1], 'never')
-    if string.find(answer.err, 'READONLY') then return false, answer end
-    return false
-  end
+  if (held ~= value and not is_group) or is_interrupted(fence, token) then return false, replica_error(lock) end
   -- No hold is empty, so this removes nothing. After this write a full server accepts the others.
-  if is_group and HOLDS and redis.pcall('ZREM', HOLDS, '') == 0 then
+  if is_group and holds and redis.pcall('ZREM', holds, '') == 0 then
     local ended = {}
     for at = first + 2, #ARGV do
-      if redis.call('ZREM', HOLDS, ARGV[at]) == 1 then ended[#ended + 1] = ARGV[at] end
+      if redis.call('ZREM', holds, ARGV[at]) == 1 then ended[#ended + 1] = ARGV[at] end
     end
     -- Holds that have joined since keep the lock until the latest one ends.
-    local ends = tonumber(redis.call('ZRANGE', HOLDS, -1, -1, 'WITHSCORES')[2] or 0)
+    local ends = tonumber(redis.call('ZRANGE', holds, -1, -1, 'WITHSCORES')[2] or 0)
     if ends > 0 then
       -- They also keep the token, so only a mark shows that a hold was interrupted.
-      for _, hold in ipairs(ended) do redis.call('ZADD', HOLDS, -1, '~forced:' .. hold) end
-      redis.call('SET', KEYS[1], held, 'PXAT', string.format('%.0f', ends))
+      for _, hold in ipairs(ended) do redis.call('ZADD', holds, -1, '~forced:' .. hold) end
+      redis.call('SET', lock, held, 'PXAT', string.format('%.0f', ends))
       return #ended > 0
     end
   end
-  redis.call('DEL', KEYS[1])
+  redis.call('DEL', lock)
   return true
 end
 

@@ -9,8 +9,7 @@ use redis::{FromRedisValue, RedisResult};
 
 use crate::connection::Connection;
 use crate::error::Failure;
-use crate::strategy::entry::{Entries, Found};
-use crate::strategy::fair::holds;
+use crate::strategy::entry::{Entries, Found, is_group};
 use crate::strategy::{fence, keys};
 
 /// What a forced release ends on a lock that is a string key.
@@ -42,7 +41,7 @@ impl Target {
         let args = vec![escaped(&value), fence::argument(last)];
         let mut target = Self { fence: last.map(|_| keys::sibling(keys::FENCE, &lock)), holds: None, args };
         let is_handed_over = found.holders.is_some();
-        if is_handed_over || holds::is_group(&found) {
+        if is_handed_over || is_group(&found) {
             let set = keys::sibling(keys::HOLDS, &lock);
             let members = connection.transport().command(redis::cmd("ZRANGE").arg(&set).arg(0).arg(-1)).await;
             if let Some(mut members) = if_readable::<Vec<String>>(members).map_err(explain)? {

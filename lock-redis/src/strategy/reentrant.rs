@@ -176,10 +176,14 @@ impl Reentrant {
 
     /// The texts of the scripts.
     pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
-        acquire: include_str!("reentrant/acquire.lua"),
-        renew: concat!(include_str!("fence.lua"), include_str!("reentrant/renew.lua")),
-        release: concat!(include_str!("fence.lua"), include_str!("reentrant/release.lua")),
-        force_release: concat!(include_str!("fence.lua"), include_str!("reentrant/force_release.lua")),
+        acquire: concat!(include_str!("mint.lua"), include_str!("reentrant/acquire.lua")),
+        renew: concat!(include_str!("fence.lua"), include_str!("replica.lua"), include_str!("reentrant/renew.lua")),
+        release: concat!(include_str!("fence.lua"), include_str!("replica.lua"), include_str!("reentrant/release.lua")),
+        force_release: concat!(
+            include_str!("fence.lua"),
+            include_str!("replica.lua"),
+            include_str!("reentrant/force_release.lua")
+        ),
     };
 
     /// Connects to the server at `url` with the default options. [`Connection::connect_with`] describes the forms of a

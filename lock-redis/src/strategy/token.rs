@@ -28,8 +28,7 @@ use lock_core::{FencingToken, Lazy, LockKey, Mode, Moment, Release, Result};
 use self::options::{TokenOptions, Unlock};
 use crate::connection::{Call, Channel, Connection, Script, SetIfAbsent, Ttl, guarantees};
 use crate::error::Failure;
-use crate::strategy::entry::Entries;
-use crate::strategy::fair::holds;
+use crate::strategy::entry::{self, Entries, is_group};
 use crate::strategy::force::Target;
 use crate::strategy::{Scripts, answer, fence, keys, renewal};
 #[cfg(feature = "deadpool")]
@@ -225,7 +224,7 @@ impl Backend for Token {
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let inspection = self.entries.inspect(&self.connection, &self.channel, key).await?;
-        if holds::is_group(&inspection) { self.inspect_group(key, inspection.waiters).await } else { Ok(inspection) }
+        if is_group(&inspection) { self.inspect_group(key, inspection.waiters).await } else { Ok(inspection) }
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
@@ -253,11 +252,12 @@ impl Token {
 
     /// The texts of the scripts.
     pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
-        acquire: include_str!("token/acquire.lua"),
-        renew: concat!(include_str!("fence.lua"), include_str!("token/renew.lua")),
-        release: concat!(include_str!("fence.lua"), include_str!("token/release.lua")),
+        acquire: concat!(include_str!("mint.lua"), include_str!("token/acquire.lua")),
+        renew: entry::RENEW,
+        release: entry::RELEASE,
         force_release: concat!(
             include_str!("fence.lua"),
+            include_str!("replica.lua"),
             include_str!("force.lua"),
             include_str!("token/force_release.lua")
         ),

@@ -25,8 +25,8 @@ async fn assert_detects(line: &str, flaw: &str, is_kept: impl AsyncFn(&RedisServ
 
 #[tokio::test]
 async fn a_renewal_extends_no_other_hold() {
-    let flaw = "for _, hold in ipairs(redis.call('ZRANGE', HOLDS, 0, -1)) do prolong(hold, now + ARGV[2]) end";
-    assert_detects("prolong(ARGV[1], now + ARGV[2])", flaw, async |server, fair| {
+    let flaw = "for _, hold in ipairs(redis.call('ZRANGE', holds, 0, -1)) do prolong(hold, now + ttl) end end";
+    assert_detects("prolong(value, now + ttl)\nend", flaw, async |server, fair| {
         let (live, dead) = (acquire(&*fair, &reader()).await, acquire(&*fair, &reader()).await);
         let end = end_of(server, &dead.claim);
         renew(&*fair, &live, 900_000).await.unwrap();
@@ -56,7 +56,7 @@ async fn a_renewal_extends_the_group() {
 
 #[tokio::test]
 async fn a_late_request_shortens_no_hold() {
-    assert_detects("HOLDS, 'GT',", "HOLDS,", async |server, fair| {
+    assert_detects("holds, 'GT',", "holds,", async |server, fair| {
         let held = acquire(&*fair, &reader()).await;
         renew(&*fair, &held, 900_000).await.unwrap();
         let end = end_of(server, &held.claim);
@@ -88,7 +88,7 @@ async fn hold_without_its_lock(server: &RedisServer, fair: &Fair) -> Grant {
 
 #[tokio::test]
 async fn a_hold_does_not_return_with_the_next_group() {
-    assert_detects("redis.call('DEL', HOLDS) -- A forced", "-- A forced", async |server, fair| {
+    assert_detects("redis.call('DEL', holds) -- A forced", "-- A forced", async |server, fair| {
         let forced = hold_without_its_lock(server, &fair).await;
         acquire(&*fair, &reader()).await;
         renew(&*fair, &forced, 600_000).await.is_err()

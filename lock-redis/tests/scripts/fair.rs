@@ -10,7 +10,7 @@ use crate::server::{Request, Server, play};
 use claim::{ALIVE, Claim, HOLDS, QUEUE};
 use model::{Model, SUBSCRIPTIONS};
 
-const INSPECT: &str = include_str!("../../src/strategy/fair/inspect.lua");
+const INSPECT: &str = include_str!("../../src/strategy/queue/inspect.lua");
 
 const WRITER: Claim<'_> = Claim("1:push:1:a:30:label");
 const NEXT_WRITER: Claim<'_> = Claim("1:push:2:a:50");

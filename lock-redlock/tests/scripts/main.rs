@@ -13,10 +13,19 @@ use server::{Request, Server, play};
 
 const ACQUIRE: &str = include_str!("../../src/acquire.lua");
 const MINT: &str = include_str!("../../src/mint.lua");
-const RENEW: &str = concat!(include_str!("../../src/grant.lua"), include_str!("../../src/renew.lua"));
+const RENEW: &str = concat!(
+    include_str!("../../../lock-redis/src/strategy/replica.lua"),
+    include_str!("../../src/grant.lua"),
+    include_str!("../../src/renew.lua")
+);
 const RESTORE: &str = include_str!("../../src/restore.lua");
-const RELEASE: &str = concat!(include_str!("../../src/grant.lua"), include_str!("../../src/release.lua"));
-const FORCE_RELEASE: &str = include_str!("../../src/force_release.lua");
+const RELEASE: &str = concat!(
+    include_str!("../../../lock-redis/src/strategy/replica.lua"),
+    include_str!("../../src/grant.lua"),
+    include_str!("../../src/release.lua")
+);
+const FORCE_RELEASE: &str =
+    concat!(include_str!("../../../lock-redis/src/strategy/replica.lua"), include_str!("../../src/force_release.lua"));
 const MARK: &str = include_str!("../../src/mark.lua");
 const INSPECT: &str = include_str!("../../src/inspect.lua");
 

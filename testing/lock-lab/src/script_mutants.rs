@@ -29,7 +29,7 @@ const CRATES: [Crate; 3] = [
     Crate {
         name: "lock-redis",
         program: "scripts",
-        modules: &[("token/", "token::"), ("reentrant/", "reentrant::"), ("fair/", "fair::"), ("batch", "batch::")],
+        modules: &[("token/", "token::"), ("reentrant/", "reentrant::"), ("queue/", "fair::"), ("batch", "batch::")],
     },
     Crate { name: "lock-redlock", program: "scripts", modules: &[] },
     Crate {

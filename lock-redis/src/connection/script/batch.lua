@@ -1,4 +1,5 @@
--- Runs a script for each lock of a batch. The client inserts the two parts of that script at the marks below.
+-- Runs a script for each lock of a batch. The client inserts the two parts of that script at the two marks in
+-- double brackets below, so these comments are code.
 -- KEYS: those of each lock in turn. ARGV: number of locks; a sign for each argument of the script (`=` if it is the
 -- same for all locks, else `+`); the common arguments; the others of each lock in turn.
 -- Returns the answer for each lock, or nil in place of an error.
@@ -6,7 +7,7 @@
 local all_keys, all_args = KEYS, ARGV
 local KEYS, ARGV = {}, {}
 -- Local names are faster.
-local redis, math, pcall, tonumber, type = redis, math, pcall, tonumber, type
+local redis, math, pcall, tonumber, type, unpack = redis, math, pcall, tonumber, type, unpack
 
 --[[once]]
 

@@ -1,50 +1,55 @@
--- Redisson's acquire: a hash with a field for the owner, whose value counts the holds. An additional field for each
--- claim makes the request idempotent: a claim counts only if it has no field yet.
--- KEYS: lock, fence. ARGV: owner, claim, label of the claim, ttl in ms, ttl of the fence in ms.
+-- Redisson's acquire. The lock is a hash, in which the owner's field counts its holds:
+--
+--     if not EXISTS lock or HEXISTS lock owner then HINCRBY lock owner 1; PEXPIRE lock ttl
+--     else return PTTL lock
+--
 -- Returns the fencing token. If another owner holds the lock, returns minus its remaining ms (0: it has no ttl).
+-- All ttls are in ms, and a number such as S63 is a fault in docs/faults.md.
 
--- As in the script of `Token`.
-local now, now_text
-local function mint()
-  local last = tonumber(redis.call('GET', KEYS[2]) or 0) or 0
-  if not now then
-    local time = redis.call('TIME')
-    now_text = time[1] .. string.sub('00000' .. time[2], -6)
-    now = tonumber(now_text)
-  end
-  local token = math.max(last + 1, now)
-  redis.call('SET', KEYS[2], token == now and now_text or token, 'PX', ARGV[5])
-  return token
+local now
+
+-- Added: a fencing token, with which a resource refuses the write of a paused holder (S07+f).
+local function mint(fence, fence_ttl)
+  local last = last_token(fence)
+  now = now or clock()
+  return next_token(fence, fence_ttl, last, now)
 end
 
+-- The next line is code: a batch runs the text above it once, and the text below it for each lock.
 -- For each lock:
-local remaining = redis.call('PTTL', KEYS[1])
+local lock, fence = unpack(KEYS)
+local owner, claim, label, ttl, fence_ttl = unpack(ARGV)
+
+local remaining = redis.call('PTTL', lock)
 if remaining == -2 then
   -- The lock is free.
-  local token = mint()
-  -- This has no effect, but fails if the user has no right to PEXPIRE. The lock would then stay for ever.
-  redis.call('PEXPIRE', KEYS[1], ARGV[4])
-  redis.call('HSET', KEYS[1], ARGV[1], 1, ARGV[2], ARGV[3])
-  local answer = redis.pcall('PEXPIRE', KEYS[1], ARGV[4])
+  local token = mint(fence, fence_ttl)
+  -- Added: a server that refuses PEXPIRE would leave a lock without an end (S02). So it is tried first, without effect,
+  -- and the hash is deleted if it fails all the same.
+  redis.call('PEXPIRE', lock, ttl)
+  redis.call('HSET', lock, owner, 1, claim, label)
+  local answer = redis.pcall('PEXPIRE', lock, ttl)
   if answer == 1 then return token end
-  redis.call('DEL', KEYS[1])
+  redis.call('DEL', lock)
   return answer
 end
 
-local hold = redis.call('HMGET', KEYS[1], ARGV[1], ARGV[2])
-if not hold[1] then
+local count, is_counted = unpack(redis.call('HMGET', lock, owner, claim))
+if not count then
   if remaining < 0 then return 0 end
   return -math.max(remaining, 1)
 end
 
-local token = tonumber(redis.call('GET', KEYS[2]) or 0) or 0
+-- A re-entry keeps the token, unless the server has evicted it.
+local token = last_token(fence)
 if token == 0 then
-  token = mint()
+  token = mint(fence, fence_ttl)
 else
   -- The fence outlives the longest lease.
-  redis.call('PEXPIRE', KEYS[2], math.max(tonumber(ARGV[5]), redis.call('PTTL', KEYS[2])))
+  redis.call('PEXPIRE', fence, math.max(tonumber(fence_ttl), redis.call('PTTL', fence)))
 end
--- Another hold of this owner may have a longer lease.
-if remaining < tonumber(ARGV[4]) then redis.call('PEXPIRE', KEYS[1], ARGV[4]) end
-if not hold[2] then redis.call('HSET', KEYS[1], ARGV[1], hold[1] + 1, ARGV[2], ARGV[3]) end
+-- Added: the ttl never shrinks. Otherwise a short re-entry would end the lock while an outer hold relies on it.
+if remaining < tonumber(ttl) then redis.call('PEXPIRE', lock, ttl) end
+-- Added: a field for each claim, so that a request that is repeated after a lost reply counts once (S63).
+if not is_counted then redis.call('HSET', lock, owner, count + 1, claim, label) end
 return token

@@ -1,21 +1,25 @@
--- Restarts the ttl of a lock that the claim still holds. Only the last renewal of an owner's only hold shortens
--- the ttl.
--- KEYS: lock, fence. ARGV: owner, claim, ttl in ms, ttl of the fence in ms, 1 for the last renewal, token.
+-- Redisson's watchdog sends this after each third of the ttl:
+--
+--     if HEXISTS lock owner then PEXPIRE lock ttl
+--
 -- Returns 1, or 0 if the hold has ended.
 
-local hold = redis.pcall('HMGET', KEYS[1], ARGV[1], ARGV[2])
-if hold.err or not hold[2] or is_interrupted(KEYS[2], ARGV[6]) then
-  -- The claim does not hold the lock here. A replica may lag, so try a write without effect, which a replica refuses.
-  local answer = redis.pcall('PEXPIRE', KEYS[1], 'never')
-  if string.find(answer.err, 'READONLY') then return answer end
-  -- Data of another type is not the lock of the claim either.
-  local refused = hold.err and not string.find(hold.err, 'WRONGTYPE')
-  return refused and hold or 0
+local lock, fence = unpack(KEYS)
+local owner, claim, ttl, fence_ttl, is_last, token = unpack(ARGV)
+
+local fields = redis.pcall('HMGET', lock, owner, claim)
+local count, is_counted = unpack(fields)
+-- Added: the claim's field, so that a renewal that outlives its hold extends no later hold of the owner (S28). And the
+-- token, because a late copy of the claim's acquire may have taken the lock again (S05).
+if not is_counted or is_interrupted(fence, token) then
+  -- Added: a master that has become a replica may lag, so it must not answer "not held" (S35demoted).
+  return replica_error(lock) or read_error(fields) or 0
 end
--- The fence outlives the longest lease.
-redis.call('PEXPIRE', KEYS[2], math.max(tonumber(ARGV[4]), redis.call('PTTL', KEYS[2])))
-local may_shorten = ARGV[5] == '1' and hold[1] == '1'
-if may_shorten or redis.call('PTTL', KEYS[1]) < tonumber(ARGV[3]) then
-  redis.call('PEXPIRE', KEYS[1], ARGV[3])
+-- Added: the last token outlives the longest lease, so the next one is greater even if the clock steps back (S14).
+redis.call('PEXPIRE', fence, math.max(tonumber(fence_ttl), redis.call('PTTL', fence)))
+-- Added: only the last renewal of the only hold shortens the ttl. Any other could end a lease that is still valid.
+local may_shorten = is_last == '1' and count == '1'
+if may_shorten or redis.call('PTTL', lock) < tonumber(ttl) then
+  redis.call('PEXPIRE', lock, ttl)
 end
 return 1

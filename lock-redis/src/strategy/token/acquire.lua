@@ -1,38 +1,41 @@
--- In one step: acquires the lock, or finds it held by the same claim, and creates the fencing token.
--- KEYS: lock, fence. ARGV: value of the claim, ttl in ms, ttl of the fence in ms.
+-- The textbook acquires with one command:
+--
+--     SET lock value NX PX ttl
+--
+-- No other command runs during a script, so GET and then SET is the same as NX. The GET also tells whose lock it is.
 -- Returns the fencing token. If another claim holds the lock, returns minus its remaining ms (0: it has no ttl).
+-- All ttls are in ms, and a number such as S04 is a fault in docs/faults.md.
 
--- The server's clock in microseconds, as a number and as text. A batch needs each only once.
-local now, now_text
+local now
 
+-- The next line is code: a batch runs the text above it once, and the text below it for each lock.
 -- For each lock:
-local held = redis.call('GET', KEYS[1])
-local remaining = held and redis.call('PTTL', KEYS[1])
-if held and held ~= ARGV[1] then
+local lock, fence = unpack(KEYS)
+local value, ttl, fence_ttl = unpack(ARGV)
+
+local held = redis.call('GET', lock)
+local remaining = held and redis.call('PTTL', lock)
+if held and held ~= value then
+  -- Added: the remaining time, because no message wakes a waiter when a crashed holder's lock ends (S52).
   if remaining < 0 then return 0 end
   return -math.max(remaining, 1)
 end
 
-local token = tonumber(redis.call('GET', KEYS[2]) or 0) or 0
+-- Added: a fencing token, with which a resource refuses the write of a paused holder (S07+f).
+local token = last_token(fence)
 if held and token > 0 then
-  -- The claim already holds the lock, because the reply to its first request was lost. It keeps its token.
-  redis.call('PEXPIRE', KEYS[2], ARGV[3])
+  -- Added: a claim whose reply was lost finds its own lock, and keeps its token. NX would lock it out (S04).
+  redis.call('PEXPIRE', fence, fence_ttl)
 else
-  -- The token is the greater of the server's clock and the last token plus one. It is written once, so an error never
-  -- leaves a lower one. `redis.call` writes whole numbers with all their digits.
-  if not now then
-    local time = redis.call('TIME')
-    now_text = time[1] .. string.sub('00000' .. time[2], -6)
-    now = tonumber(now_text)
-  end
-  token = math.max(token + 1, now)
-  redis.call('SET', KEYS[2], token == now and now_text or token, 'PX', ARGV[3])
+  now = now or clock()
+  token = next_token(fence, fence_ttl, token, now)
 end
 
 if not held then
-  -- The lock is written last, so that an error at any step leaves no lock behind.
-  redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
-elseif remaining < tonumber(ARGV[2]) then
-  redis.call('PEXPIRE', KEYS[1], ARGV[2])
+  -- The key and its ttl are one write, so a crash leaves no lock without an end (S01). It is the last write, so an
+  -- error leaves no lock at all.
+  redis.call('SET', lock, value, 'PX', ttl)
+elseif remaining < tonumber(ttl) then
+  redis.call('PEXPIRE', lock, ttl)
 end
 return token

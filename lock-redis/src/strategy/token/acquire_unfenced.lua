@@ -1,17 +1,25 @@
--- Acquires the lock without a fencing token, or finds it held by the same claim.
--- KEYS: lock. ARGV: value of the claim, ttl in ms.
+-- The textbook acquires with one command:
+--
+--     SET lock value NX PX ttl
+--
+-- Without fencing tokens, `Token` sends just that. This script follows if the key exists, and replaces the command with
+-- `min_replicas`. In a script, GET and then SET is the same as NX.
 -- Returns 1. If another claim holds the lock, returns minus its remaining ms (0: it has no ttl).
 
-local held = redis.call('GET', KEYS[1])
+local lock = unpack(KEYS)
+local value, ttl = unpack(ARGV)
+
+local held = redis.call('GET', lock)
 if not held then
-  redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
+  redis.call('SET', lock, value, 'PX', ttl)
   return 1
 end
-local remaining = redis.call('PTTL', KEYS[1])
-if held ~= ARGV[1] then
+local remaining = redis.call('PTTL', lock)
+if held ~= value then
+  -- Added: the remaining time, because no message wakes a waiter when a crashed holder's lock ends (S52).
   if remaining < 0 then return 0 end
   return -math.max(remaining, 1)
 end
--- The claim already holds the lock, because the reply to its first request was lost.
-if remaining < tonumber(ARGV[2]) then redis.call('PEXPIRE', KEYS[1], ARGV[2]) end
+-- Added: a claim whose reply was lost finds its own lock. NX would lock it out (S04).
+if remaining < tonumber(ttl) then redis.call('PEXPIRE', lock, ttl) end
 return 1

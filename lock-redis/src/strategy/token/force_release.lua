@@ -1,9 +1,11 @@
--- Ends the grants that were read, and wakes the waiters.
--- KEYS: lock; fence; the holds if they were read. ARGV: channel (empty: no message), PUBLISH or SPUBLISH, and
--- those of `end_seen`.
+-- The textbook frees a stuck lock with `DEL lock`. If that arrives late, it frees the next holder's lock (S18). So this
+-- script ends only the grants that the client has read. Then it wakes the waiters, as `release.lua` does.
 -- Returns 1; 2 if the server refused the message; or 0 if the grants had ended.
 
-local has_ended, refusal = end_seen(3, KEYS[3])
+local lock, fence, holds = unpack(KEYS) -- The holds come only if they were read.
+local channel, publish = unpack(ARGV, 1, 2) -- Those of `end_seen` follow.
+
+local has_ended, refusal = end_seen(lock, fence, holds, 3)
 if not has_ended then return refusal or 0 end
-local sent = ARGV[1] == '' or redis.pcall(ARGV[2], ARGV[1], '0')
+local sent = channel == '' or redis.pcall(publish, channel, '0')
 return type(sent) == 'table' and 2 or 1

@@ -1,15 +1,16 @@
-//! The permits of [`Token`](super::Token). They are those of a private [`Fair`], so both strategies share a semaphore.
+//! The permits of [`Token`]. They are the [`holds`] of a [`Queue`], as those of `Fair` are, so both strategies share a
+//! semaphore.
 
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join};
-use lock_core::backend::{Backend, Claim, Grant, Inspection, Renew, Renewal, Stop};
-use lock_core::{Lazy, LockKey, Result};
+use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
+use lock_core::{Lazy, LockKey, Mode, Release, Result};
 
 use super::Token;
 use super::options::TokenOptions;
 use crate::connection::{Channel, Connection};
-use crate::strategy::fair::{Fair, holds, options::FairOptions};
+use crate::strategy::queue::{Queue, holds, options::FairOptions};
 
 /// The backend for the permits. It is made on first use, because only their users have the rights that it needs.
 pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: &Channel, has_batches: bool) -> Lazy {
@@ -19,12 +20,12 @@ pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: 
     Lazy::new(move || {
         let (connection, options) = (connection.clone(), of_fair.clone());
         async move {
-            let mut fair = Fair::untested(connection.clone(), options.clone(), name).await?;
-            fair.queue.hears_token = pushes;
+            let mut queue = Queue::new(connection.clone(), options.clone(), name).await?;
+            queue.hears_token = pushes;
             if has_batches {
-                connection.enable_batches_lazily(&options.prefix, &mut fair.queue.batched_scripts());
+                connection.enable_batches_lazily(&options.prefix, &mut queue.batched_scripts());
             }
-            Ok(fair)
+            Ok(Permits(queue))
         }
     })
 }
@@ -71,5 +72,60 @@ impl Token {
         // Writers do not queue. Those that wait for permits do, and most of them are subscribed, too.
         inspection.waiters = inspection.waiters.max(subscribed);
         Ok(inspection)
+    }
+}
+
+/// The queue as a backend, which [`Lazy`] needs.
+#[derive(Debug)]
+struct Permits(Queue);
+
+#[async_trait]
+impl Backend for Permits {
+    fn name(&self) -> &str {
+        self.0.entries.strategy
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        Token::GUARANTEES
+    }
+
+    fn supports(&self, mode: Mode) -> bool {
+        matches!(mode, Mode::Permit { .. })
+    }
+
+    async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        self.0.try_acquire(claim).await
+    }
+
+    async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        self.0.acquire(claim, stop).await
+    }
+
+    async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        self.0.renew(batch).await
+    }
+
+    async fn release(&self, grant: &Grant) -> Result<Release> {
+        self.0.release(&grant.claim, grant.fencing_token, "release").await
+    }
+
+    async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        self.0.release(claim, None, "abandon").await.map(|_| Undone::MayStillLand)
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
+        holds::inspect(&self.0.connection, &self.0.entries, key).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
+        self.0.entries.list(&self.0.connection, prefix).await
+    }
+
+    async fn force_release(&self, key: &LockKey) -> Result<Release> {
+        self.0.force(key, None).await
+    }
+
+    async fn close(&self) -> Result<()> {
+        Ok(())
     }
 }

@@ -1,18 +1,20 @@
--- Deletes the lock if the claim holds it. A full server accepts every command here.
--- KEYS: lock; with a token also the fence.
--- ARGV: value of the claim, channel (empty: no message), PUBLISH or SPUBLISH, token.
+-- The textbook compares and deletes in one step, so that a late release frees no other client's lock (S18, S19):
+--
+--     if GET lock == value then DEL lock
+--
 -- Returns 1; 2 if the server refused the message; or 0 if the claim does not hold the lock.
+-- A full server accepts every command here (S26a).
 
-local held = redis.pcall('GET', KEYS[1])
-if held ~= ARGV[1] or is_interrupted(KEYS[2], ARGV[4]) then
-  -- The claim does not hold the lock here. A replica may lag, so try a write without effect, which a replica refuses.
-  local answer = redis.pcall('PEXPIRE', KEYS[1], 'never')
-  if string.find(answer.err, 'READONLY') then return answer end
-  -- Data of another type is not the lock of the claim either.
-  local refused = type(held) == 'table' and not string.find(held.err, 'WRONGTYPE')
-  return refused and held or 0
+local lock, fence = unpack(KEYS) -- The fence comes only with a token.
+local value, channel, publish, token = unpack(ARGV) -- `publish` is PUBLISH or SPUBLISH. An empty channel: no message.
+
+local held = redis.pcall('GET', lock)
+-- Added: the token, because a late copy of the claim's acquire may have taken the lock again (S05).
+if held ~= value or is_interrupted(fence, token) then
+  -- Added: a master that has become a replica may lag, so it must not answer "not held" (S35demoted).
+  return replica_error(lock) or read_error(held) or 0
 end
-redis.call('DEL', KEYS[1])
--- The message is only a hint, so the lock is released even if the server refuses the message.
-local sent = ARGV[2] == '' or redis.pcall(ARGV[3], ARGV[2], '0')
+redis.call('DEL', lock)
+-- Added: a message, so that waiters need not poll. It comes last, so a refusal cannot prevent the release (S26d).
+local sent = channel == '' or redis.pcall(publish, channel, '0')
 return type(sent) == 'table' and 2 or 1

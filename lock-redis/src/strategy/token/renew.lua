@@ -1,20 +1,22 @@
--- Restarts the ttl of a lock that the claim still holds. Only the last renewal shortens the ttl, because any other
--- request may be an old one that arrives late.
--- KEYS: lock; with fencing tokens also the fence. ARGV: value of the claim, ttl in ms, ttl of the fence in ms,
--- 1 for the last renewal, token.
+-- The textbook compares and extends in one step, so that a late renewal extends no other client's lock (S29):
+--
+--     if GET lock == value then PEXPIRE lock ttl
+--
 -- Returns 1, or 0 if the claim does not hold the lock.
 
-local held = redis.pcall('GET', KEYS[1])
-if held ~= ARGV[1] or is_interrupted(KEYS[2], ARGV[5]) then
-  -- The claim does not hold the lock here. A replica may lag, so try a write without effect, which a replica refuses.
-  local answer = redis.pcall('PEXPIRE', KEYS[1], 'never')
-  if string.find(answer.err, 'READONLY') then return answer end
-  -- Data of another type is not the lock of the claim either.
-  local refused = type(held) == 'table' and not string.find(held.err, 'WRONGTYPE')
-  return refused and held or 0
+local lock, fence = unpack(KEYS) -- The fence comes only with fencing tokens.
+local value, ttl, fence_ttl, is_last, token = unpack(ARGV)
+
+local held = redis.pcall('GET', lock)
+-- Added: the token, because a late copy of the claim's acquire may have taken the lock again (S05).
+if held ~= value or is_interrupted(fence, token) then
+  -- Added: a master that has become a replica may lag, so it must not answer "not held" (S35demoted).
+  return replica_error(lock) or read_error(held) or 0
 end
-if KEYS[2] then redis.call('PEXPIRE', KEYS[2], ARGV[3]) end
-if ARGV[4] == '1' or redis.call('PTTL', KEYS[1]) < tonumber(ARGV[2]) then
-  redis.call('PEXPIRE', KEYS[1], ARGV[2])
+-- Added: the last token outlives the lock, so the next one is greater even if the server's clock steps back (S14).
+if fence then redis.call('PEXPIRE', fence, fence_ttl) end
+-- Added: only the last renewal shortens the ttl. Any other may arrive late, and would undo an extension.
+if is_last == '1' or redis.call('PTTL', lock) < tonumber(ttl) then
+  redis.call('PEXPIRE', lock, ttl)
 end
 return 1

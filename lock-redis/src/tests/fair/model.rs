@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::strategy::fair::place::Place;
+use crate::strategy::queue::place::Place;
 
 /// A claim in the queue. Entries are ordered like their texts in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -21,7 +21,7 @@ const DEAD_WAITER: Mutant = Mutant {
     summary: "like redis-fair, but a waiter gets its whole ttl, even if its client is not connected",
     kind: Kind::Fair,
     connect: |endpoint| {
-        let scripts = FAIR.with_queue("math.min(ttl, ARGV[6])", "ttl");
+        let scripts = FAIR.with_queue("math.min(its_ttl, pickup_ttl)", "its_ttl");
         scripts.with_queue("if channel and is_closed(channel) then", "if false then").backend(endpoint).boxed()
     },
     flaw: "the lock is handed over to a process that has ended, and the others wait for the end of its lease",
@@ -55,10 +55,10 @@ const ONLY_MESSAGES: Mutant = Mutant {
 /// Scripts with which a waiter relies on its message. They note each message in a key, and answer the waiter's next
 /// request from that note if the lock is not its own.
 pub(super) fn trusting() -> Scripted {
-    let note = "\n  redis.call('SET', KEYS[2] .. claim, text(mint(time)), 'PX', 60000)\n";
-    let read = "local held = redis.call('GET', KEYS[1])\n";
-    let trust = "local announced = redis.call('GET', KEYS[2] .. string.sub(ARGV[1], 1, 32))
-        if announced and held ~= ARGV[1] then return {tonumber(announced)} end\n";
+    let note = "\n  redis.call('SET', fence .. claim, text(mint(time)), 'PX', 60000)\n";
+    let read = "local held = redis.call('GET', lock)\n";
+    let trust = "local announced = redis.call('GET', fence .. string.sub(value, 1, 32))
+        if announced and held ~= value then return {tonumber(announced)} end\n";
     FAIR.with_queue("\n  mint(time)\n", note).with_acquire(read, &format!("{read}{trust}"))
 }
 
@@ -76,9 +76,7 @@ const COUNTER: Mutant = Mutant {
     name: "mutant-fair-incr",
     summary: "like redis-fair, but each fencing token is the last one plus one",
     kind: Kind::Fair,
-    connect: |endpoint| {
-        FAIR.with_queue("math.max(last_token() + 1, time)", "last_token() + 1").backend(endpoint).boxed()
-    },
+    connect: |endpoint| FAIR.with_queue("math.max(last + 1, time)", "last + 1").backend(endpoint).boxed(),
     flaw: "a server that has lost its counter starts again at one",
     detected_by: &["S43"],
 };
@@ -101,8 +99,8 @@ struct ClientClock {
 impl Flaw for ClientClock {
     async fn acquire(&self, _: &SharedBackend, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ahead = self.ahead_of_server().await.map_err(|error| failed("acquire", error))?;
-        let line = "text(math.floor(time / 1000) + ARGV[8])";
-        let scripts = FAIR.with_acquire(line, &format!("text(math.floor(time / 1000) + ARGV[8] + {ahead:.0})"));
+        let line = "text(math.floor(time / 1000) + life)";
+        let scripts = FAIR.with_acquire(line, &format!("text(math.floor(time / 1000) + life + {ahead:.0})"));
         scripts.backend(&self.endpoint).await?.acquire(claim, stop).await
     }
 }

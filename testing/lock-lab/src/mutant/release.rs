@@ -21,7 +21,7 @@ const NO_COMPARE: Mutant = Mutant {
     summary: "like redis-token, but the release checks only that the lock exists, not whose it is",
     kind: Kind::Token,
     connect: |endpoint| {
-        let compare = "held ~= ARGV[1] or is_interrupted(KEYS[2], ARGV[4])";
+        let compare = "held ~= value or is_interrupted(fence, token)";
         TOKEN.with_release(compare, "not held").backend(endpoint).boxed()
     },
     flaw: "a late release frees the lock of its new holder",
@@ -112,7 +112,7 @@ const COUNTS_FIRST: Mutant = Mutant {
     name: "mutant-reentrant-counts-first",
     summary: "like redis-reentrant, but the first write of a release is the new count",
     kind: Kind::Reentrant,
-    connect: |endpoint| REENTRANT.with_release("  redis.call('HDEL', KEYS[1], '')\n", "").backend(endpoint).boxed(),
+    connect: |endpoint| REENTRANT.with_release("  redis.call('HDEL', lock, '')\n", "").backend(endpoint).boxed(),
     flaw: "a full server refuses to release the lock",
     detected_by: &["S26a"],
 };
@@ -123,8 +123,8 @@ const PUBLISH_FIRST: Mutant = Mutant {
     summary: "like redis-token, but the release notifies the waiters before it deletes the lock",
     kind: Kind::Token,
     connect: |endpoint| {
-        let delete = "redis.call('DEL', KEYS[1])";
-        let changed = "redis.call(ARGV[3], ARGV[2], '0')\nredis.call('DEL', KEYS[1])";
+        let delete = "redis.call('DEL', lock)";
+        let changed = "redis.call(publish, channel, '0')\nredis.call('DEL', lock)";
         TOKEN.with_release(delete, changed).backend(endpoint).boxed()
     },
     flaw: "if the user may not publish, the release fails, and the lock stays until its lease ends",

@@ -16,7 +16,7 @@ use crate::strategy::kind::Kind;
 pub(super) const ALL: &[Mutant] = &[BLIND, IGNORES_LOSS, IGNORES_ERRORS, NEVER_STOPS];
 
 /// The line of the renewal's script that checks whose lock it is.
-const COMPARE: &str = "if held ~= ARGV[1] or is_interrupted(KEYS[2], ARGV[5]) then";
+const COMPARE: &str = "if held ~= value or is_interrupted(fence, token) then";
 
 /// `PEXPIRE key ms` on a timer, as in most articles that add a renewal.
 const BLIND: Mutant = Mutant {
@@ -33,7 +33,7 @@ const IGNORES_LOSS: Mutant = Mutant {
     name: "mutant-token-believing-renewal",
     summary: "like redis-token, but a renewal that finds no lock reports success",
     kind: Kind::Token,
-    connect: |endpoint| TOKEN.with_renew(COMPARE, "if held and held ~= ARGV[1] then").backend(endpoint).boxed(),
+    connect: |endpoint| TOKEN.with_renew(COMPARE, "if held and held ~= value then").backend(endpoint).boxed(),
     flaw: "a client whose lock is gone goes on while another client holds the lock",
     detected_by: &["S31"],
 };
@@ -74,7 +74,7 @@ const NEVER_STOPS: Mutant = Mutant {
 };
 
 async fn never_stops(endpoint: &Endpoint) -> Result<SharedBackend> {
-    let scripts = REENTRANT.with_renew("not hold[2] or is_interrupted(KEYS[2], ARGV[6])", "not hold[1]");
+    let scripts = REENTRANT.with_renew("not is_counted or is_interrupted(fence, token)", "not count");
     Ok(with_flaw(scripts.backend(endpoint).await?, NeverStops))
 }
 

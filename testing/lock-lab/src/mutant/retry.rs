@@ -17,7 +17,7 @@ const PLAIN_NX: Mutant = Mutant {
     summary: "like redis-token, but an acquire takes every existing key for another client's",
     kind: Kind::Token,
     connect: |endpoint| {
-        let scripts = TOKEN.with_acquire("if held and held ~= ARGV[1] then", "if held then");
+        let scripts = TOKEN.with_acquire("if held and held ~= value then", "if held then");
         scripts.backend(endpoint).boxed()
     },
     flaw: "a retry after a lost reply locks its own client out",
@@ -51,7 +51,7 @@ const COUNTS_TWICE: Mutant = Mutant {
     name: "mutant-reentrant-counts-repeats",
     summary: "like redis-reentrant, but every run of the acquire counts, even for the same claim",
     kind: Kind::Reentrant,
-    connect: |endpoint| REENTRANT.with_acquire("if not hold[2] then", "if true then").backend(endpoint).boxed(),
+    connect: |endpoint| REENTRANT.with_acquire("if not is_counted then", "if true then").backend(endpoint).boxed(),
     flaw: "a retry after a lost reply counts as a second hold, which is never released",
     detected_by: &["S63", "S04"],
 };
@@ -61,7 +61,7 @@ const DECREMENTS_TWICE: Mutant = Mutant {
     name: "mutant-reentrant-releases-repeats",
     summary: "like redis-reentrant, but every run of the release counts, even for the same claim",
     kind: Kind::Reentrant,
-    connect: |endpoint| REENTRANT.with_release("or not hold[2] or", "or not hold[1] or").backend(endpoint).boxed(),
+    connect: |endpoint| REENTRANT.with_release("if not is_counted or", "if not count or").backend(endpoint).boxed(),
     flaw: "a retry after a lost reply also ends the hold of another claim",
     detected_by: &["S23"],
 };

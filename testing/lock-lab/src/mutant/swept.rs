@@ -37,9 +37,9 @@ const COUNTS_RECEIVERS: Mutant = Mutant {
     summary: "like redis-fair, but the message is the grant, and is taken back if PUBLISH counts no receiver",
     kind: Kind::Fair,
     connect: |endpoint| {
-        let is_heard = "publish(channel, '0 0 0') > 0";
+        let is_heard = "send(channel, '0 0 0') > 0";
         let scripts = trusting().with_queue("if channel and is_closed(channel) then", "if false then");
-        let next = format!("if not channel or {is_heard} then return first end\nredis.call('DEL', KEYS[1])\n");
+        let next = format!("if not channel or {is_heard} then return first end\nredis.call('DEL', lock)\n");
         scripts.with_queue("return first\n", &next).backend(endpoint).boxed()
     },
     flaw: "waiters at a former master receive the message without being counted, and all of them hold the lock",
@@ -51,7 +51,7 @@ const MESSAGE_FIRST: Mutant = Mutant {
     summary: "like redis-fair, but the message is the grant, and is sent before the lock is written",
     kind: Kind::Fair,
     connect: |endpoint| {
-        let write = "redis.call('SET', KEYS[1], claim .. label, 'PX', math.min(ttl, ARGV[6]))\n";
+        let write = "redis.call('SET', lock, claim .. label, 'PX', math.min(its_ttl, pickup_ttl))\n";
         let scripts = trusting().with_queue(write, "\n");
         scripts.with_queue("return first\n", &format!("{write}return first\n")).backend(endpoint).boxed()
     },

@@ -15,9 +15,9 @@ const WHOLE_SECONDS: Mutant = Mutant {
     summary: "like redis-token, but the ttl is rounded down to whole seconds",
     kind: Kind::Token,
     connect: |endpoint| {
-        let line = "redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])";
-        let changed = "redis.call('SET', KEYS[1], ARGV[1])\n\
-                           redis.call('EXPIRE', KEYS[1], math.floor(ARGV[2] / 1000))";
+        let line = "redis.call('SET', lock, value, 'PX', ttl)";
+        let changed = "redis.call('SET', lock, value)\n\
+                           redis.call('EXPIRE', lock, math.floor(ttl / 1000))";
         TOKEN.with_acquire(line, changed).backend(endpoint).boxed()
     },
     flaw: "half a second becomes zero, and every client gets the lock",

@@ -11,7 +11,7 @@ use lock_testkit::RedisServer;
 use redis::{Commands, Connection, PubSub};
 
 use super::*;
-use crate::Fair;
+use crate::strategy::queue;
 
 const KEYS: [&str; 4] = [LOCK, FENCE, QUEUE, ALIVE];
 const LOCK: &str = "a";
@@ -111,7 +111,7 @@ impl Replay<'_> {
                 let ticket = (self.rng.u8(..5) > 0).then_some(known.unwrap_or(0));
                 let text = ticket.map(|ticket| ticket.to_string()).unwrap_or_default();
                 let more = [&*TTL.to_string(), &SETTINGS.life.to_string(), &text];
-                let found = self.send(Fair::SCRIPTS.acquire, entry, &more);
+                let found = self.send(queue::SCRIPTS.acquire, entry, &more);
                 let expected = match self.model.acquire(now, entry, ticket) {
                     Answer::Granted { token } => vec![token],
                     Answer::Waiting { place, ticket } => {
@@ -123,21 +123,21 @@ impl Replay<'_> {
                 (format!("acquire {entry:?} {ticket:?}"), expected, found)
             }
             6..=7 => {
-                let found = self.send(Fair::SCRIPTS.release, entry, &[]);
+                let found = self.send(queue::SCRIPTS.release, entry, &[]);
                 let Freed { released, is_unfinished } = self.model.release(now, entry);
                 (format!("release {entry:?}"), vec![released.into(), is_unfinished.into()], found)
             }
             9 => {
                 let nobody = Entry { claim: 99, ..entry };
                 let seen = id(self.model.lock.map_or(nobody.claim, |lock| lock.value));
-                let found = self.send(Fair::SCRIPTS.force_release, nobody, &[&seen]);
+                let found = self.send(queue::SCRIPTS.force_release, nobody, &[&seen]);
                 let Freed { released, is_unfinished } = self.model.force_release(now, nobody);
                 ("force".to_owned(), vec![released.into(), is_unfinished.into()], found)
             }
             8 | 10 => {
                 let fence_ttl = (TTL + SETTINGS.fence_outlives).to_string();
                 let mut script = redis::cmd("EVAL");
-                script.arg(Fair::SCRIPTS.renew).arg(2).arg(LOCK).arg(FENCE);
+                script.arg(queue::SCRIPTS.renew).arg(2).arg(LOCK).arg(FENCE);
                 script.arg(id(claim)).arg(TTL).arg(fence_ttl).arg(0);
                 let found: i64 = script.query(&mut self.server).unwrap();
                 (format!("renew {entry:?}"), vec![self.model.renew(now, entry).into()], vec![found])

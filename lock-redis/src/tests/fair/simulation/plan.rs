@@ -6,7 +6,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use lock_testkit::simulation::{MILLI, Nanos, Network, nanos, rate};
 
-use crate::strategy::fair::options::FairOptions;
+use crate::strategy::queue::options::FairOptions;
 
 /// Everything that a seed determines.
 #[derive(Debug)]

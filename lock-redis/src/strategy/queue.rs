@@ -9,7 +9,13 @@
 //! 4. **Release** (`release.lua`): delete the key if it has the claim's value. In the same step reserve the lock for
 //!    the first live waiter, with a short ttl, and send it a message. A waiter that gives up leaves by this script.
 //!
-//! Readers and permits wait in the same way. Their scripts are in [`holds`](super::holds).
+//! Readers and permits wait in the same way, also the permits of `Token`. Their scripts are in [`holds`].
+
+pub(crate) mod holds;
+pub(crate) mod options;
+pub(crate) mod place;
+pub(crate) mod texts;
+pub(crate) mod tickets;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,41 +25,41 @@ use lock_core::backend::{Claim, Grant, Inspection, Renew, Renewal, Stop};
 use lock_core::{Effect, FencingToken, Lease, LockKey, Moment, Owner, Release, Result};
 use redis::RedisError;
 
-use super::holds::HoldScripts;
-use super::options::FairOptions;
-use super::place::Place;
-use super::texts::Texts;
-use super::tickets::Tickets;
+use self::holds::HoldScripts;
+use self::options::FairOptions;
+use self::place::Place;
+use self::texts::Texts;
+use self::tickets::Tickets;
 use crate::connection::subscriber::Subscriber;
 use crate::connection::{Call, Channel, Connection, Script};
 use crate::error::Failure;
-use crate::strategy::entry::Entries;
+use crate::strategy::entry::{self, Entries};
 use crate::strategy::force::Target;
 use crate::strategy::{Scripts, answer, fence, keys, renewal};
 
 /// The queues that one client uses.
 #[derive(Debug)]
 pub(crate) struct Queue {
-    pub(super) connection: Connection,
-    pub(super) entries: Entries,
-    pub(super) channel: Channel,
+    pub(crate) connection: Connection,
+    pub(crate) entries: Entries,
+    pub(crate) channel: Channel,
     pub(crate) scripts: Scripts<Script>,
     pub(crate) holds: HoldScripts<Script>,
     /// Releases the lock without a look at the queue.
-    pub(super) release_alone: Script,
-    pub(super) options: FairOptions,
+    release_alone: Script,
+    options: FairOptions,
     /// How long a waiter counts as alive after a request, and the ttl of a lock that is handed over, in milliseconds.
-    pub(super) life: String,
-    pub(super) pickup_ttl: String,
+    life: String,
+    pickup_ttl: String,
     /// Names the channel of this client: 64 random bits in hex.
-    pub(super) client: String,
-    pub(super) tickets: Tickets,
+    client: String,
+    tickets: Tickets,
     /// Whether a release of `Token`, which does not look at the queue, also wakes these waiters.
     pub(crate) hears_token: bool,
 }
 
 /// The answer to an acquiring request.
-pub(super) enum Answer {
+pub(crate) enum Answer {
     Granted(Grant),
     Waiting(Place),
 }
@@ -61,8 +67,8 @@ pub(super) enum Answer {
 /// What a script has left to do: nothing, to look at more waiters, to send a message that the server refuses, or to
 /// admit waiters to a group.
 const DONE: i64 = 0;
-pub(super) const MORE: i64 = 1;
-pub(super) const REFUSED: i64 = 2;
+const MORE: i64 = 1;
+const REFUSED: i64 = 2;
 const ADMIT: i64 = 3;
 
 impl Queue {
@@ -72,13 +78,13 @@ impl Queue {
     }
 
     /// Asks for the lock without waiting.
-    pub(super) async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+    pub(crate) async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let texts = Texts::new(self, claim, "acquire")?;
         Ok(answer::granted(self.attempt(claim, &texts, None).await?))
     }
 
     /// Waits in the queue. Returns `None` after `stop`, and has left the queue by then.
-    pub(super) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+    pub(crate) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let texts = Texts::new(self, claim, "acquire")?;
         // Zero until the server has given a ticket.
         let ticket = AtomicU64::new(self.tickets.take(claim.id.bits()));
@@ -184,7 +190,7 @@ impl Queue {
     }
 
     /// Sends an acquiring request. With a ticket the claim joins the queue, or stays in it.
-    pub(super) async fn ask(&self, claim: &Claim, texts: &Texts, ticket: Option<&AtomicU64>) -> Result<Answer> {
+    pub(crate) async fn ask(&self, claim: &Claim, texts: &Texts, ticket: Option<&AtomicU64>) -> Result<Answer> {
         let ticket_text = ticket.map(|ticket| ticket.load(Ordering::Relaxed).to_string()).unwrap_or_default();
         let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
         let (ttl, life) = (&*texts.ttl.millis, &*self.life);
@@ -218,7 +224,7 @@ impl Queue {
     }
 
     /// Renews all leases that are due.
-    pub(super) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+    pub(crate) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         if batch.iter().all(|renew| renew.grant.claim.mode.is_exclusive()) {
             self.renew_locks(batch).await
         } else {
@@ -227,14 +233,14 @@ impl Queue {
     }
 
     /// Renews exclusive locks in batches.
-    pub(super) async fn renew_locks(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+    async fn renew_locks(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
         renewal::run(&self.connection, None, &self.scripts.renew, self.entries.strategy, batch, &add).await
     }
 
     /// Releases the lock if the claim holds it, and removes the claim from the queue. Hands the lock over if it is free
     /// then. With a token, it ends only that grant of the claim.
-    pub(super) async fn release(
+    pub(crate) async fn release(
         &self,
         claim: &Claim,
         token: Option<FencingToken>,
@@ -259,7 +265,7 @@ impl Queue {
     }
 
     /// Reads the lock, ends the grants that it has found, and serves the waiters.
-    pub(super) async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
+    pub(crate) async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
         // A claim that does not exist, because the scripts also name the claim that they are for.
         let nobody = Claim::new(key.clone(), Owner::random(), Lease::default());
         let texts = Texts::new(self, &nobody, "force_release")?;
@@ -270,19 +276,14 @@ impl Queue {
         self.released(freed, "force_release", key)
     }
 
-    pub(super) fn released(
-        &self,
-        freed: Result<i64, Failure>,
-        operation: &'static str,
-        key: &LockKey,
-    ) -> Result<Release> {
+    fn released(&self, freed: Result<i64, Failure>, operation: &'static str, key: &LockKey) -> Result<Release> {
         let answer = freed.map_err(|failure| self.entries.explain(&failure, operation, key))?;
         Ok(self.channel.released(answer))
     }
 
     /// Runs a script that releases the lock. Returns 0 if the lock was not released, 1 if it was, and 2 if also the server
     /// refused the message to the next waiter.
-    pub(super) async fn free(&self, script: &Script, call: &Call<'_>, texts: &Texts) -> Result<i64, Failure> {
+    async fn free(&self, script: &Script, call: &Call<'_>, texts: &Texts) -> Result<i64, Failure> {
         let (released, mut left): (i64, i64) = script.run(&self.connection, call).await?;
         while left == MORE {
             // The claim holds nothing now, so this only hands the lock over.
@@ -298,8 +299,59 @@ impl Queue {
     }
 }
 
+impl Queue {
+    /// Tests only the rights on the channels. `name` is that of the strategy in errors.
+    pub(crate) async fn new(connection: Connection, options: FairOptions, name: &'static str) -> Result<Self> {
+        options.check(name)?;
+        let entries = Entries::new(name, &options.prefix, Some(options.fence_outlives))?;
+        let sample = texts::channels(&connection, &format!("{}probe", entries.prefix)) + "probe";
+        let channel = Channel::probe(&connection, &sample, name).await?;
+        // A lock is kept for the pickup ttl until its next holder asks for it.
+        let channel = channel.with_longest_poll_interval(options.pickup_ttl() / 2);
+        Ok(Self {
+            connection,
+            entries,
+            channel,
+            scripts: SCRIPTS.map(Script::new),
+            holds: holds::SCRIPTS.map(Script::new),
+            release_alone: Script::new(entry::RELEASE),
+            life: options.life().as_millis().to_string(),
+            pickup_ttl: options.pickup_ttl().as_millis().to_string(),
+            options,
+            client: format!("{:016x}", Owner::random().bits() >> 64),
+            tickets: Tickets::default(),
+            hears_token: false,
+        })
+    }
+}
+
+pub(crate) const SCRIPTS: Scripts<&str> = Scripts {
+    acquire: concat!(
+        include_str!("mint.lua"),
+        include_str!("queue/queue.lua"),
+        include_str!("queue/join.lua"),
+        include_str!("queue/acquire.lua")
+    ),
+    renew: entry::RENEW,
+    release: concat!(
+        include_str!("mint.lua"),
+        include_str!("fence.lua"),
+        include_str!("replica.lua"),
+        include_str!("queue/queue.lua"),
+        include_str!("queue/release.lua")
+    ),
+    force_release: concat!(
+        include_str!("mint.lua"),
+        include_str!("fence.lua"),
+        include_str!("replica.lua"),
+        include_str!("force.lua"),
+        include_str!("queue/queue.lua"),
+        include_str!("queue/force_release.lua")
+    ),
+};
+
 /// Logs the failure of a request that only serves waiters. Nothing is left to do then.
-pub(super) fn hand_over_failed(failure: &Failure) -> i64 {
+fn hand_over_failed(failure: &Failure) -> i64 {
     // Without `forbidden`, which may contain the key.
     tracing::debug!(error = ?failure.cause, "the next waiter has not been told; it asks by itself");
     DONE

@@ -3,7 +3,7 @@
 //! `queue.lua` and `holds/group.lua`.
 //!
 //! 1. **Acquire** (`holds/acquire.lua`): start a group if the lock is free or handed over to the claim. Enter the group
-//!    if the claim fits and nobody waits. Otherwise wait in [the queue](super::queue), as a writer does.
+//!    if the claim fits and nobody waits. Otherwise wait in [the queue](super), as a writer does.
 //! 2. **Admit**: each acquiring or releasing request moves the first waiters into the group while they fit, and wakes
 //!    them. Their holds are short until they confirm them with a request, which admits the next ones.
 //! 3. **Renew** (`holds/renew.lua`): move the end of a live hold, and with it that of the lock.
@@ -13,11 +13,11 @@ use futures_util::future::{BoxFuture, join};
 use lock_core::backend::{Claim, Inspection, Renew, Renewal};
 use lock_core::{FencingToken, LockKey, Release, Result};
 
-use super::queue::{MORE, Queue, REFUSED, hand_over_failed};
 use super::texts::Texts;
+use super::{MORE, Queue, REFUSED, hand_over_failed};
 use crate::connection::{Call, Connection, Script};
 use crate::error::Failure;
-use crate::strategy::entry::{Entries, Found};
+use crate::strategy::entry::{Entries, Found, is_group};
 use crate::strategy::{fence, keys, renewal};
 
 /// The scripts for holds, or their texts. Their forced release is that of a lock.
@@ -39,19 +39,24 @@ impl<T> HoldScripts<T> {
 
 pub(crate) const SCRIPTS: HoldScripts<&str> = HoldScripts {
     acquire: concat!(
+        include_str!("../mint.lua"),
         include_str!("queue.lua"),
         include_str!("join.lua"),
         include_str!("holds/group.lua"),
         include_str!("holds/acquire.lua")
     ),
     renew: concat!(
+        include_str!("../mint.lua"),
         include_str!("../fence.lua"),
+        include_str!("../replica.lua"),
         include_str!("queue.lua"),
         include_str!("holds/group.lua"),
         include_str!("holds/renew.lua")
     ),
     release: concat!(
+        include_str!("../mint.lua"),
         include_str!("../fence.lua"),
+        include_str!("../replica.lua"),
         include_str!("queue.lua"),
         include_str!("holds/group.lua"),
         include_str!("holds/release.lua")
@@ -124,10 +129,6 @@ pub(crate) async fn inspect(connection: &Connection, entries: &Entries, key: &Lo
         inspection.holders = Some(holders);
     }
     Ok(inspection)
-}
-
-pub(crate) fn is_group(inspection: &Inspection) -> bool {
-    inspection.holder.as_deref() == Some(keys::GROUP)
 }
 
 /// Divides a batch into its exclusive locks and its holds.

@@ -1,7 +1,7 @@
 use lock_core::Result;
 use lock_core::backend::Claim;
 
-use super::queue::Queue;
+use super::Queue;
 use crate::connection::{Connection, Ttl};
 use crate::strategy::keys;
 
@@ -9,7 +9,7 @@ use crate::strategy::keys;
 pub(crate) const GRANTED: &str = "hasp-granted";
 
 /// The keys and arguments in the requests of one claim. They stay the same for all its requests.
-pub(super) struct Texts {
+pub(crate) struct Texts {
     /// The lock, its fence, the queue, and the ends of the waiters' lives.
     pub(super) keys: [String; 4],
     /// The value of the claim; its entry in the queue; the ttl of the fence; PUBLISH or SPUBLISH; the beginning of the
@@ -21,7 +21,7 @@ pub(super) struct Texts {
 }
 
 impl Texts {
-    pub(super) fn new(queue: &Queue, claim: &Claim, operation: &'static str) -> Result<Self> {
+    pub(crate) fn new(queue: &Queue, claim: &Claim, operation: &'static str) -> Result<Self> {
         let ttl = queue.entries.ttl(claim.lease.ttl(), operation, &claim.key)?;
         let key = queue.entries.key(&claim.key, operation)?;
         let value = keys::of_hold(claim);

@@ -1,0 +1,26 @@
+-- How a fencing token is made. The key `fence` has the last one.
+
+-- The server's clock in microseconds.
+local function clock()
+  local time = redis.call('TIME')
+  return time[1] * 1000000 + time[2]
+end
+
+-- Lua's own number format would round a token to 14 digits.
+local function text(number)
+  return string.format('%.0f', number)
+end
+
+-- Zero if there is none.
+local function last_token(fence)
+  return tonumber(redis.call('GET', fence) or 0) or 0
+end
+
+-- Stores and returns the token after `last`. A plain counter would start again on a server that has lost its data
+-- (S43), so the token is at least the clock's `time`. It is written once, so an error never leaves a lower one.
+local function next_token(fence, fence_ttl, last, time)
+  local token = math.max(last + 1, time)
+  redis.call('SET', fence, text(token), 'PX', fence_ttl)
+  return token
+end
+

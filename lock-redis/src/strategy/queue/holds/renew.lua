@@ -1,0 +1,23 @@
+
+-- Restarts the ttl of a live hold, and leaves the others as they are. Only the last renewal shortens the hold.
+-- The result is that of `token/renew.lua`.
+
+local is_last, token
+lock, fence, holds = unpack(KEYS)
+value, ttl, fence_ttl, is_last, token = unpack(ARGV)
+
+local now = math.floor(clock() / 1000)
+local held = redis.pcall('GET', lock)
+if held ~= GROUP or not is_live(now) or is_forced() or is_interrupted(fence, token) then
+  return replica_error(lock) or read_error(held) or 0
+end
+-- No hold is empty, so this removes nothing. After this write a full server accepts the others.
+redis.call('ZREM', holds, '')
+keep_fence()
+if is_last == '1' then
+  redis.call('ZADD', holds, text(now + ttl), value)
+else
+  prolong(value, now + ttl)
+end
+settle(now)
+return 1
