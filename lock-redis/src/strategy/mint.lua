@@ -1,9 +1,13 @@
 -- How a fencing token is made. The key `fence` has the last one.
 
+-- The last reading of the clock. Most tokens equal it, and to join its digits is much cheaper than to format a number.
+local reading, digits
+
 -- The server's clock in microseconds.
 local function clock()
   local time = redis.call('TIME')
-  return time[1] * 1000000 + time[2]
+  reading, digits = time[1] * 1000000 + time[2], time[1] .. string.sub('00000' .. time[2], -6)
+  return reading
 end
 
 -- Lua's own number format would round a token to 14 digits.
@@ -20,7 +24,7 @@ end
 -- (S43), so the token is at least the clock's `time`. It is written once, so an error never leaves a lower one.
 local function next_token(fence, fence_ttl, last, time)
   local token = math.max(last + 1, time)
-  redis.call('SET', fence, text(token), 'PX', fence_ttl)
+  redis.call('SET', fence, token == reading and digits or text(token), 'PX', fence_ttl)
   return token
 end
 

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use lock_core::backend::{Backend, Claim, Grant, Renew};
 use lock_core::{ErrorKind, Lease, LockKey, Mode, Owner, Release};
 use lock_redis::{Connection, Fair, FairOptions, Token, TokenOptions, Unlock};
+use lock_testkit::RedisServer;
 use lock_testkit::support::{acquire, soon};
 
-use crate::fixture::{Fixture, LONG, fair_at, key_of, long_limit, pool, reentrant_at, requests};
+use crate::fixture::{Fixture, LONG, fair_at, key_of, long_limit, pool, reentrant_at, requests, token_at};
+use crate::holds::HOLDS;
 use crate::rights::server_for;
 
 /// Each variant of a strategy, in each of its modes.
@@ -129,4 +131,18 @@ async fn rights_on_the_lock_suffice_to_end_a_group_or_a_value_that_is_no_text() 
     server.command::<()>(&["EVAL", r"redis.call('SET', 'hasp:a', '\255\0%41')", "0"]).unwrap();
     let seen = operator.inspect(&key()).await.unwrap();
     assert_eq!(operator.force_release_seen(&key(), &seen).await.unwrap(), Release::Released);
+}
+
+/// The request names each hold, and Lua's `unpack` returns at most 8,000 values.
+#[tokio::test]
+async fn a_forced_release_ends_ten_thousand_holds() {
+    let server = RedisServer::start().unwrap();
+    let token = token_at(&server.url()).await.unwrap();
+    for backend in [&fair_at(&server.url()).await.unwrap() as &dyn Backend, &token] {
+        acquire(backend, &claim(Mode::permit(3).unwrap())).await;
+        let add = "for hold = 1, 10000 do redis.call('ZADD', KEYS[1], 4e12, hold .. '~0') end";
+        server.command::<()>(&["EVAL", add, "1", HOLDS]).unwrap();
+        assert_eq!(backend.force_release(&key()).await.unwrap(), Release::Released);
+        assert!(!backend.inspect(&key()).await.unwrap().held, "{}", backend.name());
+    }
 }

@@ -6,15 +6,6 @@
 -- Returns the fencing token. If another owner holds the lock, returns minus its remaining ms (0: it has no ttl).
 -- All ttls are in ms, and a number such as S63 is a fault in docs/faults.md.
 
-local now
-
--- Added: a fencing token, with which a resource refuses the write of a paused holder (S07+f).
-local function mint(fence, fence_ttl)
-  local last = last_token(fence)
-  now = now or clock()
-  return next_token(fence, fence_ttl, last, now)
-end
-
 -- The next line is code: a batch runs the text above it once, and the text below it for each lock.
 -- For each lock:
 local lock, fence = unpack(KEYS)
@@ -23,7 +14,8 @@ local owner, claim, label, ttl, fence_ttl = unpack(ARGV)
 local remaining = redis.call('PTTL', lock)
 if remaining == -2 then
   -- The lock is free.
-  local token = mint(fence, fence_ttl)
+  -- Added: a fencing token (`mint.lua`), with which a resource refuses the write of a paused holder (S07+f).
+  local token = next_token(fence, fence_ttl, last_token(fence), reading or clock())
   -- Added: a server that refuses PEXPIRE would leave a lock without an end (S02). So it is tried first, without effect,
   -- and the hash is deleted if it fails all the same.
   redis.call('PEXPIRE', lock, ttl)
@@ -43,7 +35,7 @@ end
 -- A re-entry keeps the token, unless the server has evicted it.
 local token = last_token(fence)
 if token == 0 then
-  token = mint(fence, fence_ttl)
+  token = next_token(fence, fence_ttl, last_token(fence), reading or clock())
 else
   -- The fence outlives the longest lease.
   redis.call('PEXPIRE', fence, math.max(tonumber(fence_ttl), redis.call('PTTL', fence)))

@@ -6,8 +6,6 @@
 -- Returns the fencing token. If another claim holds the lock, returns minus its remaining ms (0: it has no ttl).
 -- All ttls are in ms, and a number such as S04 is a fault in docs/faults.md.
 
-local now
-
 -- The next line is code: a batch runs the text above it once, and the text below it for each lock.
 -- For each lock:
 local lock, fence = unpack(KEYS)
@@ -27,8 +25,8 @@ if held and token > 0 then
   -- Added: a claim whose reply was lost finds its own lock, and keeps its token. NX would lock it out (S04).
   redis.call('PEXPIRE', fence, fence_ttl)
 else
-  now = now or clock()
-  token = next_token(fence, fence_ttl, token, now)
+  -- `next_token` is in `mint.lua`. The locks of a batch share one reading of the clock.
+  token = next_token(fence, fence_ttl, token, reading or clock())
 end
 
 if not held then
