@@ -12,14 +12,14 @@ use super::logging::Log;
 use super::set::Work;
 use super::store::{Step, Store};
 use super::{TTL, locks, locks_with, ms, pass, since};
-use crate::{ErrorKind, Lease, Lock, LockGuard, Moment, Options, Result};
+use crate::{ErrorKind, Lease, Lock, LockGuard, Moment, Options};
 
 fn candidate(store: &Store) -> Lock {
     locks(store).lock("leader").unwrap()
 }
 
-/// `elect` stands with a body that returns at once.
-pub(super) async fn long_outage(elect: impl AsyncFn(&Lock) -> Result<()>) {
+#[tokio::test(start_paused = true)]
+async fn a_candidate_waits_out_an_outage_of_an_hour() {
     for step in [Step::Refused, Step::Full, Step::RequestLost(ms(700)), Step::ReplyLost(ms(700))] {
         let store = Store::new();
         store.always_all(step);
@@ -28,16 +28,11 @@ pub(super) async fn long_outage(elect: impl AsyncFn(&Lock) -> Result<()>) {
             pass(outage).await;
             store.always_all(Step::Answer);
         };
-        let (end, ()) = tokio::join!(async { elect(&lock).await.map(|()| since(start)) }, repair);
+        let (end, ()) = tokio::join!(async { lock.elect(async |_| ()).await.map(|()| since(start)) }, repair);
         let led = end.expect("an outage ends the election");
         assert!(outage <= led && led < outage + TTL + ms(2_000), "{step:?}: {led:?}");
         assert!(store.calls("acquire").len() < 2 * 3_600, "about one request in a second");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_candidate_waits_out_an_outage_of_an_hour() {
-    long_outage(async |lock| lock.elect(async |_| ()).await).await;
 }
 
 #[tokio::test(start_paused = true)]

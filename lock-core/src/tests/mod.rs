@@ -17,7 +17,6 @@ mod logging;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod modes;
-mod mutants;
 mod once;
 mod outage;
 mod release;

@@ -13,26 +13,26 @@ use super::store::{Step, Store};
 use super::{TTL, locks, ms, pass, since};
 use crate::{ErrorKind, Lazy, Lease, Lock, Locks, Moment, Once, Owner, Result, Run};
 
-pub(super) const KEEP: Duration = Duration::from_secs(60);
+const KEEP: Duration = Duration::from_secs(60);
 const RECORD: &str = "job#hasp-once:1";
 
 fn job(store: &Store) -> Lock {
     locks(store).lock("job").unwrap()
 }
 
-pub(super) fn once(job: &Lock) -> Once {
+fn once(job: &Lock) -> Once {
     job.once("1", KEEP).unwrap()
 }
 
 /// A job that counts its runs, and fails in the first of them.
 #[derive(Default)]
-pub(super) struct Body {
+struct Body {
     failures: u32,
     runs: Cell<u32>,
 }
 
 impl Body {
-    pub(super) async fn run(&self) -> Result<u32, u32> {
+    async fn run(&self) -> Result<u32, u32> {
         let number = self.runs.get() + 1;
         self.runs.set(number);
         pass(ms(100)).await;
@@ -45,40 +45,25 @@ async fn at_least_once(job: &Lock, body: &Body) -> Result<Run<u32, u32>> {
 }
 
 /// Three machines start at once. Returns their results in order.
-async fn three_machines(
-    call: impl AsyncFn(&Lock, &Body) -> Result<Run<u32, u32>>,
-    failures: u32,
-) -> Vec<Run<u32, u32>> {
+async fn three_machines(failures: u32) -> Vec<Run<u32, u32>> {
     let (store, body) = (Store::new(), Body { failures, ..Body::default() });
     let machines = (0..3).map(async |number| {
         pass(ms(number)).await;
-        call(&job(&store), &body).await.unwrap()
+        at_least_once(&job(&store), &body).await.unwrap()
     });
     let mut runs = join_all(machines).await;
     runs.sort_by_key(|run| if let Run::Done(number) | Run::Failed(number) = run { *number } else { u32::MAX });
     runs
 }
 
-pub(super) async fn waiters_skip(call: impl AsyncFn(&Lock, &Body) -> Result<Run<u32, u32>>) {
-    assert_eq!(three_machines(call, 0).await, [Run::Done(1), Run::Skipped, Run::Skipped], "a waiter repeats a success");
-}
-
 #[tokio::test(start_paused = true)]
 async fn machines_that_wait_skip_a_run_that_has_succeeded() {
-    waiters_skip(at_least_once).await;
-}
-
-pub(super) async fn failing_body(call: impl AsyncFn(&Lock, &Body) -> Result<Run<u32, u32>>) {
-    assert_eq!(
-        three_machines(call, 1).await,
-        [Run::Failed(1), Run::Done(2), Run::Skipped],
-        "a failure is not repeated"
-    );
+    assert_eq!(three_machines(0).await, [Run::Done(1), Run::Skipped, Run::Skipped], "a waiter repeats a success");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_machine_that_waits_repeats_a_run_that_has_failed() {
-    failing_body(at_least_once).await;
+    assert_eq!(three_machines(1).await, [Run::Failed(1), Run::Done(2), Run::Skipped], "a failure is not repeated");
 }
 
 #[tokio::test(start_paused = true)]

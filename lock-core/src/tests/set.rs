@@ -1,4 +1,4 @@
-//! Sets of locks. The trials that take the call as an argument also judge the [mutants](super::mutants).
+//! Sets of locks.
 
 #![allow(clippy::future_not_send, reason = "a trial runs on one thread")]
 
@@ -34,7 +34,8 @@ impl Drop for Work<'_> {
     }
 }
 
-pub(super) async fn opposite_orders(acquire: impl AsyncFn(&Locks, &[&str]) -> Result<Vec<LockGuard>>) {
+#[tokio::test(start_paused = true)]
+async fn sets_in_opposite_orders_do_not_deadlock() {
     let store = Store::new();
     store.always("acquire", Step::Slow(ms(1), ms(1)));
     let (first, second, inside) = (locks(&store), locks(&store), Cell::new(false));
@@ -54,11 +55,7 @@ pub(super) async fn opposite_orders(acquire: impl AsyncFn(&Locks, &[&str]) -> Re
 }
 
 #[tokio::test(start_paused = true)]
-async fn sets_in_opposite_orders_do_not_deadlock() {
-    opposite_orders(acquire).await;
-}
-
-pub(super) async fn loss_while_waiting(acquire: impl AsyncFn(&Locks, &[&str]) -> Result<Vec<LockGuard>>) {
+async fn a_set_starts_again_if_it_loses_a_lock_while_it_waits() {
     let store = Store::new();
     let locks = locks(&store);
     store.seize("c", TTL * 3);
@@ -74,34 +71,23 @@ pub(super) async fn loss_while_waiting(acquire: impl AsyncFn(&Locks, &[&str]) ->
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_set_starts_again_if_it_loses_a_lock_while_it_waits() {
-    loss_while_waiting(acquire).await;
-}
-
-pub(super) async fn loss_during_the_work(run: impl AsyncFnOnce(LockSet, &Cell<Option<bool>>) -> Result<()>) {
+async fn a_loss_stops_the_work_before_the_other_locks_are_released() {
     let (store, was_held) = (Store::new(), Cell::new(None));
     let thief = async {
         pass(ms(100)).await;
         store.clear("a");
     };
-    let (result, ()) = tokio::join!(run(set(&locks(&store), &["a", "b"]), &was_held), thief);
+    let set = set(&locks(&store), &["a", "b"]);
+    let run = set.run(async |held| {
+        let _work = Work(held.guard("b").unwrap().watch(), &was_held);
+        std::future::pending::<()>().await;
+    });
+    let (result, ()) = tokio::join!(run, thief);
     assert_eq!(was_held.get(), Some(true), "a lock is released before the work has stopped");
     let error = result.unwrap_err();
     assert_eq!((error.kind(), error.key().unwrap().as_str()), (ErrorKind::Lost, "a"));
     pass(ms(1)).await;
     assert!(store.is_empty());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_loss_stops_the_work_before_the_other_locks_are_released() {
-    loss_during_the_work(async |set, was_held| {
-        set.run(async |held| {
-            let _work = Work(held.guard("b").unwrap().watch(), was_held);
-            std::future::pending::<()>().await;
-        })
-        .await
-    })
-    .await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! Readers and permits: their keys, and what their calls cost.
 
 mod faults;
-mod mutants;
+mod wake_ups;
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! A process that acquires and releases a few locks without a pause, and reports each lease.
 
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Stdio};
@@ -10,13 +10,14 @@ use std::time::Duration;
 
 use lock_core::ErrorKind;
 use lock_core::backend::{Backend, Renew};
+use lock_testkit::history::{Event, Op, Phase, read_jsonl, write_jsonl};
 use lock_testkit::support::fixed_claim;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{Signal, kill};
+use nix::sys::time::TimeValLike;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::time::ClockId;
 use nix::unistd::Pid;
-
-use crate::history::{History, Lease, uptime};
 
 pub(crate) const KEYS: u64 = 4;
 
@@ -28,14 +29,14 @@ pub(crate) struct Contender {
 }
 
 impl Contender {
-    pub(crate) fn start(folder: &Path, history: &Arc<Mutex<History>>) -> Self {
+    pub(crate) fn start(folder: &Path, history: &Arc<Mutex<Vec<Event>>>) -> Self {
         let process = crate::this_program().arg("--contend").arg(folder).stdout(Stdio::piped()).spawn();
         let mut process = process.expect("the process starts");
         let (output, history) = (process.stdout.take().expect("its output is a pipe"), Arc::clone(history));
         let reader = thread::spawn(move || {
             for line in BufReader::new(output).lines() {
-                let lease = Lease::parse(&line.expect("the pipe can be read"));
-                history.lock().expect("no thread panics with the history").add(lease);
+                let event = line.and_then(|line| read_jsonl(line.as_bytes())).expect("each line is an event");
+                history.lock().expect("no thread panics with the history").extend(event);
             }
         });
         Self { process, reader: Some(reader) }
@@ -71,25 +72,36 @@ pub(crate) async fn contend(folder: &Path) {
     let local = crate::open(folder).await.expect("the folder can keep locks");
     let ttl = u64::try_from(TTL.as_nanos()).expect("the ttl is short");
     loop {
-        let key = fastrand::u64(..KEYS);
-        let (claim, asked) = (fixed_claim(&format!("contended/{key}"), TTL), uptime());
+        let (claim, asked) = (fixed_claim(&format!("contended/{}", fastrand::u64(..KEYS)), TTL), uptime());
         let Some(grant) = local.try_acquire(&claim).await.expect("an attempt has an answer") else { continue };
-        let token = grant.fencing_token.expect("a grant has a token").value();
-        let mut lease = Lease { key, token, asked, granted: uptime(), deadline: asked + ttl, released: u64::MAX };
-        println!("{lease}");
+        let (granted, token) = (uptime(), grant.fencing_token.expect("a grant has a token").value());
+        let report = |t_ns, op, phase, deadline_ns| {
+            let mut event = Event::new(t_ns, std::process::id().to_string(), claim.key.as_str(), op, phase);
+            (event.hold, event.token, event.deadline_ns) = (Some(claim.id.bits() as u64), Some(token), deadline_ns);
+            write_jsonl([&event], io::stdout()).expect("the test reads the pipe");
+        };
+        let mut deadline = asked + ttl;
+        report(asked, Op::Acquire, Phase::Invoke, None);
+        report(granted, Op::Acquire, Phase::Ok, Some(deadline));
         if fastrand::u8(..4) == 0 {
             let asked = uptime();
-            match local.renew(&[Renew::new(&grant, TTL)]).await.remove(0) {
+            match (local.renew(&[Renew::new(&grant, TTL)]).await.remove(0), uptime()) {
                 // As for a guard, a renewal that is answered after the deadline changes nothing.
-                Ok(_) if uptime() < lease.deadline => lease.deadline = asked + ttl,
-                Ok(_) => {}
-                Err(error) => assert!(error.kind() == ErrorKind::Lost && uptime() >= lease.deadline, "{error}"),
+                (Ok(_), now) if now < deadline => {
+                    deadline = asked + ttl;
+                    report(now, Op::Renew, Phase::Ok, Some(deadline));
+                }
+                (Ok(_), _) => {}
+                (Err(error), now) => assert!(error.kind() == ErrorKind::Lost && now >= deadline, "{error}"),
             }
-            println!("{lease}");
         }
-        lease.released = uptime();
-        println!("{lease}");
+        report(uptime(), Op::Release, Phase::Invoke, None);
         let answer = local.release(&grant).await.expect("a release has an answer");
-        assert!(answer == lock_core::Release::Released || uptime() >= lease.deadline, "{lease:?} was taken away");
+        assert!(answer == lock_core::Release::Released || uptime() >= deadline, "{grant:?} was taken away");
     }
+}
+
+/// Nanoseconds since the boot.
+pub(crate) fn uptime() -> u64 {
+    ClockId::CLOCK_BOOTTIME.now().expect("Linux has this clock").num_nanoseconds().unsigned_abs()
 }

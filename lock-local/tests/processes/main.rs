@@ -1,8 +1,8 @@
 //! Tests with real processes. Each of them is this program, started with a role.
 
 mod contender;
-mod history;
 
+use std::collections::HashSet;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
@@ -14,12 +14,12 @@ use libtest_mimic::{Arguments, Trial};
 use lock_core::Locks;
 use lock_core::backend::Backend;
 use lock_local::{Local, Options};
+use lock_testkit::history::{Anomaly, Event, Op, Phase};
 use lock_testkit::support::{TEST_LIMIT, acquire, block_until, fixed_claim};
 use lock_testkit::tier::quick_or_full;
 use nix::sys::signal::{Signal, raise};
 
-use self::contender::{Contender, KEYS};
-use self::history::{History, uptime};
+use self::contender::{Contender, KEYS, uptime};
 
 fn main() {
     let arguments: Vec<_> = env::args().collect();
@@ -52,12 +52,17 @@ fn stops_and_kills() {
     let grants = env::var("HASP_GRANTS").map_or(grants, |grants| grants.parse().expect("HASP_GRANTS is a number"));
     let folder = tempfile::tempdir().expect("a temporary folder can be created");
     let local = block_on(open(folder.path())).expect("the folder can keep locks");
-    let history = Arc::new(Mutex::new(History::default()));
+    let history = Arc::new(Mutex::new(Vec::<Event>::new()));
     let seen = || history.lock().expect("no thread panics with the history");
     let mut contenders: Vec<_> = (0..8).map(|_| Contender::start(folder.path(), &history)).collect();
+    // A request is reported only when it has been granted.
+    let is_grant = |event: &&Event| (event.op, event.phase) == (Op::Acquire, Phase::Invoke);
+    let granted = || seen().iter().filter(is_grant).count();
+    let found = |anomaly: Anomaly| anomaly.find(&seen());
     let (mut stops, mut kills) = (0, 0);
-    // How many faults fit into these grants depends on the machine, so they have minimums of their own.
-    while seen().grants() < grants || stops < 20 || kills < 5 || seen().expired() == 0 {
+    // How many faults fit into these grants depends on the machine, so they have minimums of their own. An overlap
+    // shows that a lease has ended by its ttl.
+    while granted() < grants || stops < 20 || kills < 5 || found(Anomaly::RawOverlap).is_empty() {
         let victim = &mut contenders[fastrand::usize(..8)];
         thread::sleep(Duration::from_micros(fastrand::u64(..2_000)));
         if fastrand::u8(..5) == 0 {
@@ -67,19 +72,21 @@ fn stops_and_kills() {
             continue;
         }
         victim.stop();
-        let stopped_at = uptime();
+        let (before, stopped_at) = (seen().len(), uptime());
         // Another key is granted at the first attempt, and the contended ones at the latest after their ttl.
         block_on(acquire(&local, &fixed_claim(&format!("other/{stops}"), TEST_LIMIT)));
         block_until("each key is granted while a process is stopped", || {
-            (0..KEYS).all(|key| seen().was_granted_since(key, stopped_at))
+            let seen = seen();
+            let since = seen[before..].iter().filter(is_grant).filter(|event| event.t_ns > stopped_at);
+            since.map(|event| &event.key).collect::<HashSet<_>>().len() as u64 == KEYS
         });
         victim.resume();
         stops += 1;
     }
     contenders.iter_mut().for_each(Contender::kill);
-    seen().check();
-    let expired = seen().expired();
-    println!("{} grants, {stops} stops, {kills} kills, {expired} leases that ended by their ttl", seen().grants());
+    let violations = [Anomaly::InLeaseOverlap, Anomaly::TokenRegression].map(found).concat();
+    assert!(violations.is_empty(), "{violations:#?}");
+    println!("{} grants, {stops} stops, {kills} kills", granted());
 }
 
 fn delayed_release() {
