@@ -47,11 +47,11 @@ enum Bound {
 
 /// The limits, in the order of the workloads.
 const LIMITS: &[Limit] = &[
-    limit(Uncontended, None, "memory", Figure("p50_us"), AtMost(6.5)).with_goal(2.0),
+    limit(Uncontended, None, "memory", Figure("p50_us"), AtMost(8.0)),
     limit(Uncontended, None, "local", RatioTo("raw-set-nx"), AtMost(2.0)),
     limit(Uncontended, None, "redis-token", RatioTo("raw-set-nx"), AtMost(1.7)),
     limit(Uncontended, None, "redis-token", RatioTo("raw-token-scripts"), AtMost(1.3)).with_goal(1.1),
-    limit(Uncontended, None, "redis-token-blocking", RelativeTo("redis-token", None), AtMost(1.5)),
+    limit(Uncontended, None, "redis-token-blocking", RelativeTo("redis-token", None), AtMost(2.0)),
     limit(Uncontended, None, "redlock", RatioTo("raw-quorum"), AtMost(1.5)).with_goal(1.0),
     limit(Uncontended, None, "etcd", RatioTo("raw-etcd-txns"), AtMost(1.3)).with_goal(1.05),
     limit(Uncontended, None, "zookeeper", RatioTo("raw-zookeeper-nodes"), AtMost(1.3)),
@@ -84,7 +84,7 @@ const LIMITS: &[Limit] = &[
     limit(Leases, Some(100_000), "lock-core", RelativeTo("lock-core", Some(10_000)), AtMost(12.0)),
     limit(Leases, Some(100_000), "lock-core", Figure("cpu_percent"), AtMost(5.0)).with_goal(3.0),
     limit(Leases, Some(100_000), "lock-core", Figure("late_ms"), AtMost(20.0)).with_goal(10.0),
-    limit(Leases, Some(100_000), "lock-core", Figure("bytes"), AtMost(550.0)),
+    limit(Leases, Some(100_000), "lock-core", Figure("bytes"), AtMost(650.0)),
     limit(Leases, Some(100_000), "lock-core", Figure("allocations"), AtMost(6.0)),
     limit(Leases, Some(100_000), "redis-token", Figure("cpu_percent"), AtMost(27.0)),
     limit(Leases, Some(100_000), "redis-token", Figure("reads_per_op"), AtMost(0.02)),

@@ -60,7 +60,6 @@ use self::supervision::{KeeperState, Supervisor};
 pub(crate) use self::worker::Worker;
 use crate::backend::{Backend, Expiry, Guarantees};
 use crate::flag::Flag;
-use crate::owner::random_bits;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Options, Result};
 
 /// A keeper that is late by this time is replaced. A task that depends on the keeper checks it at this interval.
@@ -93,8 +92,6 @@ pub(crate) struct Driver {
     /// Counts the steps of calls that are still running, so that `shutdown` does not give up while there is progress.
     progress: AtomicU64,
     next_id: AtomicU64,
-    /// Random bits, see [`Driver::new_identity`].
-    identity: u128,
     #[cfg(test)]
     pub(crate) hook: Mutex<Option<Box<dyn Fn() + Send>>>,
 }
@@ -114,7 +111,6 @@ struct DriverState {
 impl Driver {
     pub(crate) fn new(backend: Arc<dyn Backend>, options: Options) -> Self {
         let report = Arc::new(Reporter::new(&backend, options.hashed_keys));
-        let [identity] = random_bits();
         Self {
             guarantees: OnceLock::new(),
             has_sessions: AtomicBool::new(backend.guarantees().expiry == Expiry::Session),
@@ -130,7 +126,6 @@ impl Driver {
             settled: Notify::new(),
             progress: AtomicU64::new(0),
             next_id: AtomicU64::new(1),
-            identity,
             #[cfg(test)]
             hook: Mutex::default(),
         }
@@ -302,21 +297,6 @@ impl Driver {
 
     fn new_id(&self) -> u64 {
         self.next_id.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// Returns the bits of a new owner and of a new claim. No other process has the same ones.
-    ///
-    /// They are always fresh random numbers of the operating system, because a copy of a virtual machine's snapshot
-    /// would continue any sequence in the same way, and both copies could hold a lock. Only a store in the memory of
-    /// this process gets a sequence, which saves the system call: such a copy has its own store.
-    fn new_identity(&self) -> [u128; 2] {
-        /// An odd number, so the sequence has no repetition. Its high bits, which are logged, change with each step.
-        const STEP: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835;
-
-        if !self.guarantees().request_limit.is_zero() {
-            return random_bits();
-        }
-        [self.identity.wrapping_add(u128::from(self.new_id()).wrapping_mul(STEP)); 2]
     }
 
     fn state(&self) -> MutexGuard<'_, DriverState> {

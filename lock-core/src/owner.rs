@@ -8,7 +8,7 @@ use std::fmt;
 ///
 /// Keep it secret: whoever knows an owner can enter its locks. So `Debug` prints only the first four hex digits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Owner(Bits);
+pub struct Owner(u128);
 
 impl Owner {
     /// Draws an owner from the operating system's random numbers. Processes never share a random state, not even after
@@ -20,19 +20,19 @@ impl Owner {
     #[must_use]
     pub fn random() -> Self {
         let [bits] = random_bits();
-        Self(Bits(bits))
+        Self(bits)
     }
 
     /// Creates an owner from these bits, for an owner that was stored or sent.
     #[must_use]
     pub const fn from_bits(bits: u128) -> Self {
-        Self(Bits(bits))
+        Self(bits)
     }
 
     /// Returns the bits, to store or send them.
     #[must_use]
     pub const fn bits(self) -> u128 {
-        self.0.0
+        self.0
     }
 }
 
@@ -42,12 +42,8 @@ impl fmt::Debug for Owner {
     }
 }
 
-/// A `u128` without its alignment, which would cost each lease 16 bytes of padding.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[repr(Rust, packed(8))]
-pub(crate) struct Bits(pub(crate) u128);
-
-/// Draws `N` random numbers of 128 bits with one system call.
+/// Draws `N` random numbers of 128 bits with one system call. A generator in this process would be faster, but two
+/// copies of a virtual machine's snapshot would continue it in the same way, and could both hold a lock.
 pub(crate) fn random_bits<const N: usize>() -> [u128; N] {
     let mut bits = [[0; 16]; N];
     getrandom::fill(bits.as_flattened_mut()).expect("the operating system provides random numbers");

@@ -37,7 +37,7 @@ fn an_acquire_and_a_release_need_six_allocations() {
 }
 
 #[test]
-fn a_held_lease_needs_at_most_480_bytes() {
+fn a_held_lease_needs_at_most_600_bytes() {
     /// Almost as many as fit into the hash tables before they grow.
     const LEASES: usize = 13_000;
 
@@ -52,6 +52,6 @@ fn a_held_lease_needs_at_most_480_bytes() {
     };
     let info = measured(&runtime, work);
     let bytes = info.bytes_current / LEASES as i64;
-    assert!(bytes <= 480, "{bytes} bytes: {info:?}");
+    assert!(bytes <= 600, "{bytes} bytes: {info:?}");
     assert!(guards.iter().all(lock_core::LockGuard::is_held));
 }

@@ -1,7 +1,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::owner::{Bits, random_bits};
+use crate::owner::random_bits;
 use crate::{Lease, LockKey, Mode, Owner};
 
 /// One attempt to acquire a lock, with everything that a backend needs to know about it. Cheap to clone.
@@ -49,27 +49,27 @@ impl Claim {
 
 /// Identifies a claim: 128 random bits, or a number of a sequence if the locks are in the memory of this process.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct ClaimId(Bits);
+pub struct ClaimId(u128);
 
 impl ClaimId {
     /// Draws an id from the operating system's random numbers.
     #[must_use]
     pub fn random() -> Self {
         let [bits] = random_bits();
-        Self(Bits(bits))
+        Self(bits)
     }
 
     /// Creates an id from these bits. It may be equal to the id of another claim.
     #[doc(hidden)]
     #[must_use]
     pub const fn from_bits(bits: u128) -> Self {
-        Self(Bits(bits))
+        Self(bits)
     }
 
     /// Returns the bits, to write them to a store.
     #[must_use]
     pub const fn bits(self) -> u128 {
-        self.0.0
+        self.0
     }
 }
 

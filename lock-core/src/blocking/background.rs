@@ -1,7 +1,6 @@
 use std::panic::{AssertUnwindSafe, resume_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fmt, io, thread};
 
 use futures_util::FutureExt;
@@ -15,9 +14,6 @@ use crate::{Effect, Error, ErrorKind, Options, Result};
 /// How long dropping the last handle waits for the store.
 const DROP_LIMIT: Duration = Duration::from_secs(1);
 
-/// If a store answers within this time, waking the caller would be much of a call's cost, so it stays awake instead.
-const QUICK: Duration = Duration::from_micros(200);
-
 /// The thread with the runtime. It ends when this is dropped.
 pub(super) struct Background {
     /// `None` only during the drop.
@@ -25,8 +21,6 @@ pub(super) struct Background {
     runtime: Handle,
     /// The process that has the thread.
     pub(super) process: Process,
-    /// Whether the last call took less than [`QUICK`].
-    was_quick: AtomicBool,
     stop: Option<oneshot::Sender<()>>,
 }
 
@@ -48,7 +42,7 @@ impl Background {
             connecting.map_err(refused)?.join().unwrap_or_else(|panic| resume_unwind(panic))
         })?;
         let locks = Some(crate::Locks::with_options(backend, options.with_keeper_on(runtime.clone())));
-        Ok(Self { locks, runtime, process: Process::current(), was_quick: AtomicBool::new(false), stop: Some(stop) })
+        Ok(Self { locks, runtime, process: Process::current(), stop: Some(stop) })
     }
 
     pub(super) fn locks(&self) -> &crate::Locks {
@@ -63,14 +57,7 @@ impl Background {
             let answer = AssertUnwindSafe(call).catch_unwind().await;
             sender.send(answer).is_ok()
         });
-        let (start, mut answer) = (Instant::now(), None);
-        while answer.is_none() && self.was_quick.load(Ordering::Relaxed) && start.elapsed() < QUICK {
-            thread::yield_now();
-            answer = receiver.try_recv().ok();
-        }
-        let answer = answer.unwrap_or_else(|| receiver.recv().expect("the runtime lives as long as `self`"));
-        self.was_quick.store(start.elapsed() < QUICK, Ordering::Relaxed);
-        answer.unwrap_or_else(|panic| resume_unwind(panic))
+        receiver.recv().expect("the runtime lives as long as `self`").unwrap_or_else(|panic| resume_unwind(panic))
     }
 }
 

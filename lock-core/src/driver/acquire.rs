@@ -16,6 +16,7 @@ use super::turn::{try_for_turn, wait_for_turn};
 use super::{BoxFuture, Driver, HeldLease, InFlight, LATE, Retries};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
+use crate::owner::random_bits;
 use crate::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Result, lease, options};
 
 /// An acquisition: its claim, its entry in the local queue, and the backend call in flight.
@@ -368,7 +369,7 @@ impl Drop for Acquisition<'_> {
 
 fn claim(driver: &Driver, request: &LockRequest<'_>) -> Claim {
     let &LockRequest { key, owner, lease, mode } = request;
-    let [new_owner, id] = driver.new_identity();
+    let [new_owner, id] = random_bits();
     Claim {
         key: key.clone(),
         owner: owner.unwrap_or_else(|| Owner::from_bits(new_owner)),

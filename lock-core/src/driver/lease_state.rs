@@ -20,9 +20,7 @@ pub(crate) struct LeaseState {
     /// When the request that led to `kept_until` was sent.
     answered_at: Moment,
     /// When the lease ends although it could be renewed: by `max_hold`, or by a release that was planned for later.
-    ends_at: Option<Moment>,
-    /// Which of the two it is.
-    ends_by: LossReason,
+    ends_at: Option<(Moment, LossReason)>,
     /// The ttl that the holder wants. The store may give less.
     ttl: Duration,
     /// The longest ttl that was sent to the store. A renewal is never shorter, because a delayed shorter request could
@@ -30,8 +28,8 @@ pub(crate) struct LeaseState {
     pub(crate) longest: Duration,
     renewed: bool,
     renew_at: Moment,
-    /// The number of renewals, which is the id of the last one. It may wrap around, because no answer is that late.
-    renewals: u32,
+    /// The number of renewals, which is the id of the last one.
+    renewals: u64,
     /// Whether the last renewal is in flight.
     renewing: bool,
     /// What runs a body under this lease, until the guard is released.
@@ -84,7 +82,7 @@ impl PlannedEnd {
 
 /// Identifies one renewal of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RenewalId(u32);
+pub(crate) struct RenewalId(u64);
 
 /// What most leases never have. So it is allocated only when it is needed: a program may hold 100,000 leases.
 #[derive(Debug, Default)]
@@ -138,8 +136,7 @@ impl LeaseState {
             deadline: lease::deadline(grant.sent_at, given),
             kept_until: lease::deadline(grant.sent_at, grant.ttl),
             answered_at: grant.sent_at,
-            ends_at: max_hold.and_then(|limit| Moment::now().checked_add(limit)),
-            ends_by: LossReason::MaxHold,
+            ends_at: max_hold.and_then(|limit| Some((Moment::now().checked_add(limit)?, LossReason::MaxHold))),
             ttl,
             longest: ttl,
             renewed: grant.claim.lease.is_renewed(),
@@ -157,7 +154,7 @@ impl LeaseState {
     }
 
     pub(crate) fn deadline(&self) -> Moment {
-        self.ends_at.map_or(self.deadline, |end| end.min(self.deadline))
+        self.ends_at.map_or(self.deadline, |(end, _)| end.min(self.deadline))
     }
 
     /// Why the lease is no longer held, as of the last [`expire`](Self::expire).
@@ -173,8 +170,8 @@ impl LeaseState {
     pub(crate) fn expire(&mut self, signalled: bool, now: Moment) {
         if signalled {
             self.end(Phase::Lost(LossReason::NotHeld));
-        } else if self.ends_at.is_some_and(|end| end <= now) {
-            self.end(Phase::Lost(self.ends_by));
+        } else if let Some((_, reason)) = self.ends_at.filter(|(end, _)| *end <= now) {
+            self.end(Phase::Lost(reason));
         } else if self.deadline <= now {
             self.end(Phase::Lost(LossReason::Expired));
         }
@@ -237,13 +234,13 @@ impl LeaseState {
     /// and the keeper releases the lock.
     pub(crate) fn keep(&mut self, until: Option<Moment>) {
         self.renewed = true;
-        (self.ends_at, self.ends_by) = (until, LossReason::Released);
+        self.ends_at = until.map(|end| (end, LossReason::Released));
     }
 
     /// Moves the end that `max_hold` has set, unless the lease has ended.
     pub(crate) fn move_end(&mut self, ends_at: Option<Moment>) {
         if self.phase == Phase::Held {
-            self.ends_at = ends_at;
+            self.ends_at = ends_at.map(|end| (end, LossReason::MaxHold));
         }
     }
 
@@ -355,7 +352,7 @@ impl LeaseState {
         if (self.phase != Phase::Held && !self.renews_in_grace(now)) || self.renewing || !due {
             return None;
         }
-        self.renewals = self.renewals.wrapping_add(1);
+        self.renewals += 1;
         self.renewing = true;
         let id = RenewalId(self.renewals);
         if let Some(rare) = &mut self.rare {

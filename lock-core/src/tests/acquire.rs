@@ -234,18 +234,14 @@ async fn a_loop_of_attempts_lets_the_holder_run() {
 
 /// A copy of a virtual machine's snapshot would continue a sequence with the same numbers.
 #[tokio::test(start_paused = true)]
-async fn only_a_store_in_this_process_gets_claims_in_a_sequence() {
-    for (request_limit, is_sequence) in [(ms(1_000), false), (ms(0), true)] {
-        let store = Store::new().with_guarantees(|guarantees| guarantees.request_limit = request_limit);
-        let lock = locks(&store).lock("k").unwrap();
-        let mut ids = Vec::new();
-        for _ in 0..4 {
-            let guard = lock.acquire().await.unwrap();
-            ids.push(guard.grant().claim.id.bits());
-            guard.release().await.unwrap();
-        }
-        let steps: Vec<_> = ids.windows(2).map(|pair| pair[1].wrapping_sub(pair[0])).collect();
-        assert!(!steps.contains(&0));
-        assert_eq!(steps.windows(2).all(|pair| pair[0] == pair[1]), is_sequence);
+async fn no_store_gets_claims_in_a_sequence() {
+    let store = Store::new().with_guarantees(|guarantees| guarantees.request_limit = ms(0));
+    let lock = locks(&store).lock("k").unwrap();
+    let mut ids = Vec::new();
+    for _ in 0..3 {
+        let guard = lock.acquire().await.unwrap();
+        ids.push(guard.grant().claim.id.bits());
+        guard.release().await.unwrap();
     }
+    assert_ne!(ids[1].wrapping_sub(ids[0]), ids[2].wrapping_sub(ids[1]));
 }
