@@ -87,13 +87,8 @@ fn draw(path: &Path, scenario: &Scenario, strategy: &Strategy, played: &timeline
     };
     let title = format!("{} with {}: {}", scenario.id, strategy.name(), scenario.title);
     let store = match strategy.kind().store() {
-        Store::Process => "process",
-        Store::Folder => "folder",
-        Store::Redis => "Redis",
         Store::Nodes => "majority",
-        Store::Etcd => "etcd",
-        Store::ZooKeeper => "ZooKeeper",
-        Store::Postgres => "PostgreSQL",
+        store => store.adapter().software,
     };
     let picture = picture(&title, store, recording);
     fs::write(path, picture).map_err(|error| format!("cannot write {}: {error}", path.display()).into())

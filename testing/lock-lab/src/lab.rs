@@ -1,19 +1,17 @@
 //! Private servers that scenarios share, and clocks that scenarios can set.
 
-pub mod durable;
-
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::sync::Arc;
 
 use lock_clock::{Clock, Clocks, Slot};
-use lock_testkit::{EtcdCluster, PostgresServer, PostgresServerBuilder, RedisServer, TempFolder, ZooKeeperEnsemble};
+use lock_stores::adapter::{self, Feature, OnDemand, Running, Settings};
+use lock_testkit::{EtcdCluster, PostgresServer, RedisServer, TempFolder, ZooKeeperEnsemble};
 
 use crate::deployment::Deployment;
 use crate::existing::ExistingServers;
 use crate::failure::{Failure, NotPlayable};
-use crate::strategy::kind::{NODES, Store};
+use crate::strategy::kind::Store;
 
 /// Servers and clocks for one scenario at a time. Scenarios that run in parallel need separate labs, because a step of
 /// the common clock affects all processes of a lab.
@@ -21,12 +19,9 @@ pub(crate) struct Lab {
     program: PathBuf,
     clocks: Arc<Clocks>,
     existing: ExistingServers,
-    /// Or why there is no redis-server. Most faults of the other stores need none.
-    redis: Result<Clocked<RedisServer>, String>,
-    nodes: OnceLock<Vec<Clocked<RedisServer>>>,
-    etcd: OnceLock<EtcdCluster>,
-    zookeeper: OnceLock<ZooKeeperEnsemble>,
-    postgres: OnceLock<Clocked<PostgresServer>>,
+    shared: OnDemand,
+    /// The clocks of the shared servers that end leases by their wall clock.
+    clock: Slot,
     // Dropped last, because the servers and the clocks use it.
     folder: TempFolder,
 }
@@ -47,13 +42,13 @@ impl Lab {
     pub(crate) fn start(program: &Path) -> Result<Self, Failure> {
         let folder = TempFolder::new("hasp-lab-")?;
         let clocks = Arc::new(Clocks::start_in(folder.path())?);
-        let redis = match proven_redis(&clocks) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(error.to_string()),
-            started => Ok(started?),
-        };
-        let (nodes, etcd, zookeeper, postgres) = Default::default();
-        let existing = ExistingServers::default();
-        Ok(Self { program: program.to_owned(), clocks, existing, redis, nodes, etcd, zookeeper, postgres, folder })
+        let (clock, existing, shared) = (clocks.slot()?, ExistingServers::default(), OnDemand::default());
+        let lab = Self { program: program.to_owned(), clocks, existing, shared, clock, folder };
+        // Most faults of the other stores need no Redis.
+        match lab.started(Store::Redis) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error.into()),
+            _ => Ok(lab),
+        }
     }
 
     /// Uses these servers instead of private ones, for the stores that they belong to.
@@ -99,106 +94,75 @@ impl Lab {
         Ok(self.clocks.slot()?)
     }
 
-    pub(crate) fn redis(&self) -> Result<&Clocked<RedisServer>, Failure> {
-        self.check_control(Store::Redis)?;
-        Ok(self.redis.as_ref().map_err(|missing| io::Error::new(io::ErrorKind::NotFound, missing.clone()))?)
+    /// The shared servers of a store.
+    pub(crate) fn servers(&self, store: Store) -> Result<&dyn Running, Failure> {
+        self.check_control(store)?;
+        Ok(self.started(store)?)
+    }
+
+    fn started(&self, store: Store) -> io::Result<&dyn Running> {
+        self.shared.or_start(store, || start(store, &Settings { is_durable: true, ..Settings::default() }, &self.clock))
+    }
+
+    /// Servers for one scenario. Their clock can be set if they end leases by it.
+    pub(crate) fn own(&self, store: Store, settings: &Settings<'_>) -> Result<Clocked<Box<dyn Running>>, Failure> {
+        let clock = self.slot()?;
+        Ok(Clocked { server: start(store, settings, &clock)?, clock })
+    }
+
+    /// A Redis server for one scenario, with these configuration lines. Its clock can be set.
+    pub(crate) fn own_redis(&self, redis: &[(&str, &str)]) -> Result<Clocked<RedisServer>, Failure> {
+        let clock = self.slot()?;
+        let server = adapter::redis::start(&Settings { redis, clock: &clock.env(), ..Settings::default() })?;
+        Ok(Clocked { server, clock })
+    }
+
+    /// The addresses of the servers for strategies on this store: the existing ones, or else the shared ones.
+    pub(crate) fn deployment(&self, store: Store) -> Result<Deployment, Failure> {
+        self.existing.deployment(store).map_or_else(|| Ok(self.servers(store)?.deployment()), Ok)
     }
 
     /// The Redis server for the resources that locks guard. It is always private.
     pub(crate) fn resources(&self) -> Result<&RedisServer, NotPlayable> {
-        self.redis.as_ref().map(|redis| &redis.server).map_err(|_| NotPlayable::NO_REDIS)
+        self.shared.started(Store::Redis).and_then(<dyn Running>::downcast).ok_or(NotPlayable::NO_REDIS)
+    }
+}
+
+/// The shared servers with their own types, for the faults that only one store has.
+impl Lab {
+    pub(crate) fn redis(&self) -> Result<&RedisServer, Failure> {
+        self.downcast(Store::Redis)
     }
 
-    /// The five Redis servers of Redlock.
-    pub(crate) fn nodes(&self) -> Result<&[Clocked<RedisServer>], Failure> {
-        self.check_control(Store::Nodes)?;
-        let start = || (0..NODES).map(|_| clocked_redis(&self.clocks, &[])).collect();
-        Ok(started(&self.nodes, start)?)
+    /// The one Redis server of this store, or the five of Redlock.
+    pub(crate) fn each_redis(&self, store: Store) -> Result<&[RedisServer], Failure> {
+        if store == Store::Nodes { Ok(self.downcast::<Vec<_>>(store)?) } else { self.redis().map(std::slice::from_ref) }
     }
 
-    /// An etcd with one member. Its clock cannot be set, because Go reads the kernel's clock without the C library.
     pub(crate) fn etcd(&self) -> Result<&EtcdCluster, Failure> {
-        self.check_control(Store::Etcd)?;
-        Ok(started(&self.etcd, EtcdCluster::start)?)
+        self.downcast(Store::Etcd)
     }
 
-    /// A ZooKeeper with one server.
     pub(crate) fn zookeeper(&self) -> Result<&ZooKeeperEnsemble, Failure> {
-        self.check_control(Store::ZooKeeper)?;
-        Ok(started(&self.zookeeper, durable::zookeeper)?)
+        self.downcast(Store::ZooKeeper)
     }
 
-    /// A `PostgreSQL` server. Its clock can be set.
-    pub(crate) fn postgres(&self) -> Result<&Clocked<PostgresServer>, Failure> {
-        self.check_control(Store::Postgres)?;
-        Ok(started(&self.postgres, || clocked_postgres(&self.clocks, durable::postgres()))?)
+    pub(crate) fn postgres(&self) -> Result<&PostgresServer, Failure> {
+        self.downcast(Store::Postgres)
     }
 
-    /// A `PostgreSQL` server for one scenario. Its clock can be set.
-    pub(crate) fn own_postgres(&self) -> Result<Clocked<PostgresServer>, Failure> {
-        Ok(clocked_postgres(&self.clocks, PostgresServer::builder())?)
-    }
-
-    /// A Redis server for one scenario, with these configuration lines. Its clock can be set.
-    pub(crate) fn own_redis(&self, config: &[(&str, &str)]) -> Result<Clocked<RedisServer>, Failure> {
-        Ok(clocked_redis(&self.clocks, config)?)
-    }
-
-    /// The URLs of the shared servers, for what only their administrator may do.
-    pub(crate) fn private_urls(&self, store: Store) -> Result<Vec<String>, Failure> {
-        self.check_control(store)?;
-        Ok(self.deployment(store)?.urls())
-    }
-
-    /// The shared servers for strategies on this store.
-    pub(crate) fn deployment(&self, store: Store) -> Result<Deployment, Failure> {
-        if let Some(existing) = self.existing.deployment(store) {
-            return Ok(existing);
-        }
-        Ok(match store {
-            Store::Process => Deployment::process(),
-            Store::Folder => Deployment::folder(&self.folder().join("locks")),
-            Store::Redis => Deployment::redis(&[&self.redis()?.server]),
-            Store::Nodes => Deployment::nodes(&self.nodes()?.iter().map(|node| &node.server).collect::<Vec<_>>()),
-            Store::Etcd => Deployment::etcd(self.etcd()?),
-            Store::ZooKeeper => Deployment::zookeeper(self.zookeeper()?),
-            Store::Postgres => Deployment::postgres(&self.postgres()?.server),
-        })
+    fn downcast<T: Running>(&self, store: Store) -> Result<&T, Failure> {
+        Ok(self.servers(store)?.downcast().expect("the adapter of this store starts this type"))
     }
 }
 
-fn proven_redis(clocks: &Clocks) -> io::Result<Clocked<RedisServer>> {
-    let redis = clocked_redis(clocks, &[])?;
+/// Starts servers. Those that end leases by their wall clock read `clock`.
+fn start(store: Store, settings: &Settings<'_>, clock: &Slot) -> io::Result<Box<dyn Running>> {
+    if !store.has(Feature::WallClock) {
+        return (store.adapter().start)(settings);
+    }
+    let running = (store.adapter().start)(&Settings { clock: &clock.env(), ..settings.clone() })?;
     // Without this check, clocks that have no effect would go unnoticed.
-    redis.clock.prove(Clock::Wall, || {
-        let (seconds, micros): (u64, u64) = redis.server.command(&["TIME"]).map_err(io::Error::other)?;
-        Ok(Duration::from_secs(seconds) + Duration::from_micros(micros))
-    })?;
-    Ok(redis)
-}
-
-fn clocked_redis(clocks: &Clocks, config: &[(&str, &str)]) -> io::Result<Clocked<RedisServer>> {
-    let clock = clocks.slot()?;
-    let builder = config.iter().fold(RedisServer::builder(), |builder, (name, value)| builder.config(name, value));
-    let builder = clock.env().into_iter().fold(builder, |builder, (name, value)| builder.env(name, value));
-    Ok(Clocked { server: builder.start()?, clock })
-}
-
-/// Starts a server, and checks that it reads the lab's clocks.
-fn clocked_postgres(clocks: &Clocks, builder: PostgresServerBuilder) -> io::Result<Clocked<PostgresServer>> {
-    let clock = clocks.slot()?;
-    let server = clock.env().into_iter().fold(builder, |builder, (name, value)| builder.env(name, value)).start()?;
-    clock.prove(Clock::Wall, || {
-        let rows = server.query("SELECT extract(epoch FROM clock_timestamp())")?;
-        let seconds = rows.first().and_then(|row| row.first()?.as_ref()?.parse().ok());
-        Ok(Duration::from_secs_f64(seconds.ok_or_else(|| io::Error::other("the server does not say its time"))?))
-    })?;
-    Ok(Clocked { server, clock })
-}
-
-fn started<T>(cell: &OnceLock<T>, start: impl FnOnce() -> io::Result<T>) -> io::Result<&T> {
-    if cell.get().is_none() {
-        drop(cell.set(start()?));
-    }
-    Ok(cell.get().expect("it was just set, here or by another thread"))
+    clock.prove(Clock::Wall, || running.wall_clock())?;
+    Ok(running)
 }

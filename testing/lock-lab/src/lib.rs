@@ -19,12 +19,11 @@
 //! | [`faults_page`] | the generated table of `docs/faults.md` |
 
 pub mod contender;
-pub mod deployment;
 pub mod existing;
 pub mod failure;
 pub mod faults_page;
 pub mod figure;
-pub mod lab;
+mod lab;
 pub mod matrix;
 pub mod mutant;
 pub mod mutation;
@@ -42,3 +41,5 @@ pub mod strategy;
 pub mod sweep;
 pub mod timeline;
 mod transcript;
+
+pub use lock_stores::deployment;

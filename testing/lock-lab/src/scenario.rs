@@ -1,8 +1,9 @@
 //! Scenarios. Each injects one fault into real servers, processes or clocks, and defines the expected effect on each
 //! strategy. There is a file for each family of scenarios, and a constant for each scenario. [`catalogue`] lists them.
 //!
-//! The expected effects are a table with a row for each group of strategies. The first group that contains a strategy
-//! counts. A run compares the table with the observed effects. A test compares it with the strategies'
+//! A scenario does not apply to a strategy that lacks one of its needs. For the others, the expected effects are a
+//! table that is written by hand, with a row for each group. The first group that contains a strategy counts. A run
+//! compares the table with the observed effects. A test compares it with the strategies'
 //! [`Guarantees`](lock_core::backend::Guarantees). It is also an error if a strategy survives a fault that must break
 //! it.
 
@@ -11,6 +12,7 @@ pub(crate) mod case;
 pub mod catalogue;
 mod clocks;
 mod controls;
+mod need;
 mod network;
 mod pause;
 mod reentry;
@@ -30,6 +32,7 @@ use lock_testkit::history::{Anomaly, History, Violation};
 use lock_testkit::repetition;
 
 use self::case::Case;
+use self::need::Need;
 use crate::failure::{Failure, NotPlayable, is_missing_program};
 use crate::figure::Figure;
 use crate::lab::Lab;
@@ -53,7 +56,9 @@ pub struct Scenario {
     pub(crate) breaks_by: &'static [Anomaly],
     /// The anomalies that the scenario causes with every strategy. They do not count.
     tolerated: &'static [Anomaly],
-    /// The expected effect on each group of strategies. The first group that contains the strategy counts.
+    /// What a strategy must have for the scenario to apply. The first need that it lacks gives the reason.
+    needs: &'static [Need],
+    /// The expected effect on each group of the others. The first group that contains the strategy counts.
     expected: &'static [(Group, Expected)],
     play: for<'a> fn(&'a Case<'a>) -> BoxFuture<'a, Result<(), Failure>>,
 }
@@ -202,9 +207,12 @@ impl Scenario {
     ///
     /// # Panics
     ///
-    /// If no row contains the strategy. A test checks that every strategy has a row.
+    /// If the scenario applies, and no row contains the strategy. A test checks that every strategy has a row.
     #[must_use]
     pub fn expect(&self, kind: Kind) -> Expected {
+        if let Some(lacking) = self.needs.iter().find(|need| !(need.is_met_by)(kind)) {
+            return Expected::CannotApply(lacking.reason);
+        }
         let row = self.expected.iter().find(|(group, _)| group(kind));
         row.unwrap_or_else(|| panic!("{} has no row for {kind:?}", self.id)).1
     }

@@ -3,6 +3,8 @@
 
 use lock_core::backend::{Exclusion, Fencing, Guarantees, OwnerCheck, WakeUp};
 
+use crate::adapter::{Adapter, Feature, etcd, local, postgres, redis, zookeeper};
+
 /// The algorithm of a strategy. A mutant has the kind of the correct strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_enums, reason = "each kind needs a store and guarantees")]
@@ -50,7 +52,7 @@ impl Kind {
     /// In a folder that the processes of one machine share.
     pub const LOCAL: Group = |kind| kind.store() == Store::Folder;
     /// Without a server, and so without a network.
-    pub const NO_SERVER: Group = |kind| Self::IN_PROCESS(kind) || Self::LOCAL(kind);
+    pub const NO_SERVER: Group = |kind| kind.store().adapter().network.is_none();
     /// On one Redis server.
     pub const ONE_REDIS: Group = |kind| kind.store() == Store::Redis;
     /// On a majority of several Redis servers.
@@ -134,18 +136,39 @@ pub enum Store {
 }
 
 impl Store {
+    /// Every store.
+    pub const ALL: [Self; 7] =
+        [Self::Process, Self::Folder, Self::Redis, Self::Nodes, Self::Etcd, Self::ZooKeeper, Self::Postgres];
+
+    /// What it has, and how to start it.
+    #[must_use]
+    pub const fn adapter(self) -> &'static Adapter {
+        match self {
+            Self::Process => &local::PROCESS,
+            Self::Folder => &local::FOLDER,
+            Self::Redis => &redis::ONE,
+            Self::Nodes => &redis::MAJORITY,
+            Self::Etcd => &etcd::ADAPTER,
+            Self::ZooKeeper => &zookeeper::ADAPTER,
+            Self::Postgres => &postgres::ADAPTER,
+        }
+    }
+
     /// Its name in `--servers`.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        match self {
-            Self::Process => "memory",
-            Self::Folder => "local",
-            Self::Redis => "redis",
-            Self::Nodes => "redlock",
-            Self::Etcd => "etcd",
-            Self::ZooKeeper => "zookeeper",
-            Self::Postgres => "postgres",
-        }
+        self.adapter().name
+    }
+
+    /// Whether its adapter lists this feature.
+    #[must_use]
+    pub fn has(self, feature: Feature) -> bool {
+        self.adapter().features.contains(&feature)
+    }
+
+    /// The stores that have servers.
+    pub fn with_servers() -> impl Iterator<Item = Self> {
+        Self::ALL.into_iter().filter(|store| store.adapter().network.is_some())
     }
 }
 

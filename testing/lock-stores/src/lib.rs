@@ -1,12 +1,14 @@
-//! What the fault lab and the benchmarks know of each store: how to connect its strategies, its raw commands, and what
-//! an administrator can do to it. Each store has one module, which implements [`Client`]. Those of etcd, ZooKeeper and
-//! PostgreSQL are behind features, so a comparison builds only the client libraries that it uses.
+//! What the fault lab and the benchmarks know of each store: its [`adapter`], which starts and disturbs its servers,
+//! and its [`Client`], which connects its strategies, sends its raw commands, and acts as its administrator. The
+//! clients of etcd, ZooKeeper and PostgreSQL are behind features, so a comparison builds only the libraries that it uses.
 //!
 //! An async function is compiled in the crate that awaits it, and so are the tasks that it spawns. So everything that
 //! is measured connects here, where the code is optimised, and not in `lock-lab`, where it is not.
 
+pub mod adapter;
 pub mod address;
 pub mod client;
+pub mod deployment;
 pub mod endpoint;
 pub mod flawed;
 pub mod kind;

@@ -2,19 +2,19 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lock_lab::deployment::Deployment;
 use lock_lab::existing::ExistingServers;
-use lock_lab::lab::durable;
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::endpoint::Endpoint;
-use lock_lab::strategy::kind::{NODES, Store};
+use lock_lab::strategy::kind::Store;
 use lock_memory::Memory;
+use lock_stores::adapter::{OnDemand, Requests, Running, Settings};
 use lock_stores::client;
+use lock_testkit::RedisServer;
 use lock_testkit::fault::{Direction, Proxy};
-use lock_testkit::{EtcdCluster, PostgresServer, RedisNodes, RedisServer, TempFolder, ZooKeeperEnsemble};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use crate::data::{Durability, StoreInfo};
@@ -30,12 +30,7 @@ pub struct Stores {
 struct Inner {
     existing: ExistingServers,
     has_redis: bool,
-    folder: OnceLock<TempFolder>,
-    redis: OnceLock<RedisServer>,
-    nodes: OnceLock<RedisNodes>,
-    etcd: OnceLock<EtcdCluster>,
-    zookeeper: OnceLock<ZooKeeperEnsemble>,
-    postgres: OnceLock<PostgresServer>,
+    private: OnDemand,
 }
 
 /// A store behind proxies, one in front of each server.
@@ -49,8 +44,7 @@ pub(crate) struct Proxied {
 impl Stores {
     /// Uses these servers, and private ones for all other stores. Without `has_redis`, nothing is measured on Redis.
     pub fn new(existing: ExistingServers, has_redis: bool) -> Self {
-        let (folder, redis, nodes, etcd, zookeeper, postgres) = Default::default();
-        let servers = Arc::new(Inner { existing, has_redis, folder, redis, nodes, etcd, zookeeper, postgres });
+        let servers = Arc::new(Inner { existing, has_redis, private: OnDemand::default() });
         Self { servers, has_long_limits: false }
     }
 
@@ -64,62 +58,19 @@ impl Stores {
         store != Store::Redis || self.servers.has_redis
     }
 
-    /// A private folder for locks.
-    fn folder(&self) -> io::Result<&TempFolder> {
-        started(&self.servers.folder, || TempFolder::new("hasp-locks-"))
-    }
-
-    /// One private Redis server.
-    fn redis(&self) -> io::Result<&RedisServer> {
-        started(&self.servers.redis, RedisServer::start)
+    fn private(&self, store: Store) -> io::Result<&dyn Running> {
+        let settings =
+            Settings { is_durable: true, counts_requests: true, connections: Some(500), ..Settings::default() };
+        self.servers.private.or_start(store, || (store.adapter().start)(&settings))
     }
 
     /// The server of this store, if that is one private Redis.
     pub(crate) fn private_redis(&self, store: Store) -> Option<&RedisServer> {
-        self.servers.redis.get().filter(|_| store == Store::Redis)
-    }
-
-    /// Five independent private Redis servers.
-    fn nodes(&self) -> io::Result<&RedisNodes> {
-        started(&self.servers.nodes, || RedisNodes::start(NODES))
-    }
-
-    /// A private etcd cluster with one member.
-    fn etcd(&self) -> io::Result<&EtcdCluster> {
-        started(&self.servers.etcd, EtcdCluster::start)
-    }
-
-    /// A private `ZooKeeper` with one server.
-    fn zookeeper(&self) -> io::Result<&ZooKeeperEnsemble> {
-        started(&self.servers.zookeeper, durable::zookeeper)
-    }
-
-    /// A private `PostgreSQL` server that counts its statements.
-    fn postgres(&self) -> io::Result<&PostgresServer> {
-        let start = || {
-            let server = durable::postgres()
-                .config("shared_preload_libraries", "pg_stat_statements")
-                .config("max_connections", "500")
-                .start()?;
-            server.query("CREATE EXTENSION pg_stat_statements")?;
-            Ok(server)
-        };
-        started(&self.servers.postgres, start)
+        self.servers.private.started(store)?.downcast()
     }
 
     fn deployment(&self, store: Store) -> io::Result<Deployment> {
-        if let Some(existing) = self.servers.existing.deployment(store) {
-            return Ok(existing);
-        }
-        Ok(match store {
-            Store::Process => Deployment::process(),
-            Store::Folder => Deployment::folder(self.folder()?.path()),
-            Store::Redis => Deployment::redis(&[self.redis()?]),
-            Store::Nodes => Deployment::nodes(&self.nodes()?.iter().collect::<Vec<_>>()),
-            Store::Etcd => Deployment::etcd(self.etcd()?),
-            Store::ZooKeeper => Deployment::zookeeper(self.zookeeper()?),
-            Store::Postgres => Deployment::postgres(self.postgres()?),
-        })
+        self.servers.existing.deployment(store).map_or_else(|| Ok(self.private(store)?.deployment()), Ok)
     }
 
     /// The addresses of a store's servers. Clients with the same `memory` share the locks in it.
@@ -169,13 +120,13 @@ impl Stores {
     /// Cancel safe: the servers stay with these stores.
     pub async fn describe(&self, strategies: &[Strategy]) -> io::Result<Vec<StoreInfo>> {
         let mut stores = Vec::new();
-        for (store, name, software) in [
-            (Store::Redis, "one Redis", "Redis"),
-            (Store::Nodes, "five Redis", "Redis"),
-            (Store::Etcd, "etcd", "etcd"),
-            (Store::ZooKeeper, "ZooKeeper", "ZooKeeper"),
-            (Store::Postgres, "PostgreSQL", "PostgreSQL"),
-        ] {
+        for store in Store::with_servers() {
+            let software = store.adapter().software;
+            let name = match store {
+                Store::Redis => "one Redis",
+                Store::Nodes => "five Redis",
+                _ => software,
+            };
             if strategies.iter().any(|strategy| strategy.kind().store() == store) {
                 let (urls, private) = (self.deployment(store)?.urls(), !self.servers.existing.contains(store));
                 let told = lock_stores::describe(store, &urls).await;
@@ -197,28 +148,11 @@ impl Stores {
         Ok(stores)
     }
 
-    /// How many requests a private store has received since it was started: on Redis how often it has read from its
-    /// sockets, on etcd the number of messages, on `ZooKeeper` of packets, on PostgreSQL of statements. None if the
-    /// store does not tell, and for the user's own servers, which other clients use, too.
+    /// What a private store has received since it was started. None if the store does not tell, and for the user's own
+    /// servers, which other clients use, too.
     #[must_use]
-    pub(crate) fn requests(&self, store: Store) -> Option<u64> {
-        if self.servers.existing.contains(store) {
-            return None;
-        }
-        match store {
-            Store::Process | Store::Folder => None,
-            Store::Redis => reads(self.redis().ok()?),
-            Store::Nodes => self.nodes().ok()?.iter().map(reads).sum(),
-            Store::Etcd => Some(self.etcd().ok()?.member(0).metric("grpc_server_msg_received_total").ok()? as u64),
-            Store::ZooKeeper => {
-                let counters = self.zookeeper().ok()?.command(0, "mntr").ok()?;
-                counters.lines().find_map(|line| line.strip_prefix("zk_packets_received")?.trim().parse().ok())
-            }
-            Store::Postgres => {
-                let counted = self.postgres().ok()?.query("SELECT sum(calls) FROM pg_stat_statements").ok()?;
-                counted.first()?.first()?.as_deref()?.parse().ok()
-            }
-        }
+    pub(crate) fn requests(&self, store: Store) -> Option<Requests> {
+        if self.servers.existing.contains(store) { None } else { self.private(store).ok()?.requests() }
     }
 }
 
@@ -230,11 +164,6 @@ fn durability(client::Durability { synced, settings }: client::Durability, is_pr
         return Durability { synced: false, settings: format!("{settings}, but TMPDIR is in memory") };
     }
     Durability { synced, settings }
-}
-
-fn reads(server: &RedisServer) -> Option<u64> {
-    let info: String = server.command(&["INFO", "stats"]).ok()?;
-    info.lines().find_map(|line| line.strip_prefix("total_reads_processed:")?.trim().parse().ok())
 }
 
 impl Proxied {
@@ -250,15 +179,6 @@ impl Proxied {
     pub(crate) fn requests(&self) -> u64 {
         self.proxies.iter().flat_map(|proxy| proxy.counts().into_values()).sum()
     }
-}
-
-fn started<T>(cell: &OnceLock<T>, start: impl FnOnce() -> io::Result<T>) -> io::Result<&T> {
-    if let Some(started) = cell.get() {
-        return Ok(started);
-    }
-    let started = start()?;
-    // If another thread was faster, this server stops here.
-    Ok(cell.get_or_init(|| started))
 }
 
 impl fmt::Debug for Stores {

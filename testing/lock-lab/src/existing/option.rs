@@ -52,14 +52,12 @@ pub(super) fn parse(options: &[String]) -> Result<Vec<(Store, Vec<String>)>, Par
     Ok(stores)
 }
 
-const STORES: [Store; 5] = [Store::Redis, Store::Nodes, Store::Etcd, Store::ZooKeeper, Store::Postgres];
-
 /// The store and the rest of `NAME=rest`; none if this is not the beginning of a value.
 fn named(part: &str) -> Result<Option<(Store, &str)>, ParseError> {
     let Some((before, url)) = part.split_once('=') else { return Ok(None) };
-    let store = STORES.into_iter().find(|store| store.name() == before);
+    let store = Store::with_servers().find(|store| store.name() == before);
     if store.is_none() && !before.is_empty() && before.bytes().all(|byte| byte.is_ascii_lowercase()) {
-        let known = STORES.map(Store::name).join(", ");
+        let known = Vec::from_iter(Store::with_servers().map(Store::name)).join(", ");
         return Err(ParseError(format!(
             "--servers names an unknown store; choose one of {known}, and write commas in a password as `%2C`"
         )));
@@ -79,7 +77,6 @@ fn repeat_path(urls: &mut [String]) {
 fn check(store: Store, urls: &[String]) -> Result<(), ParseError> {
     let refuse = |message: String| Err(ParseError(message));
     match store {
-        Store::Process | Store::Folder => {}
         Store::Redis if urls.len() > 1 => {
             return refuse(
                 "--servers has several URLs after `redis=`; give one, write commas in it as `%2C`, and name the \
@@ -101,7 +98,6 @@ fn check(store: Store, urls: &[String]) -> Result<(), ParseError> {
                     .to_owned(),
             );
         }
-        Store::Redis | Store::Nodes => {}
         Store::Etcd if urls.iter().any(|url| !url.starts_with("http://")) => {
             return refuse(
                 "--servers has a URL after `etcd=` that does not begin with http://; write \
@@ -119,7 +115,7 @@ fn check(store: Store, urls: &[String]) -> Result<(), ParseError> {
                     .to_owned(),
             );
         }
-        Store::Etcd | Store::ZooKeeper | Store::Postgres => {}
+        _ => {}
     }
     if matches!(store, Store::Redis | Store::Nodes) {
         for url in urls {

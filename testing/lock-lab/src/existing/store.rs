@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lock_core::{Locks, Options};
 use lock_memory::Memory;
+use lock_stores::adapter::Network;
 use lock_stores::client::Description;
 use lock_stores::{client, describe};
 use tokio::net::TcpStream;
@@ -12,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::strategy::address::{host_in, with_setting};
+use crate::strategy::address::host_in;
 use crate::strategy::endpoint::Endpoint;
 use crate::strategy::kind::{Kind, Store};
 use crate::strategy::ours;
@@ -28,15 +29,8 @@ pub(super) struct ExistingStore {
 
 impl ExistingStore {
     /// The servers as the run with the name `run` uses them.
-    ///
-    /// Some keys of etcd and `ZooKeeper` do not contain the name of their lock. So these stores have a prefix, which is
-    /// a path in the URL. On `PostgreSQL` the run has its own schema.
     pub(super) fn deployment(&self, run: &str) -> Deployment {
-        let prefixed = |url: &String| match self.store {
-            Store::Etcd | Store::ZooKeeper => format!("{}/{run}", url.trim_end_matches('/')),
-            Store::Postgres => with_setting(url, "search_path", &format!("\"{run}\"")),
-            Store::Process | Store::Folder | Store::Redis | Store::Nodes => url.clone(),
-        };
+        let prefixed = |url: &String| (network(self.store).url_of_run)(url, run);
         Deployment::existing(self.store, self.urls.iter().map(prefixed).zip(self.addrs.iter().copied()))
     }
 
@@ -49,26 +43,14 @@ impl ExistingStore {
     /// Checks that the store accepts the user, is new enough, and grants the lock `key`.
     pub(super) async fn check(&self, run: &str, key: &str) -> Result<(), Failure> {
         client(self.store)?.prepare(&self.urls, run).await?;
-        let urls = || self.deployment(run).urls();
-        match self.store {
-            Store::Process | Store::Folder => {}
-            Store::Redis | Store::Nodes => {
-                for url in &self.urls {
-                    try_lock(Kind::Token, vec![url.clone()], key).await?;
-                }
-            }
-            Store::Etcd => {
-                try_lock(Kind::Etcd, urls(), key).await?;
-                self.check_version((3, 4)).await?;
-            }
-            Store::ZooKeeper => {
-                self.check_version((3, 5)).await?;
-                try_lock(Kind::ZooKeeper, urls(), key).await?;
-            }
-            Store::Postgres => {
-                self.check_version((14, 0)).await?;
-                try_lock(Kind::PostgresLease, urls(), key).await?;
-            }
+        let Network { oldest, tested_by, .. } = *network(self.store);
+        if let Some(oldest) = oldest {
+            self.check_version(oldest).await?;
+        }
+        let urls = self.deployment(run).urls();
+        // The nodes of Redlock are independent, so each gets its own test.
+        for urls in urls.chunks(if self.store == Store::Nodes { 1 } else { urls.len() }) {
+            try_lock(tested_by, urls.to_vec(), key).await?;
         }
         Ok(())
     }
@@ -118,12 +100,9 @@ fn host_with_port(store: Store, url: &str) -> String {
     if host.rsplit(']').next().is_some_and(|after| after.contains(':')) {
         return host.to_owned();
     }
-    let port = match store {
-        Store::Process | Store::Folder | Store::Redis | Store::Nodes => 6_379,
-        // The client library uses the port of http.
-        Store::Etcd => 80,
-        Store::ZooKeeper => 2_181,
-        Store::Postgres => 5_432,
-    };
-    format!("{host}:{port}")
+    format!("{host}:{}", network(store).port)
+}
+
+fn network(store: Store) -> &'static Network {
+    store.adapter().network.as_ref().expect("--servers names only stores with servers")
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lock_core::Lease;
 use lock_core::backend::{Expiry, Guarantees};
+use lock_stores::adapter::{Feature, Running};
 use lock_stores::client::Consensus;
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
@@ -82,6 +83,11 @@ impl Case<'_> {
         self.kind().guarantees()
     }
 
+    /// The lab's private servers for the strategy.
+    pub(crate) fn servers(&self) -> Result<&dyn Running, Failure> {
+        self.lab.servers(self.store())
+    }
+
     /// A contender with long limits, at the lab's running servers.
     pub(crate) async fn contender(&self, name: &str) -> Result<Contender, Failure> {
         self.contender_with(name, Setup::lenient()).await
@@ -140,11 +146,9 @@ impl Case<'_> {
         &self,
         config: &[(&str, &str)],
     ) -> Result<(Vec<Clocked<RedisServer>>, Deployment), Failure> {
-        let nodes = self.store() == Store::Nodes;
-        let count = if nodes { NODES } else { 1 };
+        let count = if self.store() == Store::Nodes { NODES } else { 1 };
         let servers = (0..count).map(|_| self.lab.own_redis(config)).collect::<Result<Vec<_>, _>>()?;
-        let all: Vec<_> = servers.iter().map(|own| &own.server).collect();
-        let deployment = if nodes { Deployment::nodes(&all) } else { Deployment::redis(&all) };
+        let deployment = Deployment::redis(self.store(), servers.iter().map(|own| &own.server));
         Ok((servers, deployment))
     }
 
@@ -226,7 +230,7 @@ impl Case<'_> {
 
     /// Whether the lab can set the store's clock.
     pub(crate) fn clock_can_be_set(&self) -> bool {
-        matches!(self.store(), Store::Process | Store::Folder | Store::Redis | Store::Nodes | Store::Postgres)
+        (Kind::NO_SERVER(self.kind()) || self.store().has(Feature::WallClock))
             && !self.lab.existing().contains(self.store())
     }
 
@@ -260,7 +264,7 @@ impl Case<'_> {
 
     /// A counter in the database that has the locks. If `fenced` is set, its transactions check the lock.
     pub(crate) fn row(&self, fenced: bool) -> Result<Resource, Failure> {
-        let server = &self.lab.postgres()?.server;
+        let server = self.lab.postgres()?;
         let name = format!("guarded:{}{}", self.key, if fenced { "+t" } else { "" });
         let row = Row { url: server.url(), name, fenced };
         server.query(&row.creation())?;

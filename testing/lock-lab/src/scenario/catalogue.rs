@@ -86,6 +86,17 @@ mod tests {
     }
 
     #[test]
+    fn no_row_is_hidden_by_a_need_or_by_an_earlier_row() {
+        for scenario in all() {
+            let kinds = ours::all().into_iter().map(|strategy| strategy.kind());
+            let applying = kinds.filter(|kind| scenario.needs.iter().all(|need| (need.is_met_by)(*kind)));
+            let row_of = |kind| scenario.expected.iter().position(|(group, _)| group(kind));
+            let used: HashSet<_> = applying.filter_map(row_of).collect();
+            assert_eq!(used.len(), scenario.expected.len(), "{} uses only the rows {used:?}", scenario.id);
+        }
+    }
+
+    #[test]
     fn a_scenario_breaks_only_strategies_that_do_not_promise_to_survive_it() {
         for strategy in ours::all() {
             let guarantees = strategy.kind().guarantees();

@@ -12,10 +12,10 @@ use crate::contender::protocol::Answer;
 use crate::contender::resource::Resource;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::all_seen;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
 
 pub(super) const ALL: &[Scenario] = &[NO_FAULT, LATE_MAJORITY];
@@ -30,6 +30,7 @@ const NO_FAULT: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::LostUpdate],
     tolerated: &[],
+    needs: &[],
     expected: &[(Kind::ANY, Holds("without a fault, every strategy lets only one client hold the lock at a time"))],
     play: |case| no_fault(case).boxed(),
 };
@@ -80,14 +81,11 @@ const LATE_MAJORITY: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[],
-    expected: &[
-        (
-            Kind::REDLOCKS,
-            Holds("the lease counts from the first request, so it has already ended when the replies arrive"),
-        ),
-        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be late")),
-        (Kind::ANY, CannotApply("this strategy does not use a majority; S06 delays its single reply")),
-    ],
+    needs: &[need::SERVER, need::MAJORITY.or("this strategy does not use a majority; S06 delays its single reply")],
+    expected: &[(
+        Kind::REDLOCKS,
+        Holds("the lease counts from the first request, so it has already ended when the replies arrive"),
+    )],
     play: |case| late_majority(case).boxed(),
 };
 

@@ -10,9 +10,9 @@ use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::history::Anomaly;
 
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 use crate::transcript::log_action_on;
 
@@ -32,10 +32,11 @@ const PAUSE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (Kind::IN_PROCESS, CannotApply("all holders are in one process, so a pause stops them all")),
-        (Kind::ANY, Breaks("the lease ends while its holder is paused, and no lock can stop the holder's late write")),
-    ],
+    needs: &[need::PROCESSES],
+    expected: &[(
+        Kind::ANY,
+        Breaks("the lease ends while its holder is paused, and no lock can stop the holder's late write"),
+    )],
     play: |case| pause(case, false).boxed(),
 };
 
@@ -52,11 +53,8 @@ const PAUSE_FENCED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::StaleWriteAccepted, Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (Kind::IN_PROCESS, CannotApply("all holders are in one process, so a pause stops them all")),
-        (Kind::UNFENCED, CannotApply("this strategy has no fencing token that the resource could check")),
-        (Kind::ANY, Holds("B's token is greater than A's, so the resource refuses A's late write")),
-    ],
+    needs: &[need::PROCESSES, need::FENCING_TOKEN],
+    expected: &[(Kind::ANY, Holds("B's token is greater than A's, so the resource refuses A's late write"))],
     play: |case| pause(case, true).boxed(),
 };
 
@@ -96,10 +94,8 @@ const SUSPEND: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (Kind::IN_PROCESS, CannotApply("all holders are in one process, so a suspend stops them all")),
-        (Kind::ANY, Holds("every guard uses CLOCK_BOOTTIME, which includes the time of a suspend")),
-    ],
+    needs: &[need::PROCESSES],
+    expected: &[(Kind::ANY, Holds("every guard uses CLOCK_BOOTTIME, which includes the time of a suspend"))],
     play: |case| suspend(case).boxed(),
 };
 
@@ -135,6 +131,7 @@ const LATE_WRITE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[],
     expected: &[(
         Kind::ANY,
         Breaks("even a correct lock can end before a late write arrives, and the resource does not check the lock"),
@@ -154,10 +151,8 @@ const LATE_WRITE_FENCED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::StaleWriteAccepted, Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (Kind::UNFENCED, CannotApply("this strategy has no fencing token that the resource could check")),
-        (Kind::ANY, Holds("B's token is greater than A's, so the resource refuses A's late write")),
-    ],
+    needs: &[need::FENCING_TOKEN],
+    expected: &[(Kind::ANY, Holds("B's token is greater than A's, so the resource refuses A's late write"))],
     play: |case| late_write(case, true).boxed(),
 };
 

@@ -8,11 +8,11 @@ use crate::contender::handles::RemoteClaim;
 use crate::contender::protocol::Answer;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
 use crate::scenario::steps::warm_up;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 pub(super) const ALL: &[Scenario] = &[COUNTED_TWICE];
@@ -31,14 +31,11 @@ const COUNTED_TWICE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::CountCorruption, Anomaly::Stuck],
     tolerated: &[],
-    expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be lost")),
-        (
-            Kind::REENTRANT,
-            Holds("the store also keeps the set of the claims that it has counted, and counts each claim once"),
-        ),
-        (Kind::ANY, CannotApply("an owner can hold the lock only once; S04 loses its reply")),
-    ],
+    needs: &[need::SERVER, need::REENTRY],
+    expected: &[(
+        Kind::REENTRANT,
+        Holds("the store also keeps the set of the claims that it has counted, and counts each claim once"),
+    )],
     play: |case| counted_twice(case).boxed(),
 };
 
@@ -76,7 +73,7 @@ async fn acquire_twice(case: &Case<'_>, a: &Contender, claim: &RemoteClaim) -> R
 
 /// Records how many holds the store counts.
 fn record_count(case: &Case<'_>) -> Result<(), Failure> {
-    let counts = case.lab.redis()?.server.holds(&case.key)?;
+    let counts = case.lab.redis()?.holds(&case.key)?;
     case.history.found_count(&*case.key, OWNER.to_string(), counts.iter().sum());
     Ok(())
 }

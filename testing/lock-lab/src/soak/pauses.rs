@@ -129,7 +129,7 @@ async fn write(contender: &Contender, row: &Resource, held: RemoteHold) -> Resul
 /// How many writes were committed, and how many of them replaced the update of another one.
 fn count(lab: &Lab, row: &Resource) -> Result<(u64, u64), Failure> {
     let read = format!("SELECT writes, writes - value FROM guarded WHERE name = '{}'", row.name());
-    let values = lab.postgres()?.server.query(&read)?.concat();
+    let values = lab.postgres()?.query(&read)?.concat();
     match &*values.into_iter().flatten().map(|value| value.parse()).collect::<Result<Vec<_>, _>>()? {
         [writes, lost] => Ok((*writes, *lost)),
         _ => Err("the guarded row is gone".into()),

@@ -129,7 +129,7 @@ impl Runner {
             contenders.push(PausableContender::new(case.contender_at(&name(contender), &deployment, setup).await?));
         }
         let keys: Vec<_> = (0..KEYS).map(|key| format!("{}-{key}", case.key)).collect();
-        let url = self.lab.redis()?.server.url();
+        let url = self.lab.redis()?.url();
         let resources: Vec<_> = keys.iter().map(|key| self.resources(&url, key)).collect();
 
         let injector = Arc::new(FaultInjector::new(&self.lab, &self.servers, contenders, ttl, schedule.faults.clone()));

@@ -1,6 +1,5 @@
 //! The private servers of one test, and clients of them.
 
-use std::any::Any;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +11,13 @@ use lock_lab::deployment::Deployment;
 use lock_memory::Memory;
 use lock_redis::ConnectionOptions;
 use lock_redlock::{Redlock, RedlockOptions};
+use lock_stores::adapter::{Action, Running, Settings};
 use lock_stores::endpoint::{Endpoint, RedisAccess};
-use lock_stores::kind::{Kind, NODES, Store};
+use lock_stores::kind::{Kind, Store};
 use lock_stores::strategy::Strategy;
 use lock_stores::{Failure, ours};
 use lock_testkit::support::TEST_LIMIT;
-use lock_testkit::{
-    EtcdCluster, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisServer, TempFolder, ZooKeeperEnsemble,
-};
+use lock_testkit::{PgBouncer, RedisCluster, RedisServer};
 use serde::{Deserialize, Serialize};
 
 use crate::block_on;
@@ -46,16 +44,13 @@ pub(crate) struct Servers {
     pub(crate) kind: Kind,
     pub(crate) deployment: Deployment,
     way: Way,
-    running: Running,
+    running: Started,
+    _pooler: Option<PgBouncer>,
 }
 
-enum Running {
-    Redis(RedisServer),
+enum Started {
+    Store(Box<dyn Running>),
     Cluster(RedisCluster),
-    Etcd(EtcdCluster),
-    ZooKeeper(ZooKeeperEnsemble),
-    Postgres { server: PostgresServer, _pooler: Option<Box<PgBouncer>> },
-    Other { _servers: Box<dyn Any + Send + Sync> },
 }
 
 impl Servers {
@@ -63,50 +58,24 @@ impl Servers {
         Self::start_with(kind, Way::Direct, None)
     }
 
-    /// Without a slot, the servers read the machine's clocks. Those of etcd, Redlock and a cluster always do.
+    /// Without a slot, the servers read the machine's clocks. Those of etcd and a cluster always do.
     pub(crate) fn start_with(kind: Kind, way: Way, slot: Option<&Slot>) -> Result<Self, Failure> {
-        let env = slot.into_iter().flat_map(Slot::env);
-        let (deployment, running) = match kind.store() {
-            Store::Process => return Err("clients of this store share no lock".into()),
-            Store::Folder => {
-                let folder = TempFolder::new("hasp-fleet-")?;
-                (Deployment::folder(&folder.path().join("locks")), Running::Other { _servers: Box::new(folder) })
-            }
-            Store::Redis if way == Way::Cluster => {
-                let cluster = RedisCluster::start()?;
-                // An unplanned failover on a busy machine could lose holds.
-                cluster.set_automatic_failover(false)?;
-                (Deployment::redis(&cluster.iter().collect::<Vec<_>>()), Running::Cluster(cluster))
-            }
-            Store::Redis => {
-                let server = env.fold(RedisServer::builder(), |it, (name, value)| it.env(name, value)).start()?;
-                (Deployment::redis(&[&server]), Running::Redis(server))
-            }
-            Store::Nodes => {
-                let nodes = RedisNodes::start(NODES)?;
-                (Deployment::nodes(&nodes.iter().collect::<Vec<_>>()), Running::Other { _servers: Box::new(nodes) })
-            }
-            Store::Etcd => {
-                let cluster = EtcdCluster::start()?;
-                (Deployment::etcd(&cluster), Running::Etcd(cluster))
-            }
-            Store::ZooKeeper => {
-                let builder = env.fold(ZooKeeperEnsemble::builder(1), |it, (name, value)| it.env(name, value));
-                let ensemble = builder.config("maxSessionTimeout", &SESSION.as_millis().to_string()).start()?;
-                (Deployment::zookeeper(&ensemble), Running::ZooKeeper(ensemble))
-            }
-            Store::Postgres => {
-                let connections = if kind == Kind::PostgresAdvisory { CONNECTIONS } else { 200 };
-                let builder = env.fold(PostgresServer::builder(), |it, (name, value)| it.env(name, value));
-                let server = builder.config("max_connections", &connections.to_string()).start()?;
-                // By default it stays away from a server that has restarted for 15 s.
-                let start_pooler = || PgBouncer::builder(&server).config("server_login_retry", "1").start();
-                let pooler = (way == Way::Pooler).then(start_pooler).transpose()?;
-                let deployment = pooler.as_ref().map_or_else(|| Deployment::postgres(&server), Deployment::pooler);
-                (deployment, Running::Postgres { server, _pooler: pooler.map(Box::new) })
-            }
+        let clock = Vec::from_iter(slot.into_iter().flat_map(Slot::env));
+        let connections = Some(if kind == Kind::PostgresAdvisory { CONNECTIONS } else { 200 });
+        let settings = Settings { connections, session: Some(SESSION), clock: &clock, ..Settings::default() };
+        let (deployment, running, pooler) = if way == Way::Cluster {
+            let cluster = RedisCluster::start()?;
+            // An unplanned failover on a busy machine could lose holds.
+            cluster.set_automatic_failover(false)?;
+            (Deployment::redis(Store::Redis, cluster.iter()), Started::Cluster(cluster), None)
+        } else {
+            let running = (kind.store().adapter().start)(&settings)?;
+            // By default it stays away from a server that has restarted for 15 s.
+            let start_pooler = |server| PgBouncer::builder(server).config("server_login_retry", "1").start();
+            let pooler = running.downcast().filter(|_| way == Way::Pooler).map(start_pooler).transpose()?;
+            (pooler.as_ref().map_or_else(|| running.deployment(), Deployment::pooler), Started::Store(running), pooler)
         };
-        let servers = Self { kind, deployment, way, running };
+        let servers = Self { kind, deployment, way, running, _pooler: pooler };
         if kind == Kind::PostgresLease {
             let endpoint = Endpoint { is_migrated: false, ..servers.client().endpoint() };
             block_on(async { strategy(kind).connect(&endpoint).await?.shutdown().await })?;
@@ -122,32 +91,21 @@ impl Servers {
 
     /// Kills the server that has this lock, and starts it again with its data.
     pub(crate) fn restart(&self, key: &str) -> Result<(), Failure> {
-        let redis = |server: &RedisServer| {
-            server.command::<()>(&["SAVE"])?;
-            Ok(server.restart()?)
+        let running: &dyn Running = match &self.running {
+            Started::Store(running) => &**running,
+            Started::Cluster(cluster) => &cluster[cluster.master_of(cluster.slot(&format!("hasp:{key}"))?)?],
         };
-        match &self.running {
-            Running::Redis(server) => redis(server),
-            Running::Cluster(cluster) => redis(&cluster[cluster.master_of(cluster.slot(&format!("hasp:{key}"))?)?]),
-            Running::Etcd(cluster) => Ok(cluster.member(0).restart()?),
-            Running::ZooKeeper(ensemble) => Ok(ensemble.restart(0)?),
-            Running::Postgres { server, .. } => Ok(server.restart()?),
-            Running::Other { .. } => Err("these servers cannot be restarted".into()),
+        if let Some(redis) = running.downcast::<RedisServer>() {
+            redis.command::<()>(&["SAVE"])?;
         }
+        Ok(running.apply(0, Action::Restart)?)
     }
 
     /// The time since 1970 that the server shows, if it ends leases by its wall clock.
     pub(crate) fn wall_clock(&self) -> io::Result<Duration> {
         match &self.running {
-            Running::Redis(server) => {
-                let (seconds, _micros): (u64, u64) = server.command(&["TIME"]).map_err(io::Error::other)?;
-                Ok(Duration::from_secs(seconds))
-            }
-            Running::Postgres { server, .. } => {
-                let rows = server.query("SELECT extract(epoch FROM clock_timestamp())::bigint")?;
-                rows[0][0].as_deref().unwrap_or_default().parse().map(Duration::from_secs).map_err(io::Error::other)
-            }
-            _ => Err(io::Error::other("these servers do not show their wall clock")),
+            Started::Store(running) => running.wall_clock(),
+            Started::Cluster(_) => Err(io::Error::other("a cluster has several clocks")),
         }
     }
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use lock_lab::failure::Failure;
-use lock_lab::strategy::kind::{NODES, Store};
+use lock_lab::strategy::kind::Store;
+use lock_stores::adapter::Requests;
 
 use super::repetitions::Repetitions;
 use super::size::Size;
@@ -56,13 +57,9 @@ impl Effort {
         let watch = Stopwatch::start();
         let value = work.await?;
         let wall = watch.elapsed();
-        // On Redis, the query of the counter is a request itself.
-        let own = match store {
-            Store::Redis | Store::Postgres => 1,
-            Store::Nodes => NODES as u64,
-            Store::Process | Store::Folder | Store::Etcd | Store::ZooKeeper => 0,
-        };
-        let requests = before.zip(stores.requests(store)).map(|(before, after)| after.saturating_sub(before + own));
+        let between =
+            |(before, after): (Requests, Requests)| after.total.saturating_sub(before.total + after.of_reading);
+        let requests = before.zip(stores.requests(store)).map(between);
         Ok((value, Self { wall, requests }))
     }
 

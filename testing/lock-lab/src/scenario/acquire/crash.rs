@@ -5,11 +5,11 @@ use lock_testkit::fault::Request;
 use lock_testkit::history::Anomaly;
 
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
 use crate::scenario::steps::{all_seen, warm_up};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 pub(super) const CRASH: Scenario = Scenario {
@@ -23,8 +23,8 @@ pub(super) const CRASH: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
+    needs: &[need::PROCESSES],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the lock table is in the memory of the process, so it ends with its holders")),
         (Kind::LOCAL, Holds("one rename sets both the holder and the end of its lease")),
         (Kind::STUCK_BY_A_CRASH, Breaks("only the second command sets a ttl, and the dead client never sends it")),
         (|kind| kind == Kind::GetSet, Holds("the entry contains its expiry time, and the next client reads it")),
@@ -60,8 +60,8 @@ pub(super) const LOST_EXPIRE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call cannot be lost")),
         (
             Kind::STUCK_BY_A_CRASH,
             Breaks("the SETNX was applied, the EXPIRE was lost, and A died before its driver could undo the SETNX"),

@@ -5,9 +5,9 @@ use lock_testkit::history::Anomaly;
 use crate::contender::protocol::Answer;
 use crate::failure::Failure;
 use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
 
 pub(super) const SAME_OWNER: Scenario = Scenario {
@@ -23,6 +23,7 @@ pub(super) const SAME_OWNER: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostUpdate, Anomaly::Stolen, Anomaly::InLeaseOverlap],
     tolerated: &[],
+    needs: &[],
     expected: &[
         (
             Kind::REENTRANT,
@@ -79,14 +80,8 @@ pub(super) const FOREIGN_VALUE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("only the lock itself can write to its table")),
-        (
-            Kind::LOCAL,
-            CannotApply(
-                "the state is the name of a file, which has no value; the tests of lock-local add foreign files",
-            ),
-        ),
         (
             Kind::REDIS,
             Holds("a key of another type gives an error that names the key; an unknown text counts as another holder"),
@@ -113,22 +108,15 @@ async fn foreign_value(case: &Case<'_>) -> Result<(), Failure> {
 /// Overwrites every entry of the lock in the store with `value`.
 async fn overwrite(case: &Case<'_>, value: &str) -> Result<(), Failure> {
     let overwritten = match case.store() {
-        Store::Process | Store::Folder => 0,
-        Store::Redis => overwrite_redis(&case.lab.redis()?.server, &case.key, value)?,
-        Store::Nodes => {
-            let mut overwritten = 0;
-            for node in case.lab.nodes()? {
-                overwritten += overwrite_redis(&node.server, &case.key, value)?;
-            }
-            overwritten
-        }
-        Store::Etcd | Store::ZooKeeper => {
-            case.consensus()?.overwrite(&case.lab.private_urls(case.store())?, &case.key, value).await?
+        Store::Redis | Store::Nodes => {
+            let servers = case.lab.each_redis(case.store())?.iter();
+            servers.map(|server| overwrite_redis(server, &case.key, value)).sum::<Result<_, _>>()?
         }
         Store::Postgres => {
             let name = format!("UPDATE hasp_lease SET claim = '{value}' WHERE name = '{}' RETURNING name", case.key);
-            case.lab.postgres()?.server.query(&name)?.len()
+            case.lab.postgres()?.query(&name)?.len()
         }
+        _ => case.consensus()?.overwrite(&case.servers()?.deployment().urls(), &case.key, value).await?,
     };
     if overwritten == 0 { Err("the store has no entry of the lock".into()) } else { Ok(()) }
 }

@@ -7,11 +7,11 @@ use lock_testkit::history::Anomaly;
 use crate::contender::protocol::Answer;
 use crate::contender::setup::Setup;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
 use crate::scenario::steps::warm_up;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// For this reason, Jepsen's test of etcd revokes the lease of an acquire that failed (jepsen-io/etcd, `lock.clj`).
@@ -27,8 +27,8 @@ pub(super) const LATE_ACQUIRE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call cannot arrive late")),
         (Kind::STUCK_BY_A_CRASH, Breaks("the late SETNX creates an entry, and no client sends its EXPIRE")),
         (|kind| kind == Kind::GetSet, Holds("the late entry contains its expiry time, and ends then")),
         (

@@ -9,10 +9,10 @@ use crate::contender::protocol::Answer;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
 use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::requests::{begins_the_lease, takes_the_lock};
 use crate::scenario::steps::{all_seen, warm_up};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
 
 pub(super) const LOST_REPLY: Scenario = Scenario {
@@ -27,8 +27,8 @@ pub(super) const LOST_REPLY: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be lost")),
         (Kind::ADVISORY, CannotApply("a lock whose reply is lost with its connection ends with this connection")),
         (
             |kind| !kind.guarantees().idempotent_acquire,
@@ -75,8 +75,8 @@ pub(super) const SLOW_REPLY: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be slow")),
         (
             |kind| Kind::ZOOKEEPER(kind) || Kind::ADVISORY(kind),
             Holds("the session outlives the lease, and A's deadline counts from before A sent the request"),

@@ -22,6 +22,7 @@ pub(super) const HALF_A_SECOND: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[],
     expected: &[
         (
             |kind| kind.guarantees().ttl_step == Duration::from_secs(1),

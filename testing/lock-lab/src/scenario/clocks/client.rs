@@ -6,11 +6,11 @@ use lock_testkit::history::Anomaly;
 
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
 use crate::scenario::steps::{all_seen, expect_wake_up, until_waiting, wake_up_limit};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 use crate::transcript::{log_action, log_action_on};
 
@@ -26,8 +26,8 @@ pub(super) const FAST_CLIENT: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::PROCESSES],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("all clients are in one process, which has one clock")),
         (Kind::LOCAL, Holds("a lease ends by the time since the boot, which setting the date does not change")),
         (
             Kind::CLIENT_CLOCK,
@@ -58,8 +58,8 @@ pub(super) const SLOW_WAITER: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup],
     tolerated: &[],
+    needs: &[need::PROCESSES],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("all clients are in one process, which has one clock")),
         (Kind::LOCAL, Holds("a waiter stores nothing, and a lease ends by the time since the boot")),
         (Kind::POSTGRES, Holds("the store uses only its own clock")),
         (Kind::UNORDERED, Holds("a free lock has no entry, so there is no time to compare")),
@@ -98,12 +98,8 @@ pub(super) const LOSERS_STAMP: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck, Anomaly::Stolen],
     tolerated: &[],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the lock table is in the memory of the process, so it ends with its holders")),
-        (
-            Kind::LOCAL,
-            CannotApply("no network can delay a request; the tests of lock-local stop a client before its rename"),
-        ),
         (
             Kind::CLIENT_CLOCK,
             Breaks("D's GETSET replaces C's expiry time, so C's release does not find its own entry, which stays"),

@@ -2,15 +2,15 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lock_clock::Clock;
+use lock_stores::adapter::{Running, Settings};
+use lock_testkit::EtcdCluster;
 use lock_testkit::history::Anomaly;
-use lock_testkit::{EtcdCluster, ZooKeeperEnsemble};
 
 use crate::contender::setup::{STEP_LIMIT, Setup};
-use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 use crate::transcript::{log_action, log_action_on_store};
 use lock_clock::Slot;
@@ -31,17 +31,15 @@ pub(super) const ZOOKEEPER_CLOCKS: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (Kind::ZOOKEEPER, Holds("sessions end by the monotonic clock, and by no other clock")),
-        (Kind::ANY, CannotApply("this strategy does not keep its locks in ZooKeeper; S13 and S14 are about Redis")),
-    ],
+    needs: &[need::ZOOKEEPER.or("this strategy does not keep its locks in ZooKeeper; S13 and S14 are about Redis")],
+    expected: &[(Kind::ZOOKEEPER, Holds("sessions end by the monotonic clock, and by no other clock"))],
     play: |case| zookeeper_clocks(case).boxed(),
 };
 
 async fn zookeeper_clocks(case: &Case<'_>) -> Result<(), Failure> {
     let clock = case.lab.slot()?;
     let ensemble = zookeeper_with_clock(case, &clock).await?;
-    let deployment = Deployment::zookeeper(&ensemble);
+    let deployment = ensemble.deployment();
     let a = case.contender_at("a", &deployment, Setup::lenient()).await?;
     let b = case.contender_at("b", &deployment, Setup::lenient()).await?;
     let held = a.acquire(case.long()).await?;
@@ -67,11 +65,9 @@ async fn zookeeper_clocks(case: &Case<'_>) -> Result<(), Failure> {
 }
 
 /// Starts one server with this clock. The timestamp of a node proves that the server uses it.
-async fn zookeeper_with_clock(case: &Case<'_>, clock: &Slot) -> Result<ZooKeeperEnsemble, Failure> {
-    let builder = ZooKeeperEnsemble::builder(1).tick(Duration::from_millis(200)).config("maxSessionTimeout", "60000");
-    let builder = clock.env().into_iter().fold(builder, |builder, (name, value)| builder.env(name, value));
-    let ensemble = builder.start()?;
-    let timestamp = case.consensus()?.wall_clock(&Deployment::zookeeper(&ensemble).urls()).await?;
+async fn zookeeper_with_clock(case: &Case<'_>, clock: &Slot) -> Result<Box<dyn Running>, Failure> {
+    let ensemble = (case.store().adapter().start)(&Settings { clock: &clock.env(), ..Settings::default() })?;
+    let timestamp = case.consensus()?.wall_clock(&ensemble.deployment().urls()).await?;
     clock.prove(Clock::Wall, || Ok(timestamp))?;
     Ok(ensemble)
 }
@@ -88,19 +84,17 @@ pub(super) const LEADER_CHANGE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (
-            Kind::ETCD,
-            Holds("a new leader \"extends timeouts automatically for all leases\": the lock ends later, but it ends"),
-        ),
-        (Kind::ANY, CannotApply("this strategy does not keep its locks in etcd")),
-    ],
+    needs: &[need::ETCD],
+    expected: &[(
+        Kind::ETCD,
+        Holds("a new leader \"extends timeouts automatically for all leases\": the lock ends later, but it ends"),
+    )],
     play: |case| leader_change(case).boxed(),
 };
 
 async fn leader_change(case: &Case<'_>) -> Result<(), Failure> {
     let cluster = EtcdCluster::builder().members(3).start()?;
-    let deployment = Deployment::etcd(&cluster);
+    let deployment = cluster.deployment();
     let leader = cluster.leader()?;
     let a = case.contender_at("a", &deployment, Setup::lenient().with_request_limit(Duration::from_secs(1))).await?;
     let b = case.contender_at("b", &deployment, Setup::lenient().with_request_limit(Duration::from_secs(1))).await?;

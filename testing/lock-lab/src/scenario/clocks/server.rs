@@ -3,6 +3,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use lock_clock::{Clock, Slot};
 use lock_core::Lease;
+use lock_stores::adapter::Settings;
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::history::Anomaly;
@@ -13,10 +14,10 @@ use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::lab::Clocked;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
-use crate::strategy::kind::{Kind, Store};
+use crate::scenario::{Scenario, need};
+use crate::strategy::kind::Kind;
 use crate::transcript::log_action_on_store;
 
 /// Longer than the scenario, so that the holder sends no request in between.
@@ -35,8 +36,8 @@ pub(super) const FORWARD: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::WALL_CLOCK],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server")),
         (
             |kind| kind == Kind::GetSet,
             Holds("the key has no ttl, and clients compare its expiry time with their own clocks"),
@@ -45,13 +46,6 @@ pub(super) const FORWARD: Scenario = Scenario {
         (Kind::POSTGRES, Breaks("the table has the end of a lease as a wall-clock time, which has now passed")),
         (Kind::ONE_REDIS, Breaks("Redis stores the end of a key as a wall-clock time, and finds that it has passed")),
         (Kind::REDLOCKS, Holds("one server of five is a minority; in S15, such a server decides")),
-        (
-            Kind::ETCD,
-            CannotApply(
-                "etcd ends leases by its monotonic clock, and the lab cannot set the wall clock of a Go program",
-            ),
-        ),
-        (Kind::ZOOKEEPER, CannotApply("ZooKeeper ends sessions by its monotonic clock; S16 shows this")),
     ],
     play: |case| forward(case).boxed(),
 };
@@ -84,8 +78,8 @@ pub(super) const BACK: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
+    needs: &[need::SERVER, need::WALL_CLOCK],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server")),
         (
             |kind| kind == Kind::GetSet,
             Holds("the key has no ttl, and clients compare its expiry time with their own clocks"),
@@ -96,13 +90,6 @@ pub(super) const BACK: Scenario = Scenario {
             Breaks("the entry ends at a wall-clock time that is now four minutes further away, and stays until then"),
         ),
         (Kind::REDLOCKS, Holds("the other four servers are a majority")),
-        (
-            Kind::ETCD,
-            CannotApply(
-                "etcd ends leases by its monotonic clock, and the lab cannot set the wall clock of a Go program",
-            ),
-        ),
-        (Kind::ZOOKEEPER, CannotApply("ZooKeeper ends sessions by its monotonic clock; S16 shows this")),
     ],
     play: |case| back(case).boxed(),
 };
@@ -128,10 +115,9 @@ struct OwnStore {
 
 impl OwnStore {
     fn start(case: &Case<'_>) -> Result<Self, Failure> {
-        if case.store() == Store::Postgres {
-            let Clocked { server, clock } = case.lab.own_postgres()?;
-            let deployment = Deployment::postgres(&server);
-            return Ok(Self { _servers: Box::new(server), redis: None, clock, deployment });
+        if !Kind::REDIS(case.kind()) {
+            let Clocked { server, clock } = case.lab.own(case.store(), &Settings::default())?;
+            return Ok(Self { deployment: server.deployment(), _servers: Box::new(server), redis: None, clock });
         }
         let (mut servers, deployment) = case.own_servers(&[])?;
         let Clocked { server, clock } = servers.remove(0);
@@ -153,18 +139,12 @@ pub(super) const ONE_NODE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (
-            Kind::REDLOCKS,
-            Breaks("two majorities share at least one node, and this node grants the lock to both clients"),
-        ),
-        (
-            Kind::ANY,
-            CannotApply(
-                "this strategy does not use a majority of independent servers; S13 is this fault with one server",
-            ),
-        ),
-    ],
+    needs: &[need::MAJORITY
+        .or("this strategy does not use a majority of independent servers; S13 is this fault with one server")],
+    expected: &[(
+        Kind::REDLOCKS,
+        Breaks("two majorities share at least one node, and this node grants the lock to both clients"),
+    )],
     play: |case| one_node(case, None).boxed(),
 };
 
@@ -181,19 +161,15 @@ pub(super) const ONE_NODE_FENCED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::StaleWriteAccepted, Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap, Anomaly::InLeaseOverlap],
-    expected: &[
-        (|kind| kind == Kind::Redlock, CannotApply("this strategy has no fencing token that the resource could check")),
-        (
-            Kind::REDLOCKS,
-            Holds("node 3 keeps its last token for a day, and its clock went forward, so B's token is greater"),
-        ),
-        (
-            Kind::ANY,
-            CannotApply(
-                "this strategy does not use a majority of independent servers; S13 is this fault with one server",
-            ),
-        ),
+    needs: &[
+        need::MAJORITY
+            .or("this strategy does not use a majority of independent servers; S13 is this fault with one server"),
+        need::FENCING_TOKEN,
     ],
+    expected: &[(
+        Kind::REDLOCKS,
+        Holds("node 3 keeps its last token for a day, and its clock went forward, so B's token is greater"),
+    )],
     play: |case| one_node(case, Some(case.table(true))).boxed(),
 };
 

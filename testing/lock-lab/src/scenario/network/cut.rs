@@ -5,11 +5,11 @@ use lock_testkit::history::Anomaly;
 use crate::contender::Contender;
 use crate::contender::client::RemoteClient;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::requests::{ends_the_release, takes_the_lock};
 use crate::scenario::steps::{all_seen, contender_with_scripts};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 pub(super) const IN_FLIGHT: Scenario = Scenario {
@@ -25,8 +25,8 @@ pub(super) const IN_FLIGHT: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck, Anomaly::DishonestOutcome],
     tolerated: &[],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call has no connection")),
         (
             Kind::NAIVE,
             Holds("the acquire's effect is unknown, so it is undone; the release is repeated, which changes nothing"),

@@ -6,9 +6,9 @@ use lock_testkit::history::Anomaly;
 
 use crate::contender::setup::Setup;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// A firewall or a load balancer drops a connection silently after a long idle time, or restarts while its clients go
@@ -24,8 +24,8 @@ pub(super) const FORGOTTEN: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call has no connection")),
         (Kind::ETCD, Holds("if a request gets no answer within its limit, the client that sent it is replaced")),
         (Kind::ZOOKEEPER, Holds("a connection that does not answer a ping is replaced, and the session continues")),
         (Kind::ANY, Holds("if a request gets no answer within its limit, its connection is replaced")),

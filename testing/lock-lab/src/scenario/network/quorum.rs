@@ -8,12 +8,11 @@ use lock_testkit::history::Anomaly;
 
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::lab::Clocked;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
 use crate::scenario::steps::{all_seen, contender_with_scripts};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// redis.io, "Distributed Locks with Redis", "Retry on Failure".
@@ -28,10 +27,11 @@ pub(super) const SPLIT_VOTE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (Kind::REDLOCKS, Holds("a client without a majority undoes its votes, and tries again after a random time")),
-        (Kind::ANY, CannotApply("a single store decides which client is first, so there are no votes to split")),
-    ],
+    needs: &[need::MAJORITY.or("a single store decides which client is first, so there are no votes to split")],
+    expected: &[(
+        Kind::REDLOCKS,
+        Holds("a client without a majority undoes its votes, and tries again after a random time"),
+    )],
     play: |case| split_vote(case).boxed(),
 };
 
@@ -74,13 +74,11 @@ pub(super) const MINORITY: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (
-            Kind::REDLOCKS,
-            Holds("each node has a time limit, and a failed acquire is undone on every node, even on a silent one"),
-        ),
-        (Kind::ANY, CannotApply("this strategy does not use a majority of independent servers")),
-    ],
+    needs: &[need::MAJORITY],
+    expected: &[(
+        Kind::REDLOCKS,
+        Holds("each node has a time limit, and a failed acquire is undone on every node, even on a silent one"),
+    )],
     play: |case| minority(case).boxed(),
 };
 
@@ -107,13 +105,11 @@ pub(super) const SHARED_NODE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (
-            Kind::REDLOCKS,
-            Holds("any two majorities share a node, and this node refuses B for as long as it remembers A"),
-        ),
-        (Kind::ANY, CannotApply("this strategy does not use a majority of independent servers")),
-    ],
+    needs: &[need::MAJORITY],
+    expected: &[(
+        Kind::REDLOCKS,
+        Holds("any two majorities share a node, and this node refuses B for as long as it remembers A"),
+    )],
     play: |case| shared_node(case).boxed(),
 };
 
@@ -141,10 +137,11 @@ pub(super) const CANCELLED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
-    expected: &[
-        (Kind::REDLOCKS, Holds("the cancelled acquire is completed in the background, and then undone on every node")),
-        (Kind::ANY, CannotApply("this strategy does not collect votes; S54 cancels its acquire")),
-    ],
+    needs: &[need::MAJORITY.or("this strategy does not collect votes; S54 cancels its acquire")],
+    expected: &[(
+        Kind::REDLOCKS,
+        Holds("the cancelled acquire is completed in the background, and then undone on every node"),
+    )],
     play: |case| cancelled(case).boxed(),
 };
 
@@ -162,7 +159,7 @@ async fn cancelled(case: &Case<'_>) -> Result<(), Failure> {
 
 /// Waits until each of these nodes has granted the lock to a client.
 async fn until_voted(case: &Case<'_>, nodes: Range<usize>) -> Result<(), Failure> {
-    let nodes = &case.lab.nodes()?[nodes];
-    let has_voted = |node: &Clocked<RedisServer>| Ok::<_, Failure>(!case.keys_on(&node.server)?.is_empty());
+    let nodes = &case.lab.each_redis(case.store())?[nodes];
+    let has_voted = |node: &RedisServer| Ok::<_, Failure>(!case.keys_on(node)?.is_empty());
     case.until("the nodes had voted", || nodes.iter().try_fold(true, |all, node| Ok(all && has_voted(node)?))).await
 }

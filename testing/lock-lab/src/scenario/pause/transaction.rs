@@ -5,12 +5,10 @@ use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::history::Anomaly;
 
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
-use crate::scenario::{Expected, Scenario};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
-
-const ELSEWHERE: Expected = CannotApply("the data is not in the store of this strategy's locks");
 
 pub(in crate::scenario) const PAUSE: Scenario = Scenario {
     id: "S07+t",
@@ -24,10 +22,10 @@ pub(in crate::scenario) const PAUSE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::TRANSACTIONS],
     expected: &[
         (Kind::ADVISORY, Breaks("no transaction can check a session lock of another connection, so A's is committed")),
         (Kind::POSTGRES, Holds("the transaction begins with a check of the lock, which A has lost")),
-        (Kind::ANY, ELSEWHERE),
     ],
     play: |case| late_request(case, "BEGIN").boxed(),
 };
@@ -45,10 +43,10 @@ pub(in crate::scenario) const LATE_WRITE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::TRANSACTIONS],
     expected: &[
         (Kind::ADVISORY, Breaks("no transaction can check a session lock of another connection, so A's is committed")),
         (Kind::POSTGRES, Holds("no client is granted the lock before a transaction that has checked it has ended")),
-        (Kind::ANY, ELSEWHERE),
     ],
     play: |case| late_request(case, "UPDATE").boxed(),
 };
@@ -60,7 +58,7 @@ async fn late_request(case: &Case<'_>, word: &str) -> Result<(), Failure> {
     let held = a.acquire(case.short()).await?;
     let read = a.read(&counter).await?;
 
-    let proxy = Proxy::start_postgres(case.lab.postgres()?.server.addr())?;
+    let proxy = Proxy::start_postgres(case.lab.postgres()?.addr())?;
     case.record_resource(a.name(), &proxy);
     let delayed = proxy.when(Request::any().with_part(word)).hold_request();
     if !held.is_held().await? {

@@ -4,11 +4,11 @@ use lock_testkit::fault::Armed;
 use lock_testkit::history::Anomaly;
 
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::ends_the_release;
 use crate::scenario::steps::take_if_free;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 pub(super) const LATE_RELEASE: Scenario = Scenario {
@@ -23,8 +23,8 @@ pub(super) const LATE_RELEASE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stolen, Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap, Anomaly::DishonestOutcome],
+    needs: &[need::PROCESSES],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("all holders are in one process, so a pause stops them all")),
         (Kind::BLIND_RELEASE, Breaks("the release deletes the entry without checking that it is still A's")),
         (Kind::CONSENSUS, Holds("the release names A's own entry, which no other client shares")),
         (Kind::ADVISORY, Holds("a session can only release its own lock, and A's session has ended")),
@@ -59,8 +59,8 @@ pub(super) const GET_THEN_DEL: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stolen, Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap, Anomaly::DishonestOutcome],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call has no request that could be late")),
         (Kind::BLIND_RELEASE, Breaks("the release deletes the entry without checking that it is still A's")),
         (
             |kind| kind.guarantees().release_check == OwnerCheck::Racy,
@@ -102,6 +102,7 @@ pub(super) const HONEST: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::DishonestOutcome],
     tolerated: &[Anomaly::RawOverlap, Anomaly::Stolen],
+    needs: &[],
     expected: &[
         (Kind::BLIND_RELEASE, Breaks("DEL returns 1 because it has deleted an entry, but that entry was B's")),
         (Kind::REDLOCKS, Holds("a majority answers that the lock belongs to another client: `NotHeld`")),

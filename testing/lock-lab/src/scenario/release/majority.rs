@@ -3,10 +3,10 @@ use lock_testkit::fault::Request;
 use lock_testkit::history::Anomaly;
 
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::all_seen;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// A client must unlock "even the instances it believed it was not able to lock" (redis.io, "Distributed Locks with
@@ -24,13 +24,11 @@ pub(super) const LEFT_BEHIND: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
-    expected: &[
-        (
-            Kind::REDLOCKS,
-            Holds("an entry that a release missed ends with its lease; a failed acquire is undone on every node"),
-        ),
-        (Kind::ANY, CannotApply("this strategy releases in one place; S23 and S26 are about such releases")),
-    ],
+    needs: &[need::MAJORITY.or("this strategy releases in one place; S23 and S26 are about such releases")],
+    expected: &[(
+        Kind::REDLOCKS,
+        Holds("an entry that a release missed ends with its lease; a failed acquire is undone on every node"),
+    )],
     play: |case| left_behind(case).boxed(),
 };
 

@@ -4,9 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use futures_util::FutureExt;
+use lock_stores::adapter::Running;
 use lock_testkit::fault::Request;
 use lock_testkit::history::Anomaly;
-use lock_testkit::{EtcdCluster, RedisServer};
+use lock_testkit::{EtcdCluster, PostgresServer, RedisServer};
 use redis::RedisResult;
 
 use crate::contender::Contender;
@@ -17,9 +18,9 @@ use crate::failure::Failure;
 use crate::figure::Figure;
 use crate::lab::Clocked;
 use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::steps::acquire_repeatedly;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
 use crate::transcript::log_action_on_store;
 
@@ -35,8 +36,8 @@ pub(super) const FULL: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
+    needs: &[need::SERVER, need::QUOTA],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server")),
         (Kind::NAIVE, Holds("GET and DEL need no memory, so the server accepts them")),
         (
             |kind| kind == Kind::Reentrant,
@@ -46,7 +47,6 @@ pub(super) const FULL: Scenario = Scenario {
         ),
         (Kind::REDIS, Holds("the release uses no command that a full server refuses")),
         (Kind::ETCD, Holds("a full etcd refuses new data, and accepts deletions")),
-        (Kind::ANY, CannotApply("this store has no such limit, and exits when the disk for its log is full")),
     ],
     play: |case| full(case).boxed(),
 };
@@ -58,8 +58,7 @@ async fn full(case: &Case<'_>) -> Result<(), Failure> {
             let alarm = serde_json::json!({ "action": action, "alarm": "NOSPACE", "memberID": 0 });
             etcd.call("/v3/maintenance/alarm", &alarm).map(drop)
         };
-        return release_while(case, &Deployment::etcd(&etcd), || Ok(alarm("ACTIVATE")?), || Ok(alarm("DEACTIVATE")?))
-            .await;
+        return release_while(case, &etcd.deployment(), || Ok(alarm("ACTIVATE")?), || Ok(alarm("DEACTIVATE")?)).await;
     }
     let servers = PrivateServers::start(case, &[])?;
     let limit = |bytes| servers.each(|server| Ok(server.command(&["CONFIG", "SET", "maxmemory", bytes])?));
@@ -105,8 +104,8 @@ pub(super) const CANNOT_SAVE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server")),
         (Kind::REDIS, Holds(LOSS_REPORTED)),
         (
             Kind::CONSENSUS,
@@ -147,18 +146,18 @@ async fn cannot_save(case: &Case<'_>) -> Result<(), Failure> {
 }
 
 async fn read_only(case: &Case<'_>) -> Result<(), Failure> {
-    let own = case.lab.own_postgres()?;
+    let server = PostgresServer::start()?;
     let set = |value: &str| {
-        own.server.query(&format!("ALTER SYSTEM SET default_transaction_read_only = {value}"))?;
+        server.query(&format!("ALTER SYSTEM SET default_transaction_read_only = {value}"))?;
         log_action_on_store(&format!("default_transaction_read_only is {value}"));
-        own.server.query("SELECT pg_reload_conf()").map(drop)
+        server.query("SELECT pg_reload_conf()").map(drop)
     };
     let refuse = async |_: &Contender| {
         set("on")?;
-        let is_refused = || Ok(own.server.query("CREATE TABLE is_it_refused ()").is_err());
+        let is_refused = || Ok(server.query("CREATE TABLE is_it_refused ()").is_err());
         case.until("the server refused writes", is_refused).await
     };
-    lose_while_refused(case, &Deployment::postgres(&own.server), refuse, || Ok(set("off")?)).await
+    lose_while_refused(case, &server.deployment(), refuse, || Ok(set("off")?)).await
 }
 
 fn dump(server: &RedisServer, name: &str) -> Result<PathBuf, Failure> {
@@ -180,12 +179,8 @@ pub(super) const NO_MASTER: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[],
-    expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server")),
-        (Kind::REDIS, Holds(LOSS_REPORTED)),
-        (Kind::CONSENSUS, CannotApply("the leader decides, whichever member a client asks")),
-        (Kind::POSTGRES, CannotApply("a server must restart to become a replica, and closes its connections")),
-    ],
+    needs: &[need::SERVER, need::DEMOTION],
+    expected: &[(Kind::REDIS, Holds(LOSS_REPORTED))],
     play: |case| no_master(case).boxed(),
 };
 
@@ -224,13 +219,15 @@ pub(super) const NO_PUBLISH: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
-    expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server")),
-        (Kind::POSTGRES, CannotApply("every user of PostgreSQL may send notifications")),
-        (Kind::POLLING, CannotApply("this strategy's waiters poll, so a release sends no notification")),
-        (Kind::CONSENSUS, CannotApply("the store itself notifies the waiters, which needs no such right")),
-        (Kind::ANY, Holds("a notification is only a hint: the lock is deleted even if the notification is refused")),
+    needs: &[
+        need::SERVER,
+        need::NOTIFICATIONS,
+        need::REDIS.or("this store's notifications need no right of their own"),
     ],
+    expected: &[(
+        Kind::ANY,
+        Holds("a notification is only a hint: the lock is deleted even if the notification is refused"),
+    )],
     play: |case| no_publish(case).boxed(),
 };
 

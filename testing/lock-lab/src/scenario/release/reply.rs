@@ -8,10 +8,10 @@ use crate::contender::Contender;
 use crate::contender::handles::RemoteHold;
 use crate::failure::Failure;
 use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::requests::ends_the_release;
 use crate::scenario::steps::{OWNER, acquire_repeatedly, take_if_free, warm_up};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// Redisson solves this with a latch in Redis for each release (`redisson_unlock_latch`), Hasp with the set of counted
@@ -29,8 +29,8 @@ pub(super) const LOST_REPLY: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stolen, Anomaly::InLeaseOverlap, Anomaly::CountCorruption],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be lost")),
         (Kind::BLIND_RELEASE, Breaks("the second DEL deletes B's entry")),
         (Kind::ADVISORY, CannotApply("the lock ends with the connection that lost the reply, so there is no retry")),
         (
@@ -67,7 +67,7 @@ async fn lost_once(case: &Case<'_>, a: &Contender, held: &RemoteHold) -> Result<
 
 async fn lost_count(case: &Case<'_>, a: &Contender, first: &RemoteHold, second: &RemoteHold) -> Result<(), Failure> {
     release_twice(case, a, first, async || Ok(())).await?;
-    let counts = case.lab.redis()?.server.holds(&case.key)?;
+    let counts = case.lab.redis()?.holds(&case.key)?;
     case.history.found_count(case.key.as_str(), OWNER.to_string(), counts.iter().sum());
     second.release().await?;
     Ok(())

@@ -6,13 +6,11 @@ use lock_testkit::history::Anomaly;
 
 use crate::contender::Contender;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;
-use crate::scenario::{Expected, Scenario};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
-
-const WITHOUT_WATCH: Expected = CannotApply("this strategy does not release with WATCH and EXEC");
 
 /// EXEC returns nil if a watched key has changed, and since Redis 6.0.9 also if it has expired (redis.io, WATCH).
 pub(super) const PINNED: Scenario = Scenario {
@@ -28,10 +26,11 @@ pub(super) const PINNED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stolen, Anomaly::InLeaseOverlap, Anomaly::DishonestOutcome],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (|kind| kind == Kind::TokenWatch, Holds("EXEC returns nil; A reads the key again, and reports \"not held\"")),
-        (Kind::ANY, WITHOUT_WATCH),
-    ],
+    needs: &[need::WATCH_AND_EXEC],
+    expected: &[(
+        |kind| kind == Kind::TokenWatch,
+        Holds("EXEC returns nil; A reads the key again, and reports \"not held\""),
+    )],
     play: |case| pinned(case).boxed(),
 };
 
@@ -77,13 +76,11 @@ pub(super) const SHARED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stolen, Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap, Anomaly::DishonestOutcome],
-    expected: &[
-        (
-            |kind| kind == Kind::TokenWatch,
-            Holds("each release has its own connection, so no other release can end its WATCH"),
-        ),
-        (Kind::ANY, WITHOUT_WATCH),
-    ],
+    needs: &[need::WATCH_AND_EXEC],
+    expected: &[(
+        |kind| kind == Kind::TokenWatch,
+        Holds("each release has its own connection, so no other release can end its WATCH"),
+    )],
     play: |case| shared(case).boxed(),
 };
 

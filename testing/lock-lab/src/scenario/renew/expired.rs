@@ -28,6 +28,7 @@ pub(super) const ANOTHERS: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck, Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[],
     expected: &[
         (|kind| kind == Kind::GetSet, Breaks("the renewal replaces B's expiry time with A's")),
         (Kind::ADVISORY, Holds("the renewal finds that A's session has ended, and changes nothing")),
@@ -65,6 +66,7 @@ pub(super) const EXPIRED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck, Anomaly::InLeaseOverlap, Anomaly::UnjustifiedBusy],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[],
     expected: &[
         (
             |kind| kind == Kind::GetSet,

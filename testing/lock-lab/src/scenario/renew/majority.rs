@@ -5,10 +5,10 @@ use lock_testkit::history::Anomaly;
 use crate::contender::Contender;
 use crate::contender::client::RemoteClient;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::{all_seen, harmful_ttl, other_lock};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// redis.io, "Distributed Locks with Redis": a lock is extended only with "the majority of instances, and within the
@@ -25,10 +25,11 @@ pub(super) const EXTEND: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
-    expected: &[
-        (Kind::REDLOCKS, Holds("a renewal needs a majority, and its new deadline counts from the first request")),
-        (Kind::ANY, CannotApply("this strategy does not use a majority; S30 delays its single reply")),
-    ],
+    needs: &[need::MAJORITY.or("this strategy does not use a majority; S30 delays its single reply")],
+    expected: &[(
+        Kind::REDLOCKS,
+        Holds("a renewal needs a majority, and its new deadline counts from the first request"),
+    )],
     play: |case| extend(case).boxed(),
 };
 

@@ -23,6 +23,7 @@ pub(super) const OUTLIVE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
+    needs: &[],
     expected: &[(
         Kind::ANY,
         Holds("the driver registers the renewal before A gets its guard, and removes it before the release"),

@@ -11,9 +11,9 @@ use crate::contender::protocol::Answer;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
 use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::steps::{all_seen, other_lock};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// Every strategy can grant this ttl, and it is long enough for late replies.
@@ -32,8 +32,8 @@ pub(super) const LATE_REPLY: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("a function call has no reply that could be late or lost")),
         (Kind::ADVISORY, CannotApply("the lock ends with the connection that loses the renewal; see S56")),
         (
             Kind::ANY,

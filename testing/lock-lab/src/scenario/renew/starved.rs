@@ -6,9 +6,9 @@ use lock_testkit::history::Anomaly;
 
 use crate::contender::setup::Setup;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Breaks;
 use crate::scenario::case::Case;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// Redisson #5698 reports this, and #3636 calls it expected behaviour.
@@ -26,16 +26,11 @@ pub(super) const STARVED: Scenario = Scenario {
     // After a renewal with an unknown outcome, A still sends a release. With a blind DEL, that release deletes B's
     // entry.
     tolerated: &[Anomaly::Stolen],
-    expected: &[
-        (
-            Kind::IN_PROCESS,
-            CannotApply("all clients share the one thread, so no other client can run while it is blocked"),
-        ),
-        (
-            Kind::ANY,
-            Breaks("A's task and B act at the same time; A's guard is right, but blocked code cannot check it"),
-        ),
-    ],
+    needs: &[need::PROCESSES],
+    expected: &[(
+        Kind::ANY,
+        Breaks("A's task and B act at the same time; A's guard is right, but blocked code cannot check it"),
+    )],
     play: |case| starved(case).boxed(),
 };
 

@@ -10,13 +10,10 @@ use super::store::{end_session, entries, until_entries};
 use crate::contender::resource::Resource;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
-use crate::scenario::{Expected, Scenario};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
-
-const NO_SESSION: Expected =
-    CannotApply("this strategy's locks do not depend on a session; in S40, an administrator deletes them");
 
 pub(super) const HOLDER: Scenario = Scenario {
     id: "S56",
@@ -31,13 +28,13 @@ pub(super) const HOLDER: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostUpdate, Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SESSION],
     expected: &[
         (
             Kind::CONSENSUS,
             Breaks("the store ends the entry earlier than it promised, and no message about this reaches A"),
         ),
         (Kind::ADVISORY, Breaks("the lock ends with its connection, and no message about this reaches A")),
-        (Kind::ANY, NO_SESSION),
     ],
     play: |case| holder(case, case.table(false)).boxed(),
 };
@@ -54,11 +51,8 @@ pub(super) const HOLDER_FENCED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::StaleWriteAccepted, Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap, Anomaly::InLeaseOverlap],
-    expected: &[
-        (Kind::CONSENSUS, Holds("B's token is greater than A's, so the resource refuses A's late write")),
-        (Kind::ADVISORY, CannotApply("this strategy has no fencing token that the resource could check")),
-        (Kind::ANY, NO_SESSION),
-    ],
+    needs: &[need::SESSION, need::FENCING_TOKEN],
+    expected: &[(Kind::CONSENSUS, Holds("B's token is greater than A's, so the resource refuses A's late write"))],
     play: |case| holder(case, case.table(true)).boxed(),
 };
 
@@ -87,10 +81,10 @@ pub(super) const WAITER: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap, Anomaly::Stolen],
+    needs: &[need::SHARED_SESSION],
     expected: &[
         (Kind::ETCD, Holds("before B takes the lock, it checks that its own key still exists")),
         (Kind::ZOOKEEPER, Holds("B's node ended with the session, so B creates a new node at the end of the queue")),
-        (Kind::ANY, CannotApply("this strategy's waiters do not depend on a session")),
     ],
     play: |case| waiter(case).boxed(),
 };

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lock_core::{Lease, Moment};
+use lock_stores::adapter::Running;
 use lock_testkit::fault::Request;
 use lock_testkit::history::Anomaly;
 use lock_testkit::{EtcdCluster, EtcdMember};
@@ -12,11 +13,10 @@ use tokio::time::timeout;
 
 use crate::contender::protocol::Answer;
 use crate::contender::setup::Setup;
-use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
 use crate::scenario::case::Case;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 use crate::transcript::log_action_on_store;
 
@@ -38,13 +38,13 @@ pub(super) const RENEWS: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::LEADER.or("this strategy's servers elect no leader; S35 is about an old master")],
     expected: &[
         (Kind::ETCD, Holds("a keep-alive counts only if a later transaction was answered in the same term")),
         (
             Kind::ZOOKEEPER,
             CannotApply("a ttl is half a session, so a lease that a former leader renews ends before the session does"),
         ),
-        (Kind::ANY, CannotApply("this strategy's servers elect no leader; S35 is about an old master")),
     ],
     play: |case| renews(case).boxed(),
 };
@@ -72,7 +72,7 @@ async fn is_renewed_from_memory(case: &Case<'_>, cluster: &EtcdCluster, round: u
 
     let leader_at = cluster.leader()?;
     let (old, other) = (cluster.member(leader_at), cluster.member((leader_at + 1) % 3));
-    let deployment = Deployment::etcd(cluster);
+    let deployment = cluster.deployment();
     let a = case.contender_at(&format!("a{round}"), &deployment.only(leader_at), Setup::lenient()).await?;
     let held = a.acquire(Lease::fixed(TTL)).await?;
     let b = case.contender_at(&format!("b{round}"), &deployment.without(leader_at), Setup::lenient()).await?;
@@ -122,6 +122,7 @@ pub(super) const REVOKES: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::StaleWriteAccepted, Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap, Anomaly::InLeaseOverlap, Anomaly::Stolen],
+    needs: &[need::LEADER.or("this strategy's servers elect no leader; S40 is about deleted entries")],
     expected: &[
         (Kind::ETCD, Holds("A watches its lease, so it notices within milliseconds that the lease was revoked")),
         (
@@ -130,7 +131,6 @@ pub(super) const REVOKES: Scenario = Scenario {
                 "a leader ends a session with a proposal, and the others refuse the proposals of a former leader",
             ),
         ),
-        (Kind::ANY, CannotApply("this strategy's servers elect no leader; S40 is about deleted entries")),
     ],
     play: |case| revokes(case).boxed(),
 };
@@ -143,7 +143,7 @@ async fn revokes(case: &Case<'_>) -> Result<(), Failure> {
     let cluster = EtcdCluster::builder().members(3).start()?;
     let leader_at = cluster.leader()?;
     let (old, other) = (cluster.member(leader_at), cluster.member((leader_at + 1) % 3));
-    let deployment = Deployment::etcd(&cluster).only((leader_at + 1) % 3);
+    let deployment = cluster.deployment().only((leader_at + 1) % 3);
     let (a, b) = (
         case.contender_at("a", &deployment, Setup::lenient()).await?,
         case.contender_at("b", &deployment, Setup::lenient()).await?,

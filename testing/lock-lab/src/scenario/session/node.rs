@@ -8,10 +8,10 @@ use lock_testkit::history::Anomaly;
 
 use super::store::delete_path;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::warm_up;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// How long a client may need to reconnect. Its session lasts for thirty seconds.
@@ -30,10 +30,8 @@ pub(super) const LOST_CREATE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
-    expected: &[
-        (Kind::ZOOKEEPER, Holds("the node's name contains the GUID of the claim, so A finds its node again")),
-        (Kind::ANY, CannotApply("the store does not choose the name of the entry; S04 loses the reply")),
-    ],
+    needs: &[need::ZOOKEEPER.or("the store does not choose the name of the entry; S04 loses the reply")],
+    expected: &[(Kind::ZOOKEEPER, Holds("the node's name contains the GUID of the claim, so A finds its node again"))],
     play: |case| lost_create(case).boxed(),
 };
 
@@ -68,13 +66,11 @@ pub(super) const PARENT_DELETED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::TokenRegression],
     tolerated: &[],
-    expected: &[
-        (Kind::ZOOKEEPER, Holds("the token is the number of the transaction, which grows for the whole store")),
-        (
-            Kind::ANY,
-            CannotApply("a path's counter is not the source of this strategy's tokens; S43 resets that source"),
-        ),
-    ],
+    needs: &[need::ZOOKEEPER.or("a path's counter is not the source of this strategy's tokens; S43 resets that source")],
+    expected: &[(
+        Kind::ZOOKEEPER,
+        Holds("the token is the number of the transaction, which grows for the whole store"),
+    )],
     play: |case| parent_deleted(case).boxed(),
 };
 

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use lock_stores::adapter::Action;
 use lock_testkit::history::Anomaly;
 
 use crate::contender::setup::{STEP_LIMIT, Setup};
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
-use crate::strategy::kind::{Kind, Store};
+use crate::scenario::{Scenario, need};
+use crate::strategy::kind::Kind;
 use crate::transcript::log_action_on_store;
 
 /// When etcd or `ZooKeeper` restarts, every lease or session gets its full time again. Another lock of the same client
@@ -27,15 +28,8 @@ pub(super) const OUTAGE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
-    expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server")),
-        (Kind::CONSENSUS, Holds("the driver repeats the release until the store answers, even after the ttl")),
-        (Kind::ADVISORY, CannotApply("the lock ends with its connection, and nothing restores it; see S36")),
-        (
-            Kind::ANY,
-            CannotApply("each lock ends with its own ttl, which no other lock restarts; S36 restarts the server"),
-        ),
-    ],
+    needs: &[need::SERVER, need::SHARED_SESSION.or("no other lock keeps a lost one alive; S36 restarts the server")],
+    expected: &[(Kind::CONSENSUS, Holds("the driver repeats the release until the store answers, even after the ttl"))],
     play: |case| outage(case).boxed(),
 };
 
@@ -44,29 +38,13 @@ async fn outage(case: &Case<'_>) -> Result<(), Failure> {
     let setup = Setup::lenient().with_request_limit(Duration::from_millis(500)).with_unavailable_after(STEP_LIMIT);
     let a = case.contender_with("a", setup).await?;
     let held = a.acquire(case.renewed()).await?;
-    kill(case)?;
+    case.servers()?.apply(0, Action::Kill)?;
     held.lost().await?;
     held.drop_guard().await?;
     let another = a.on(&format!("{}+2", case.key)).acquiring(case.renewed(), STEP_LIMIT)?;
     log_action_on_store("the store stays down for two more ttls");
     case.pass(ttl * 2).await?;
-    restart(case)?;
+    case.servers()?.apply(0, Action::Restart)?;
     another.held().await?;
     case.probe_at_once().await
-}
-
-fn kill(case: &Case<'_>) -> Result<(), Failure> {
-    match case.store() {
-        Store::Etcd => case.lab.etcd()?.member(0).kill()?,
-        _ => case.lab.zookeeper()?.kill(0)?,
-    }
-    Ok(())
-}
-
-fn restart(case: &Case<'_>) -> Result<(), Failure> {
-    match case.store() {
-        Store::Etcd => case.lab.etcd()?.member(0).restart()?,
-        _ => case.lab.zookeeper()?.restart(0)?,
-    }
-    Ok(())
 }

@@ -7,10 +7,10 @@ use lock_testkit::history::Anomaly;
 use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// `PgBouncer`'s documentation, "SQL feature map for pooling modes": session locks never work in transaction mode.
@@ -26,16 +26,16 @@ pub(super) const POOLER: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::POSTGRES.or("this pooler is for PostgreSQL only")],
     expected: &[
         (Kind::ADVISORY, Holds("B finds that its session has the lock already; with more sessions, releases fail")),
         (Kind::POSTGRES, Holds("the lock is a row, and each request is a transaction of its own")),
-        (Kind::ANY, CannotApply("this pooler is for PostgreSQL only")),
     ],
     play: |case| pooler(case).boxed(),
 };
 
 async fn pooler(case: &Case<'_>) -> Result<(), Failure> {
-    let builder = PgBouncer::builder(&case.lab.postgres()?.server).pool_size(1);
+    let builder = PgBouncer::builder(case.lab.postgres()?).pool_size(1);
     // Otherwise it refuses clients that send settings.
     let pooler = builder.config("ignore_startup_parameters", "extra_float_digits, options").start()?;
     let (deployment, setup) = (Deployment::pooler(&pooler), Setup::lenient().through_pooler());

@@ -8,10 +8,10 @@ use lock_testkit::history::Anomaly;
 
 use crate::contender::protocol::Answer;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// etcd's `v3lock.proto`: locking twice with one lease "will be treated as a single acquisition".
@@ -27,10 +27,10 @@ pub(super) const ONE_LEASE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap, Anomaly::TokenRegression, Anomaly::Stolen, Anomaly::DishonestOutcome],
+    needs: &[need::SHARED_SESSION],
     expected: &[
         (Kind::ETCD, Holds("the key contains the claim, so two claims under one lease have different keys")),
         (Kind::ZOOKEEPER, Holds("each claim has its own node in the shared session")),
-        (Kind::ANY, CannotApply("this strategy's locks do not share a lease or a session")),
     ],
     play: |case| one_lease(case).boxed(),
 };

@@ -6,10 +6,10 @@ use futures_util::FutureExt;
 use lock_testkit::history::Anomaly;
 
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::take_if_free;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// Curator's guide, "Error Handling": after SUSPENDED "you cannot be certain that you still hold the lock".
@@ -25,18 +25,14 @@ pub(super) const SILENT: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SESSION
+        .or("this strategy has no session that a silence could end; in S45 each client is cut off from some nodes")],
     expected: &[
         (
             Kind::CONSENSUS,
             Holds("A's deadline is measured by A's own clock, and comes before the store's, so A needs no message"),
         ),
         (Kind::ADVISORY, Holds("A's renewals get no answer, so its deadline passes before the idle session ends")),
-        (
-            Kind::ANY,
-            CannotApply(
-                "this strategy has no session that a silence could end; in S45 each client is cut off from some nodes",
-            ),
-        ),
     ],
     play: |case| silent(case).boxed(),
 };

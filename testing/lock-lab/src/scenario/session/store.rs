@@ -21,7 +21,7 @@ pub(super) async fn entries(case: &Case<'_>) -> Result<usize, Failure> {
 }
 
 async fn sessions(case: &Case<'_>) -> Result<Vec<i64>, Failure> {
-    case.consensus()?.sessions(&case.lab.private_urls(case.store())?, &case.key).await
+    case.consensus()?.sessions(&case.servers()?.deployment().urls(), &case.key).await
 }
 
 /// Waits until the lock has this many entries.
@@ -51,7 +51,7 @@ pub(super) async fn end_session(
         }
         log_action_on_store(&format!("an administrator ends the session of {}", contender.name().to_uppercase()));
         let holders = "SELECT pg_terminate_backend(pid, 5000) FROM pg_locks WHERE locktype = 'advisory'";
-        return Ok(case.lab.postgres()?.server.query(holders).map(drop)?);
+        return Ok(case.lab.postgres()?.query(holders).map(drop)?);
     }
     if case.store() == Store::Etcd {
         if cut_off {
@@ -77,7 +77,7 @@ pub(super) async fn end_session(
 
 /// Deletes the parent path of the lock's nodes. It must be empty.
 pub(super) async fn delete_path(case: &Case<'_>) -> Result<(), Failure> {
-    let urls = case.lab.private_urls(case.store())?;
+    let urls = case.servers()?.deployment().urls();
     log_action_on_store("an administrator deletes the lock's empty path");
     case.consensus()?.clean_up(&urls, &case.key).await
 }

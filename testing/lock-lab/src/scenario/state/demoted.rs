@@ -13,9 +13,9 @@ use crate::contender::handles::RemoteHold;
 use crate::contender::protocol::Answer;
 use crate::failure::Failure;
 use crate::figure::Figure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// A DNS name, a load balancer and a Kubernetes Service all behave like this: none of them closes existing connections.
@@ -33,8 +33,8 @@ pub(super) const DEMOTED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[],
+    needs: &[need::SERVER, need::DEMOTION],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server")),
         (
             Kind::ONE_REDIS,
             Holds("the client leaves a server that refuses writes, and connects to the same address again"),
@@ -43,8 +43,6 @@ pub(super) const DEMOTED: Scenario = Scenario {
             Kind::REDLOCKS,
             Holds("the client reconnects to each server as `redis-token` does, and has its majority again"),
         ),
-        (Kind::CONSENSUS, CannotApply("the leader decides, whichever member a client asks")),
-        (Kind::POSTGRES, CannotApply("a server must restart to become a replica, and closes its connections")),
     ],
     play: |case| demoted(case).boxed(),
 };

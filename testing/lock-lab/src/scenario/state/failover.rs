@@ -2,11 +2,12 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use lock_stores::adapter::{Action, Feature, Running};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::history::Anomaly;
 
-use super::members::Members;
+use super::members;
 use super::pair::Pair;
 use super::servers::Servers;
 use crate::contender::Contender;
@@ -14,19 +15,15 @@ use crate::contender::handles::RemoteHold;
 use crate::contender::protocol::Answer;
 use crate::contender::resource::Resource;
 use crate::contender::setup::Setup;
-use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::lab::Clocked;
 use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::steps::new_client_tries;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
 
-const NO_SERVER: &str = "there is no server";
 const ASKS_NO_REPLICA: &str = "this strategy does not check that replicas have the lock; see S33";
-const NO_REPLICAS: &str = "Redlock's servers have no replicas; each one votes for itself";
-const BY_MAJORITY: &str = "every write waits for a majority anyway";
 
 /// redis.io, "Distributed Locks with Redis", "Why Failover-based Implementations Are Not Enough".
 ///
@@ -44,8 +41,8 @@ pub(super) const FAILOVER: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
         (Kind::ONE_REDIS, Breaks("the master answers before its replica has the lock")),
         (Kind::ADVISORY, Breaks("session locks are not replicated at all")),
         (Kind::POSTGRES, Breaks("the replica is asynchronous, so the server answers before its replica has the lock")),
@@ -64,13 +61,12 @@ pub(super) const FAILOVER: Scenario = Scenario {
 };
 
 async fn failover(case: &Case<'_>) -> Result<(), Failure> {
-    if let Store::Etcd | Store::ZooKeeper = case.store() {
-        let members = Members::start(case)?;
-        let leader = members.leader(case).await?;
+    if case.store().has(Feature::Leader) {
+        let (members, leader) = members::start(case).await?;
         let a = case.contender_at("a", &members.deployment(), Setup::lenient()).await?;
         a.acquire(case.long()).await?;
-        members.kill(leader)?;
-        members.leader_after(case, leader).await?;
+        members.apply(leader, Action::Kill)?;
+        members::leader(case, &*members, Some(leader)).await?;
         return new_client_tries(case, &members.deployment().without(leader)).await;
     }
     if case.store() == Store::Postgres {
@@ -80,7 +76,7 @@ async fn failover(case: &Case<'_>) -> Result<(), Failure> {
         a.acquire(case.long()).await?;
         pair.primary.kill()?;
         pair.replica.promote()?;
-        return new_client_tries(case, &Deployment::postgres(&pair.replica)).await;
+        return new_client_tries(case, &pair.replica.deployment()).await;
     }
     let pair = Replicated::start(case, 1).await?;
     pair.block_replication(0);
@@ -104,15 +100,13 @@ pub(super) const WAIT_UNREPLICATED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::REPLICAS],
     expected: &[
-        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
         (|kind| Kind::NAIVE(kind) || kind == Kind::Fair, CannotApply(ASKS_NO_REPLICA)),
         (
             Kind::ONE_REDIS,
             Holds("WAIT on the connection that wrote reports that no replica has the lock, so A does not get it"),
         ),
-        (Kind::REDLOCKS, CannotApply(NO_REPLICAS)),
-        (Kind::CONSENSUS, CannotApply(BY_MAJORITY)),
         (Kind::ADVISORY, CannotApply("session locks are not replicated; see S33")),
         (Kind::POSTGRES, Holds("the commit waits for the synchronous replica, so A gets no answer and no lock")),
     ],
@@ -131,15 +125,13 @@ pub(super) const WAIT_FOR_ONE_OF_TWO: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::REPLICAS],
     expected: &[
-        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
         (|kind| Kind::NAIVE(kind) || kind == Kind::Fair, CannotApply(ASKS_NO_REPLICA)),
         (
             Kind::ONE_REDIS,
             Breaks("WAIT only counts replicas, and a failover can promote one that does not have the lock"),
         ),
-        (Kind::REDLOCKS, CannotApply(NO_REPLICAS)),
-        (Kind::CONSENSUS, CannotApply(BY_MAJORITY)),
         (
             Kind::POSTGRES,
             CannotApply("an administrator names the replicas that must have each commit, and can promote one of them"),
@@ -159,7 +151,7 @@ async fn wait_for_one(case: &Case<'_>, blocked: &[usize]) -> Result<(), Failure>
         drop(a.trying(case.long())?.outcome().await?);
         pair.primary.kill()?;
         pair.replica.promote()?;
-        let b = case.contender_at("b", &Deployment::postgres(&pair.replica), Setup::lenient()).await?;
+        let b = case.contender_at("b", &pair.replica.deployment(), Setup::lenient()).await?;
         b.acquire(case.long()).await?;
         return Ok(());
     }
@@ -190,8 +182,8 @@ pub(super) const SPLIT_BRAIN: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
         (
             |kind| Kind::ONE_REDIS(kind) || Kind::POSTGRES(kind),
             Breaks("until it is reconfigured, the old master still acts as the master, and grants the lock to A"),
@@ -213,9 +205,8 @@ pub(super) const SPLIT_BRAIN_FENCED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostUpdate, Anomaly::StaleWriteAccepted],
     tolerated: &[Anomaly::RawOverlap, Anomaly::InLeaseOverlap],
+    needs: &[need::SERVER, need::FENCING_TOKEN],
     expected: &[
-        (Kind::NO_SERVER, CannotApply(NO_SERVER)),
-        (Kind::UNFENCED, CannotApply("this strategy has no fencing token that the resource could check")),
         (
             |kind| Kind::ONE_REDIS(kind) || Kind::POSTGRES(kind),
             Breaks("both masters issue tokens, and A's is newer, so the resource accepts A's outdated value"),
@@ -230,7 +221,7 @@ pub(super) const SPLIT_BRAIN_FENCED: Scenario = Scenario {
 };
 
 async fn split_brain(case: &Case<'_>, counter: Option<Resource>) -> Result<(), Failure> {
-    if let Store::Etcd | Store::ZooKeeper = case.store() {
+    if case.store().has(Feature::Leader) {
         return split_members(case).await;
     }
     if case.store() == Store::Postgres {
@@ -238,7 +229,7 @@ async fn split_brain(case: &Case<'_>, counter: Option<Resource>) -> Result<(), F
         let a = pair.client(case, "a").await?;
         pair.primary.stop()?;
         pair.replica.promote()?;
-        let b = case.contender_at("b", &Deployment::postgres(&pair.replica), Setup::lenient()).await?;
+        let b = case.contender_at("b", &pair.replica.deployment(), Setup::lenient()).await?;
         let other = b.acquire(case.long()).await?;
         pair.primary.cont()?;
         return old_master_grants(case, (&a, &b), &other, counter).await;
@@ -272,14 +263,13 @@ async fn old_master_grants(
 }
 
 async fn split_members(case: &Case<'_>) -> Result<(), Failure> {
-    let members = Members::start(case)?;
-    let old = members.leader(case).await?;
+    let (members, old) = members::start(case).await?;
     let a = case.contender_at("a", &members.deployment().only(old), Setup::lenient()).await?;
-    members.stop(old)?;
-    members.leader_after(case, old).await?;
+    members.apply(old, Action::Pause)?;
+    members::leader(case, &*members, Some(old)).await?;
     let b = case.contender_at("b", &members.deployment().without(old), Setup::lenient()).await?;
     b.acquire(case.long()).await?;
-    members.cont(old)?;
+    members.apply(old, Action::Resume)?;
     // The old leader refuses A when it learns that it no longer leads. Or it has become a follower, and A waits behind
     // B.
     match a.acquiring(case.long(), Duration::from_millis(500))?.outcome().await? {

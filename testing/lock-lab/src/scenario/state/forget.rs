@@ -6,16 +6,11 @@ use super::servers::Servers;
 use crate::contender::protocol::Answer;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::steps::{new_client_tries, take_if_free};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
-
-const NO_EVICTION: &str =
-    "a full etcd refuses writes, and a full ZooKeeper exits; neither of them discards stored data";
-
-const POSTGRES_KEEPS: &str = "PostgreSQL never discards stored data to make room";
 
 /// redis.io, "Key eviction".
 pub(super) const EVICT_VOLATILE: Scenario = Scenario {
@@ -30,14 +25,11 @@ pub(super) const EVICT_VOLATILE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::EVICTION],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the table in the process evicts nothing")),
-        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (|kind| kind == Kind::GetSet, Holds("the entry has no ttl, so this policy never evicts it")),
         (Kind::ONE_REDIS, Breaks("a lock is a key with a ttl, and this policy evicts such keys first")),
         (Kind::REDLOCKS, Breaks("the one server that both majorities share has evicted A's lock")),
-        (Kind::CONSENSUS, CannotApply(NO_EVICTION)),
-        (Kind::POSTGRES, CannotApply(POSTGRES_KEEPS)),
     ],
     play: |case| evict(case, "volatile-lru").boxed(),
 };
@@ -54,13 +46,10 @@ pub(super) const EVICT_ANY: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::EVICTION],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the table in the process evicts nothing")),
-        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Breaks("the server treats the lock like a cached value that can be computed again")),
         (Kind::REDLOCKS, Breaks("the one server that both majorities share has evicted A's lock")),
-        (Kind::CONSENSUS, CannotApply(NO_EVICTION)),
-        (Kind::POSTGRES, CannotApply(POSTGRES_KEEPS)),
     ],
     play: |case| evict(case, "allkeys-lru").boxed(),
 };
@@ -112,8 +101,8 @@ pub(super) const FLUSH: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::PROCESSES.or("an administrator cannot delete data inside the process")],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("an administrator cannot delete data inside the process")),
         (Kind::LOCAL, Breaks("the folder no longer has A's lock, and A would learn this only from a renewal")),
         (Kind::ONE_REDIS, Breaks("the server no longer knows A's lock, and A would learn this only from a renewal")),
         (Kind::REDLOCKS, Breaks("a majority does not help if every server has lost the lock")),
@@ -128,10 +117,10 @@ async fn flush(case: &Case<'_>) -> Result<(), Failure> {
     let (a, b) = (case.contender("a").await?, case.contender("b").await?);
     a.acquire(case.long()).await?;
     match case.store() {
-        Store::Process => {}
-        Store::Redis => case.lab.redis()?.server.command::<()>(&["FLUSHALL"])?,
-        Store::Nodes => case.lab.nodes()?.iter().try_for_each(|node| node.server.command::<()>(&["FLUSHALL"]))?,
-        Store::Folder | Store::Etcd | Store::ZooKeeper | Store::Postgres => match b.force_release().await? {
+        store @ (Store::Redis | Store::Nodes) => {
+            case.lab.each_redis(store)?.iter().try_for_each(|server| server.command::<()>(&["FLUSHALL"]))?;
+        }
+        _ => match b.force_release().await? {
             Answer::Released => {}
             other => return Err(format!("an administrator deleted the lock, and got the answer {other:?}").into()),
         },

@@ -1,8 +1,9 @@
-use std::io::Write;
+use std::io::{self, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use lock_stores::adapter::{Action, Running};
 use lock_stores::client;
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
@@ -14,8 +15,8 @@ use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
 use crate::scenario::case::Case;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
 use crate::transcript::log_action_on_store;
 
@@ -32,25 +33,27 @@ pub(super) const NO_SCRIPTS: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::Stuck, Anomaly::Stolen],
     tolerated: &[],
-    expected: &[
-        (Kind::NAIVE, CannotApply("this strategy sends no scripts")),
-        (Kind::REDIS, Holds("if a server answers NOSCRIPT, the client sends the script itself, also for a release")),
-        (Kind::ANY, CannotApply("this strategy sends no scripts")),
-    ],
+    needs: &[need::SCRIPTS],
+    expected: &[(
+        Kind::REDIS,
+        Holds("if a server answers NOSCRIPT, the client sends the script itself, also for a release"),
+    )],
     play: |case| no_scripts(case).boxed(),
 };
 
 async fn no_scripts(case: &Case<'_>) -> Result<(), Failure> {
+    let servers = case.lab.each_redis(case.store())?;
+    let flush = || servers.iter().try_for_each(|server| server.command::<()>(&["SCRIPT", "FLUSH"]));
     let (a, b) = (case.contender("a").await?, case.contender("b").await?);
     let held = a.acquire(case.long()).await?;
-    each_redis(case, |server| Ok(server.command(&["SCRIPT", "FLUSH"])?))?;
+    flush()?;
     match held.extend(case.long().ttl()).await? {
         Answer::Renewed { .. } => {}
         other => return Err(format!("A extended its lease, and got the answer {other:?}").into()),
     }
-    each_redis(case, |server| Ok(server.command(&["SCRIPT", "FLUSH"])?))?;
+    flush()?;
     held.release().await?;
-    each_redis(case, |server| Ok(server.command(&["SCRIPT", "FLUSH"])?))?;
+    flush()?;
     b.probe(case.short(), case.bound()).await
 }
 
@@ -67,8 +70,8 @@ pub(super) const SILENT: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server that could be silent")),
         (Kind::ONE_REDIS, Holds("A's deadline needs no answer, every call has a limit, and the ttl runs on in Redis")),
         (Kind::REDLOCKS, Holds("as with one Redis, A's deadline needs no answer, and every call has a limit")),
         (Kind::ADVISORY, Holds("A's renewals get no answer, and its deadline needs none")),
@@ -102,8 +105,8 @@ pub(super) const BUSY: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap, Anomaly::Stuck],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::NO_SERVER, CannotApply("there is no server")),
         (
             Kind::ONE_REDIS,
             Holds("BUSY says nothing about the lock, so A retries the renewal until its deadline, and no longer"),
@@ -160,39 +163,25 @@ async fn while_unavailable<T>(
 }
 
 /// Stops the servers of a strategy until this is dropped.
-struct StoppedServers<'a>(&'a Case<'a>);
+struct StoppedServers<'a>(&'a dyn Running);
 
 impl<'a> StoppedServers<'a> {
     fn stop(case: &'a Case<'a>) -> Result<Self, Failure> {
         // Created first, so that its drop resumes the servers after an error too.
-        let stopped = Self(case);
-        match case.store() {
-            Store::Process | Store::Folder => {}
-            Store::Redis | Store::Nodes => each_redis(case, |server| Ok(server.stop()?))?,
-            Store::Etcd => case.lab.etcd()?.member(0).stop()?,
-            Store::ZooKeeper => case.lab.zookeeper()?.stop(0)?,
-            Store::Postgres => case.lab.postgres()?.server.stop()?,
-        }
+        let stopped = Self(case.servers()?);
+        stopped.apply(Action::Pause)?;
         Ok(stopped)
     }
 
-    fn resume(&self) -> Result<(), Failure> {
-        let Self(case) = self;
-        match case.store() {
-            Store::Process | Store::Folder => {}
-            Store::Redis | Store::Nodes => each_redis(case, |server| Ok(server.cont()?))?,
-            Store::Etcd => case.lab.etcd()?.member(0).cont()?,
-            Store::ZooKeeper => case.lab.zookeeper()?.cont(0)?,
-            Store::Postgres => case.lab.postgres()?.server.cont()?,
-        }
-        Ok(())
+    fn apply(&self, action: Action) -> io::Result<()> {
+        (0..self.0.deployment().urls().len()).try_for_each(|server| self.0.apply(server, action))
     }
 }
 
 impl Drop for StoppedServers<'_> {
     fn drop(&mut self) {
         // If a server does not resume, the next step that uses it fails.
-        drop(self.resume());
+        drop(self.apply(Action::Resume));
     }
 }
 
@@ -227,13 +216,5 @@ impl Drop for EndlessScripts<'_> {
 /// A connection whose transaction has locked the table of the leases. The server ends it when this is dropped.
 async fn locked_table(case: &Case<'_>) -> Result<Box<dyn Send>, Failure> {
     log_action_on_store("another client locks the table");
-    client(Store::Postgres)?.database()?.begin(&case.lab.postgres()?.server.url(), "LOCK TABLE hasp_lease").await
-}
-
-/// Calls `act` with each Redis server of the strategy.
-fn each_redis(case: &Case<'_>, act: impl Fn(&RedisServer) -> Result<(), Failure>) -> Result<(), Failure> {
-    if case.store() == Store::Redis {
-        return act(&case.lab.redis()?.server);
-    }
-    case.lab.nodes()?.iter().try_for_each(|node| act(&node.server))
+    client(Store::Postgres)?.database()?.begin(&case.lab.postgres()?.url(), "LOCK TABLE hasp_lease").await
 }

@@ -1,10 +1,10 @@
 use std::io;
 
+use lock_stores::adapter::Running;
 use lock_testkit::PostgresServer;
 
 use crate::contender::Contender;
 use crate::contender::setup::Setup;
-use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::scenario::case::Case;
 
@@ -35,7 +35,7 @@ impl Pair {
     }
 
     pub(super) async fn client_with(&self, case: &Case<'_>, name: &str, setup: Setup) -> Result<Contender, Failure> {
-        let client = case.contender_at(name, &Deployment::postgres(&self.primary), setup).await?;
+        let client = case.contender_at(name, &self.primary.deployment(), setup).await?;
         let position = self.primary.query("SELECT pg_current_wal_lsn()")?.concat().into_iter().flatten();
         let has = format!("SELECT WHERE pg_last_wal_replay_lsn() >= '{}'", position.collect::<String>());
         case.until("the replica had followed", || Ok(!self.replica.query(&has)?.is_empty())).await?;

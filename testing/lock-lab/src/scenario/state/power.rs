@@ -6,18 +6,12 @@ use lock_testkit::history::Anomaly;
 
 use super::servers::Servers;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::steps::new_client_tries;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 use crate::transcript::log_action_on_store;
-
-const NO_REDIS: &str =
-    "this store answers only when its log is on the disk, so a power failure loses nothing; S36 restarts it";
-const IN_MEMORY: &str =
-    "the lock is in the memory of the server, whatever the server writes to its disk; S36 restarts it";
-const IN_PROCESS: &str = "the lock is not stored in a file";
 
 pub(super) const KILL: Scenario = Scenario {
     id: "S37kill",
@@ -30,9 +24,8 @@ pub(super) const KILL: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::LATE_SYNC],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
-        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (
             Kind::ONE_REDIS,
             Holds(
@@ -41,8 +34,6 @@ pub(super) const KILL: Scenario = Scenario {
             ),
         ),
         (Kind::REDLOCKS, Holds("the server still has A's lock after the restart")),
-        (Kind::ADVISORY, CannotApply(IN_MEMORY)),
-        (Kind::ANY, CannotApply(NO_REDIS)),
     ],
     play: |case| play(case, "everysec", Crash::Process).boxed(),
 };
@@ -59,13 +50,10 @@ pub(super) const CUT_EVERYSEC: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::LATE_SYNC],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
-        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Breaks("A got its answer up to a second before its lock was on the disk")),
         (Kind::REDLOCKS, Breaks("the server that both majorities share has lost A's lock, as in S36")),
-        (Kind::ADVISORY, CannotApply(IN_MEMORY)),
-        (Kind::ANY, CannotApply(NO_REDIS)),
     ],
     play: |case| play(case, "everysec", Crash::Power).boxed(),
 };
@@ -81,13 +69,10 @@ pub(super) const CUT_ALWAYS: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::LATE_SYNC],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
-        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Holds("the lock was on the disk before A got its answer, which makes every grant slower")),
         (Kind::REDLOCKS, Holds("the lock was on the disk before A got its answer")),
-        (Kind::ADVISORY, CannotApply(IN_MEMORY)),
-        (Kind::ANY, CannotApply(NO_REDIS)),
     ],
     play: |case| play(case, "always", Crash::Power).boxed(),
 };

@@ -1,18 +1,17 @@
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use lock_stores::adapter::Action;
 use lock_testkit::history::Anomaly;
 
 use super::servers::Servers;
-use crate::contender::Contender;
 use crate::contender::setup::Setup;
-use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::steps::new_client_tries;
-use crate::strategy::kind::{Kind, Store};
+use crate::scenario::{Scenario, need};
+use crate::strategy::kind::Kind;
 use crate::transcript::log_action;
 
 /// redis.io, "Distributed Locks with Redis", "Performance, Crash Recovery and fsync".
@@ -27,9 +26,8 @@ pub(super) const RESTART: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the lock and its holders are in one process, which ends as a whole")),
-        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Breaks("Redis wrote nothing to the disk, so the server no longer knows A's lock")),
         (
             Kind::REDLOCKS,
@@ -44,38 +42,18 @@ pub(super) const RESTART: Scenario = Scenario {
 };
 
 async fn restart(case: &Case<'_>) -> Result<(), Failure> {
-    match case.store() {
-        Store::Etcd => {
-            let etcd = case.lab.etcd()?;
-            let _a = holder(case).await?;
-            etcd.member(0).restart()?;
-            new_client_tries(case, &Deployment::etcd(etcd)).await
-        }
-        Store::ZooKeeper => {
-            let zookeeper = case.lab.zookeeper()?;
-            let _a = holder(case).await?;
-            zookeeper.restart(0)?;
-            new_client_tries(case, &Deployment::zookeeper(zookeeper)).await
-        }
-        Store::Postgres => {
-            let postgres = &case.lab.postgres()?.server;
-            let _a = holder(case).await?;
-            postgres.restart()?;
-            new_client_tries(case, &Deployment::postgres(postgres)).await
-        }
-        Store::Process | Store::Folder | Store::Redis | Store::Nodes => {
-            let servers = Servers::start(case, &[])?;
-            let _a = servers.holder(case).await?;
-            servers.faulty.server.restart()?;
-            new_client_tries(case, &servers.deployment()).await
-        }
+    if Kind::REDIS(case.kind()) {
+        // The lab's own Redis also has the guarded resources.
+        let servers = Servers::start(case, &[])?;
+        let _a = servers.holder(case).await?;
+        servers.faulty.server.restart()?;
+        return new_client_tries(case, &servers.deployment()).await;
     }
-}
-
-async fn holder(case: &Case<'_>) -> Result<Contender, Failure> {
+    let servers = case.servers()?;
     let a = case.contender("a").await?;
     a.acquire(case.long()).await?;
-    Ok(a)
+    servers.apply(0, Action::Restart)?;
+    new_client_tries(case, &servers.deployment()).await
 }
 
 /// The same page, "delayed restarts".
@@ -91,16 +69,13 @@ pub(super) const DELAYED_RESTART: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
+    needs: &[need::SERVER, need::LATE_SYNC],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the lock and its holders are in one process, which ends as a whole")),
-        (Kind::LOCAL, CannotApply("there is no server; the tests of lock-local simulate a reboot and a full disk")),
         (Kind::ONE_REDIS, Holds("the lease that the server lost had already ended, and A knows this by its own clock")),
         (
             Kind::REDLOCKS,
             Holds("the shared server grants the lock again, but A knows by its own clock that its lease has ended"),
         ),
-        (Kind::ADVISORY, CannotApply("the lock ends with its connection, however long the server is down; see S36")),
-        (Kind::ANY, CannotApply("this store keeps its data over a restart (S36), so it needs no delay")),
     ],
     play: |case| delayed_restart(case).boxed(),
 };

@@ -29,8 +29,8 @@ impl Servers {
     /// The servers, with `server` in the place of the faulty one.
     pub(super) fn with(&self, server: &RedisServer) -> Deployment {
         let others = self.others.iter().map(|other| &other.server);
-        let all: Vec<_> = [server].into_iter().chain(others).collect();
-        if self.others.is_empty() { Deployment::redis(&all) } else { Deployment::nodes(&all) }
+        let store = if self.others.is_empty() { Store::Redis } else { Store::Nodes };
+        Deployment::redis(store, [server].into_iter().chain(others))
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Clocked<RedisServer>> {

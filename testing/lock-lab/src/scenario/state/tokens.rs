@@ -2,8 +2,9 @@ use std::fs;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use lock_stores::adapter::{Feature, Running, Settings};
 use lock_testkit::history::Anomaly;
-use lock_testkit::{EtcdCluster, EtcdSnapshot, ZooKeeperEnsemble};
+use lock_testkit::{EtcdCluster, EtcdSnapshot};
 
 use super::servers::Servers;
 use crate::contender::Contender;
@@ -12,13 +13,10 @@ use crate::contender::resource::Resource;
 use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
-
-const IN_PROCESS: &str = "the tokens live as long as the process, and so do all their holders";
-const NO_TOKEN: &str = "this strategy has no fencing token that could go back";
 
 pub(super) const DATA_LOST: Scenario = Scenario {
     id: "S43",
@@ -31,10 +29,8 @@ pub(super) const DATA_LOST: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::TokenRegression],
     tolerated: &[],
+    needs: &[need::SERVER, need::FENCING_TOKEN],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
-        (Kind::LOCAL, CannotApply("there is no server that could be replaced")),
-        (Kind::UNFENCED, CannotApply(NO_TOKEN)),
         (
             |kind| Kind::REDIS(kind) || Kind::POSTGRES(kind),
             Holds("a token is never less than the server's time, so it grows even if the last token is lost"),
@@ -64,16 +60,15 @@ pub(super) const CLOCK_BACK: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::TokenRegression],
     tolerated: &[],
-    expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
-        (Kind::LOCAL, CannotApply("there is no server that could be replaced")),
-        (Kind::UNFENCED, CannotApply(NO_TOKEN)),
-        (
-            |kind| Kind::REDIS(kind) || Kind::POSTGRES(kind),
-            Breaks("the last token is lost and the clock is behind, so the counter refuses every holder for a minute"),
-        ),
-        (Kind::CONSENSUS, CannotApply("this strategy's tokens come from no clock; S43 loses their source")),
+    needs: &[
+        need::SERVER,
+        need::FENCING_TOKEN,
+        need::WALL_CLOCK.or("this strategy's tokens come from no clock; S43 loses their source"),
     ],
+    expected: &[(
+        |kind| Kind::REDIS(kind) || Kind::POSTGRES(kind),
+        Breaks("the last token is lost and the clock is behind, so the counter refuses every holder for a minute"),
+    )],
     play: |case| data_lost(case, BEHIND).boxed(),
 };
 
@@ -89,15 +84,11 @@ pub(super) const BOTH_RESET: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap, Anomaly::InLeaseOverlap, Anomaly::TokenRegression],
-    expected: &[
-        (Kind::IN_PROCESS, CannotApply(IN_PROCESS)),
-        (Kind::LOCAL, CannotApply("there is no server that could be replaced")),
-        (Kind::UNFENCED, CannotApply(NO_TOKEN)),
-        (
-            Kind::ANY,
-            Breaks("a greater token means a newer holder only for as long as the source of tokens never goes back"),
-        ),
-    ],
+    needs: &[need::SERVER, need::FENCING_TOKEN],
+    expected: &[(
+        Kind::ANY,
+        Breaks("a greater token means a newer holder only for as long as the source of tokens never goes back"),
+    )],
     play: |case| both_reset(case).boxed(),
 };
 
@@ -156,28 +147,27 @@ struct Stores {
 impl Stores {
     /// Starts both. The replacement does not get any later change of the first store.
     fn start(case: &Case<'_>, behind: Duration) -> Result<Self, Failure> {
+        let settings = Settings::default();
         match case.store() {
-            Store::Process | Store::Folder => Err("there is no server that could be replaced".into()),
             Store::Redis | Store::Nodes => {
                 let (before, after) = (Servers::start(case, &[])?, Servers::start(case, &[])?);
                 after.all().try_for_each(|server| server.clock.step_wall_back(behind))?;
                 Ok(Self { before: before.deployment(), after: after.deployment(), _servers: Box::new((before, after)) })
             }
-            Store::Postgres => {
-                let (before, after) = (case.lab.own_postgres()?, case.lab.own_postgres()?);
+            store if store.has(Feature::WallClock) => {
+                let (before, after) = (case.lab.own(store, &settings)?, case.lab.own(store, &settings)?);
                 after.clock.step_wall_back(behind)?;
-                let [first, second] = [&before, &after].map(|own| Deployment::postgres(&own.server));
+                let [first, second] = [&before, &after].map(|own| own.server.deployment());
                 Ok(Self { before: first, after: second, _servers: Box::new((before, after)) })
             }
             Store::Etcd => {
                 let before = case.lab.deployment(Store::Etcd)?;
                 let after = restored(case)?;
-                Ok(Self { before, after: Deployment::etcd(&after), _servers: Box::new(after) })
+                Ok(Self { before, after: after.deployment(), _servers: Box::new(after) })
             }
-            Store::ZooKeeper => {
-                let before = case.lab.deployment(Store::ZooKeeper)?;
-                let after = ZooKeeperEnsemble::builder(1).config("maxSessionTimeout", "60000").start()?;
-                Ok(Self { before, after: Deployment::zookeeper(&after), _servers: Box::new(after) })
+            store => {
+                let (before, after) = (case.lab.deployment(store)?, (store.adapter().start)(&settings)?);
+                Ok(Self { before, after: after.deployment(), _servers: Box::new(after) })
             }
         }
     }

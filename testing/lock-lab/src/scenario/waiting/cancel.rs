@@ -1,6 +1,5 @@
 //! A waiter is cancelled.
 
-use std::slice;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -12,13 +11,12 @@ use lock_testkit::history::Anomaly;
 
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::lab::Clocked;
 use crate::scenario::Expected::Holds;
 use crate::scenario::Scenario;
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
 use crate::scenario::steps::{all_seen, until_waiting};
-use crate::strategy::kind::{Kind, Store};
+use crate::strategy::kind::Kind;
 
 /// How long an abandoned queue entry or grant may delay the other clients. If it leaked, it would last for a whole
 /// lease.
@@ -36,6 +34,7 @@ pub(super) const CANCELLED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup, Anomaly::Stuck],
     tolerated: &[],
+    needs: &[],
     expected: &[
         (Kind::IN_PROCESS, Holds("dropping the future removes its entry from the table's queue")),
         (
@@ -71,8 +70,7 @@ async fn cancelled(case: &Case<'_>) -> Result<(), Failure> {
         Err(answer) => return Err(format!("C waited for the lock, and got the answer {answer:?}").into()),
     }
     if case.guarantees().wake_up == WakeUp::Push {
-        let servers = if case.store() == Store::Nodes { case.lab.nodes()? } else { slice::from_ref(case.lab.redis()?) };
-        for Clocked { server, .. } in servers {
+        for server in case.lab.each_redis(case.store())? {
             case.until("all subscriptions had ended", || Ok(channels(server, &case.key)?.is_empty())).await?;
         }
     }

@@ -7,10 +7,10 @@ use lock_testkit::history::Anomaly;
 
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::steps::{expect_wake_up, until_waiting};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// A waiter that tries again when the holder's entry should have ended needs less. One that relies on messages waits
@@ -28,8 +28,8 @@ pub(super) const NO_MESSAGE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup],
     tolerated: &[],
+    needs: &[need::PROCESSES],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the lock and its waiters end with their process")),
         (Kind::LOCAL, Holds("the waiter relies on no message: it tries again twenty times a second")),
         (Kind::POLLING, Holds("the waiter relies on no message: it tries again ten times a second")),
         (Kind::CONSENSUS, Holds("the store ends the entry itself, and notifies the waiter as after a release")),

@@ -12,11 +12,11 @@ use crate::contender::handles::PendingAcquire;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
 use crate::figure::Figure;
-use crate::scenario::Expected::{Breaks, CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::{begins_to_wait, count, notifies};
 use crate::scenario::steps::is_notified;
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
 
 const WAITERS: usize = 20;
@@ -37,9 +37,8 @@ pub(super) const HERD: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup],
     tolerated: &[],
+    needs: &[need::SERVER.or("the lab can count only the requests to a server")],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the waiters send no requests; the table wakes the first one in its queue")),
-        (Kind::LOCAL, CannotApply("the waiters poll, and the lab cannot count their requests to a folder")),
         (Kind::POLLING, Breaks("every waiter asks ten times a second, whatever happens")),
         (Kind::PUSHED, Breaks("a message to a channel wakes every waiter: all of them try, and one gets the lock")),
         (

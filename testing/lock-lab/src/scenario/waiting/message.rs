@@ -13,7 +13,7 @@ use crate::scenario::Expected::{CannotApply, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::{count, notifies, subscribes};
 use crate::scenario::steps::{all_seen, expect_wake_up, is_notified, until_waiting, wake_up_limit};
-use crate::scenario::{Expected, Scenario};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 /// Redisson's release notes mention waiters that "miss unlock messages and wait a defined timeout ... or hang".
@@ -30,12 +30,8 @@ pub(super) const BEFORE_SUBSCRIBE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup],
     tolerated: &[],
+    needs: &[need::SERVER],
     expected: &[
-        (
-            Kind::IN_PROCESS,
-            CannotApply("a waiter is in the table's own queue, so there is no message that it could miss"),
-        ),
-        (Kind::LOCAL, CannotApply("the waiter polls, so there is no message that it could miss")),
         (Kind::POLLING, Holds("the waiter relies on no message: it tries again ten times a second")),
         (Kind::ETCD, Holds("a watch that starts after a change makes the waiter check the queue again")),
         (
@@ -81,10 +77,8 @@ pub(super) const LATE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[],
+    needs: &[need::SERVER, need::NOTIFICATIONS],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("no network delays a notification within the process")),
-        (Kind::LOCAL, CannotApply("the waiter polls, so it gets no notification")),
-        (Kind::POLLING, CannotApply("this strategy's waiters receive no notifications")),
         (Kind::CONSENSUS, Holds("B's entry is first in the queue for as long as B's session lasts, so C waits")),
         (Kind::ANY, Holds("a message only makes the waiter try again")),
     ],
@@ -129,6 +123,7 @@ pub(super) const CONNECTION_DIES: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup],
     tolerated: &[],
+    needs: &[need::SERVER, need::NOTIFICATIONS],
     expected: &[
         (Kind::ETCD, Holds("when a watch ends, the waiter checks the queue, and starts a new watch")),
         (Kind::ZOOKEEPER, Holds("the client sets its watches again, and the server reports the events that it missed")),
@@ -138,7 +133,6 @@ pub(super) const CONNECTION_DIES: Scenario = Scenario {
             |kind| kind == Kind::Fair,
             Holds("a lost connection wakes the waiter; it finds that the lock is its own, or joins the queue again"),
         ),
-        (Kind::ANY, CannotApply("this strategy's waiters receive no notifications over a network")),
     ],
     play: |case| connection_dies(case).boxed(),
 };
@@ -170,15 +164,13 @@ pub(super) const WATCH_LOST: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup],
     tolerated: &[],
+    needs: &[need::WATCHES],
     expected: &[
         (Kind::ETCD, Holds("when a watch ends, for whatever reason, the waiter checks the queue again")),
         (Kind::ZOOKEEPER, Holds("the client sets its watches again, and the server reports the events that it missed")),
-        (Kind::ANY, WATCHES_NOTHING),
     ],
     play: |case| watch_lost(case).boxed(),
 };
-
-const WATCHES_NOTHING: Expected = CannotApply("this strategy's waiters watch no entry; S50 and S51 are about messages");
 
 async fn watch_lost(case: &Case<'_>) -> Result<(), Failure> {
     let (a, b) = (case.contender("a").await?, case.contender("b").await?);
@@ -208,13 +200,13 @@ pub(super) const COMPACTED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup],
     tolerated: &[],
+    needs: &[need::WATCHES],
     expected: &[
         (Kind::ETCD, Holds("a watch that starts after a change makes the waiter check the queue again")),
         (
             Kind::ZOOKEEPER,
             CannotApply("a watch starts from the current state of a node, so it needs no earlier revisions"),
         ),
-        (Kind::ANY, WATCHES_NOTHING),
     ],
     play: |case| compacted(case).boxed(),
 };

@@ -8,11 +8,11 @@ use crate::contender::handles::PendingAcquire;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
 use crate::figure::Figure;
-use crate::scenario::Expected::{CannotApply, Holds};
-use crate::scenario::Scenario;
+use crate::scenario::Expected::Holds;
 use crate::scenario::case::Case;
 use crate::scenario::requests::subscribes;
 use crate::scenario::steps::{expect_wake_up, until_waiting};
+use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
 pub(super) const ORDER: Scenario = Scenario {
@@ -26,9 +26,11 @@ pub(super) const ORDER: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup],
     tolerated: &[],
+    needs: &[
+        need::PROCESSES.or("the lab cannot see when a client has joined the queue of a table in memory"),
+        need::ORDER,
+    ],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the lab cannot see when a client has joined the queue of a table in memory")),
-        (Kind::UNORDERED, CannotApply("this strategy promises no order: the first client to ask gets a free lock")),
         (Kind::CONSENSUS, Holds("each waiter has an entry in the store, and the oldest entry has the lock")),
         (Kind::ANY, Holds("each waiter has a ticket, and a release hands the lock over to the lowest one")),
     ],
@@ -69,8 +71,8 @@ pub(super) const KILLED: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::LostWakeup],
     tolerated: &[],
+    needs: &[need::PROCESSES],
     expected: &[
-        (Kind::IN_PROCESS, CannotApply("the lock and its waiters end with their process")),
         (Kind::CONSENSUS, Holds("B's entry ends with its session, and then C is first")),
         (
             |kind| kind == Kind::PostgresLease,
