@@ -38,7 +38,7 @@ use crate::servers::ServerOptions;
 /// Ctrl-C ends the run, and the report has what was measured until then.
 #[derive(Debug, Args)]
 pub(crate) struct Compare {
-    /// Measure only two workloads, and play five faults: half a minute, for a demonstration.
+    /// Measure only two workloads, and play eight faults: half a minute, for a demonstration.
     #[arg(long)]
     quick: bool,
     /// For tests: measure almost nothing, with long limits.
@@ -113,7 +113,7 @@ impl Compare {
     fn plan(&self, wanted: &[Strategy], existing: ExistingServers) -> Result<Plan, Failure> {
         let (profile, workloads) = (self.profile(), self.workloads());
         let scenarios = match profile {
-            Profile::Quick => find(&["S07", "S07+f", "S18", "S19", "S33"])?,
+            Profile::Quick => find(&["S01", "S07", "S07+f", "S11", "S18", "S19", "S33", "S36"])?,
             Profile::Default => find(&REPRESENTATIVE_FAULTS)?,
             Profile::Full => catalogue::all().collect(),
         };

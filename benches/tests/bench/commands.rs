@@ -72,6 +72,29 @@ fn a_file_of_format_1_gives_a_report_and_is_a_baseline() {
 }
 
 #[test]
+fn the_quick_comparison_shows_the_weakness_of_each_naive_lock_and_of_redlock() {
+    let strategies = "naive-setnx-expire,naive-getset,redlock";
+    let (code, stdout, stderr) = with_results(&[
+        "compare",
+        "--quick",
+        "--tiny",
+        "--strategy",
+        strategies,
+        "--workload",
+        "uncontended",
+        "--json",
+    ]);
+    assert_eq!(code, 0, "{stderr}");
+    let run: Value = serde_json::from_str(&stdout).unwrap();
+    for (scenario, strategy, effect) in
+        [("S01", "naive-setnx-expire", "stuck"), ("S11", "naive-getset", "unsafe"), ("S36", "redlock", "unsafe")]
+    {
+        let is_cell = |cell: &&Value| cell["scenario"] == scenario && cell["strategy"] == strategy;
+        assert_eq!(run["faults"].as_array().unwrap().iter().find(is_cell).unwrap()["observed"], effect, "{scenario}");
+    }
+}
+
+#[test]
 fn the_page_counts_the_faults_that_a_comparison_plays() {
     let help = fs::read_to_string(Path::new(ROOT).join("benches/help/compare.txt")).unwrap();
     let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
