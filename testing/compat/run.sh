@@ -24,7 +24,7 @@ main() {
     local targets=(--example hold_a_lock --bin hasp --bin compat-client --bin compat-trials)
     stores=$(chosen_stores "$@")
     read_options "$@"
-    mapfile -t releases <compat/releases.txt
+    mapfile -t releases <testing/compat/releases.txt
     versions=("$PREVIEW" "${releases[@]}")
     if $only_latest; then releases=("${releases[-1]}") versions=("${versions[-1]}"); fi
     for version in "${versions[@]}"; do unpack "${version% *}" "${version#* }"; done
