@@ -29,8 +29,7 @@
 //! - **A child of `fork` must connect again**, because it lacks the thread. There, the calls of inherited handles fail
 //!   with `Unsupported`, inherited guards and watches hold nothing, and dropping them leaves the parent's locks alone.
 //!
-//! Inside an async runtime, a call blocks its thread but does not panic. While the store answers within 200 µs, the
-//! calling thread yields instead of sleeping, so it uses the processor for that time.
+//! Inside an async runtime, a call blocks its thread but does not panic.
 
 mod background;
 

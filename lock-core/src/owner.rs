@@ -1,7 +1,6 @@
 use std::fmt;
 
-/// Identifies the holder of a lock: 128 random bits, or a number of a sequence if the locks are in the memory of this
-/// process.
+/// Identifies the holder of a lock: 128 random bits.
 ///
 /// Each acquisition has a new owner, so that an old guard can never release a newer one of the same lock. Create an
 /// owner yourself only to re-enter a lock, with [`Lock::with_owner`](crate::Lock::with_owner).

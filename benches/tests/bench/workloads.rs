@@ -67,7 +67,7 @@ fn a_benchmark_prints_either_tables_or_json() {
 fn what_misses_a_limit_is_measured_again() {
     let (code, stdout, stderr) =
         with_results(&["bench", "--tiny", "--check", "--workload", "uncontended", "--strategy", "memory"]);
-    let row = stdout.lines().find(|line| line.contains("at most 2 ")).unwrap_or_else(|| panic!("{stdout}{stderr}"));
+    let row = stdout.lines().find(|line| line.contains("at most 8 ")).unwrap_or_else(|| panic!("{stdout}{stderr}"));
     assert_eq!(code, i32::from(row.contains("MISSED")), "{stdout}{stderr}");
     // One value is within the limit. Otherwise there are two or three repeats.
     let repeats = stdout.matches("so this is measured again: uncontended of memory").count();

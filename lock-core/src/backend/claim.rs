@@ -47,7 +47,7 @@ impl Claim {
     }
 }
 
-/// Identifies a claim: 128 random bits, or a number of a sequence if the locks are in the memory of this process.
+/// Identifies a claim: 128 random bits.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClaimId(u128);
 
