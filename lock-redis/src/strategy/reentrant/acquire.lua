@@ -16,7 +16,7 @@ if remaining == -2 then
   -- The lock is free.
   -- Added: a fencing token (`mint.lua`), with which a resource refuses the write of a paused holder (S07+f).
   local token = next_token(fence, fence_ttl, last_token(fence), reading or clock())
-  -- Added: a server that refuses PEXPIRE would leave a lock without an end (S02). So it is tried first, without effect,
+  -- Added: a server that refuses PEXPIRE would leave a lock without an end. So it is tried first, without effect,
   -- and the hash is deleted if it fails all the same.
   redis.call('PEXPIRE', lock, ttl)
   redis.call('HSET', lock, owner, 1, claim, label)

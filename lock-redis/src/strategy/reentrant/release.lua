@@ -1,4 +1,4 @@
--- Redisson's release ends one hold, and the last one frees the lock:
+-- Redisson's release in its classic form ends one hold, and the last one frees the lock:
 --
 --     if not HEXISTS lock owner then return
 --     if HINCRBY lock owner -1 > 0 then PEXPIRE lock ttl else DEL lock; PUBLISH channel 0
@@ -12,8 +12,9 @@ local owner, claim, channel, publish, token = unpack(ARGV)
 
 local fields = redis.pcall('HMGET', lock, owner, claim)
 local count, is_counted = unpack(fields)
--- Added: the claim's field, so that a release that is repeated after a lost reply ends no other hold (S23). And the
--- token, because a late copy of the claim's acquire may have taken the lock again (S05).
+-- Added: the claim's field, so that a release that is repeated after a lost reply ends no other hold (S23). Redisson
+-- now keeps a key for each release instead.
+-- Added: the token, because a late copy of the claim's acquire may have taken the lock again meanwhile.
 if not is_counted or is_interrupted(fence, token) then
   -- Added: a master that has become a replica may lag, so it must not answer "not held" (S35demoted).
   return replica_error(lock) or read_error(fields) or 0

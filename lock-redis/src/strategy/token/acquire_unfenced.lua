@@ -2,8 +2,8 @@
 --
 --     SET lock value NX PX ttl
 --
--- Without fencing tokens, `Token` sends just that. This script follows if the key exists, and replaces the command with
--- `min_replicas`. In a script, GET and then SET is the same as NX.
+-- Without fencing tokens, `Token` sends just that. This script follows if the key exists. With `min_replicas`, it runs
+-- instead of the command. In a script, GET and then SET is the same as NX.
 -- Returns 1. If another claim holds the lock, returns minus its remaining ms (0: it has no ttl).
 
 local lock = unpack(KEYS)

@@ -9,7 +9,7 @@ local lock, fence = unpack(KEYS) -- The fence comes only with a token.
 local value, channel, publish, token = unpack(ARGV) -- `publish` is PUBLISH or SPUBLISH. An empty channel: no message.
 
 local held = redis.pcall('GET', lock)
--- Added: the token, because a late copy of the claim's acquire may have taken the lock again (S05).
+-- Added: the token, because a late copy of the claim's acquire may have taken the lock again meanwhile.
 if held ~= value or is_interrupted(fence, token) then
   -- Added: a master that has become a replica may lag, so it must not answer "not held" (S35demoted).
   return replica_error(lock) or read_error(held) or 0

@@ -37,10 +37,8 @@ pub(super) const QUOTA: Need = Need::new(
     |kind| kind.store().has(Feature::Quota),
     "this store has no such limit, and exits when the disk for its log is full",
 );
-pub(super) const REPLICAS: Need = Need::new(
-    |kind| kind.store().has(Feature::Replicas),
-    "this strategy waits for a majority of servers anyway, and has no replica that could lag",
-);
+pub(super) const REPLICAS: Need =
+    Need::new(|kind| kind.store().has(Feature::Replicas), "every write waits for a majority of servers anyway");
 pub(super) const WALL_CLOCK: Need = Need::new(
     |kind| kind.store().has(Feature::WallClock),
     "this store ends leases by its monotonic clock; S16 shows this for ZooKeeper",

@@ -80,7 +80,7 @@ pub(super) const FOREIGN_VALUE: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
-    needs: &[need::SERVER],
+    needs: &[need::SERVER.or("the lock has no value that another program could overwrite")],
     expected: &[
         (
             Kind::REDIS,

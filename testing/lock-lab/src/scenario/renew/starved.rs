@@ -26,7 +26,7 @@ pub(super) const STARVED: Scenario = Scenario {
     // After a renewal with an unknown outcome, A still sends a release. With a blind DEL, that release deletes B's
     // entry.
     tolerated: &[Anomaly::Stolen],
-    needs: &[need::PROCESSES],
+    needs: &[need::PROCESSES.or("all clients share the one thread, so no other client can run while it is blocked")],
     expected: &[(
         Kind::ANY,
         Breaks("A's task and B act at the same time; A's guard is right, but blocked code cannot check it"),

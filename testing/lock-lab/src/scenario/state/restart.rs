@@ -69,7 +69,7 @@ pub(super) const DELAYED_RESTART: Scenario = Scenario {
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
-    needs: &[need::SERVER, need::LATE_SYNC],
+    needs: &[need::SERVER, need::REDIS.or("a delay changes nothing on this store; S36 shows its restart")],
     expected: &[
         (Kind::ONE_REDIS, Holds("the lease that the server lost had already ended, and A knows this by its own clock")),
         (
