@@ -86,6 +86,12 @@ fn stops_and_kills() {
     contenders.iter_mut().for_each(Contender::kill);
     let violations = [Anomaly::InLeaseOverlap, Anomaly::TokenRegression].map(found).concat();
     assert!(violations.is_empty(), "{violations:#?}");
+    // Those checks allow any order of tokens for requests that were pending together, as that of a stopped process is.
+    let mut usable = seen().clone();
+    usable.retain(|event| event.op == Op::Acquire && event.deadline_ns > Some(event.t_ns));
+    usable.sort_by_key(|grant| (Arc::clone(&grant.key), grant.t_ns));
+    let regression = usable.windows(2).find(|pair| pair[0].key == pair[1].key && pair[0].token >= pair[1].token);
+    assert_eq!(regression, None);
     println!("{} grants, {stops} stops, {kills} kills", granted());
 }
 
