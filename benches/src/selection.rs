@@ -2,7 +2,8 @@
 
 use std::str::FromStr;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
+use clap::builder::PossibleValuesParser;
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
 use lock_lab::named;
@@ -16,15 +17,16 @@ use crate::exit::Misuse;
 pub(crate) struct StoreOptions {
     /// Install, build and use only these stores, separated by commas. `redis` includes Redlock [default: those of
     /// --strategy].
-    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
-    stores: Vec<StoreName>,
+    #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = PossibleValuesParser::new(names()))]
+    stores: Vec<String>,
 }
 
 impl StoreOptions {
     /// The strategies with these names, or all on the chosen stores if there is no name.
     pub(crate) fn wanted(&self, names: &[String]) -> Result<Vec<Strategy>, Failure> {
-        let is_chosen =
-            |strategy: &Strategy| self.stores.is_empty() || self.stores.contains(&strategy.kind().store().into());
+        let is_chosen = |strategy: &Strategy| {
+            self.stores.is_empty() || self.stores.iter().any(|name| name == name_of(strategy.kind().store()))
+        };
         let (chosen, others): (Vec<_>, _) = named::all(names)?.into_iter().partition(is_chosen);
         match others.first() {
             Some(other) if !names.is_empty() => {
@@ -48,34 +50,19 @@ pub(crate) fn built(strategies: Vec<Strategy>) -> Result<Vec<Strategy>, Failure>
     Ok(strategies)
 }
 
-/// A store, as it is installed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum StoreName {
-    Memory,
-    Local,
-    Redis,
-    Etcd,
-    Zookeeper,
-    Postgres,
+/// The names of the stores, as they are installed.
+fn names() -> impl Iterator<Item = &'static str> {
+    Store::ALL.into_iter().filter(|store| *store != Store::Nodes).map(Store::name)
 }
 
-impl From<Store> for StoreName {
-    fn from(store: Store) -> Self {
-        match store {
-            Store::Process => Self::Memory,
-            Store::Folder => Self::Local,
-            Store::Redis | Store::Nodes => Self::Redis,
-            Store::Etcd => Self::Etcd,
-            Store::ZooKeeper => Self::Zookeeper,
-            Store::Postgres => Self::Postgres,
-        }
-    }
+fn name_of(store: Store) -> &'static str {
+    if store == Store::Nodes { Store::Redis } else { store }.name()
 }
 
 /// A store that `./x` could not install. It passes `NAME=SENTENCE`.
 #[derive(Clone, Debug)]
 pub(crate) struct Missing {
-    store: StoreName,
+    store: &'static str,
     /// What is missing, and how to add it.
     pub(crate) sentence: String,
 }
@@ -83,7 +70,7 @@ pub(crate) struct Missing {
 impl Missing {
     /// Whether a run must do without this store. The user's own servers need only the client.
     pub(crate) fn rules_out(&self, store: Store, existing: &ExistingServers) -> bool {
-        self.store == store.into() && !(existing.contains(store) && lock_stores::client(store).is_ok())
+        self.store == name_of(store) && !(existing.contains(store) && lock_stores::client(store).is_ok())
     }
 }
 
@@ -92,6 +79,7 @@ impl FromStr for Missing {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (store, sentence) = text.split_once('=').ok_or("write NAME=SENTENCE")?;
-        Ok(Self { store: StoreName::from_str(store, false)?, sentence: sentence.to_owned() })
+        let store = names().find(|name| *name == store).ok_or("there is no such store")?;
+        Ok(Self { store, sentence: sentence.to_owned() })
     }
 }

@@ -27,7 +27,7 @@ impl Mutant {
     /// The mutant as a strategy.
     #[must_use]
     pub const fn strategy(&self) -> Strategy {
-        Strategy::new(self.name, self.name, self.summary, self.kind, self.connect)
+        Strategy::new(self.name, self.name, self.summary, self.kind).with_connect(self.connect)
     }
 }
 

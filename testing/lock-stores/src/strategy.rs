@@ -17,23 +17,23 @@ pub struct Strategy {
     peer: &'static str,
     summary: &'static str,
     kind: Kind,
-    connect: Connect,
+    connect: Option<Connect>,
 }
 
 /// Connects a new client's backend.
 pub type Connect = for<'a> fn(&'a Endpoint) -> BoxFuture<'a, Result<Arc<dyn Backend>>>;
 
 impl Strategy {
-    /// Creates a strategy. Those that the lab plays are in [`ours`](crate::ours).
+    /// Creates a strategy that connects as the one of this kind in [`ours`](crate::ours).
     #[must_use]
-    pub const fn new(
-        name: &'static str,
-        peer: &'static str,
-        summary: &'static str,
-        kind: Kind,
-        connect: Connect,
-    ) -> Self {
-        Self { name, peer, summary, kind, connect }
+    pub const fn new(name: &'static str, peer: &'static str, summary: &'static str, kind: Kind) -> Self {
+        Self { name, peer, summary, kind, connect: None }
+    }
+
+    /// The same strategy with another backend.
+    #[must_use]
+    pub const fn with_connect(self, connect: Connect) -> Self {
+        Self { connect: Some(connect), ..self }
     }
 
     /// Its name, which is also the name of its backend.
@@ -70,7 +70,7 @@ impl Strategy {
     ///
     /// As the backend's constructor.
     pub async fn backend(&self, endpoint: &Endpoint) -> Result<Arc<dyn Backend>> {
-        (self.connect)(endpoint).await
+        self.connect.map_or_else(|| crate::ours::of(self.kind, endpoint), |connect| connect(endpoint)).await
     }
 
     /// Locks of a new client, with connections of its own.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use lock_core::backend::Backend;
+use lock_lab::strategy::Strategy;
 use lock_lab::strategy::kind::Kind;
-use lock_lab::strategy::{Strategy, ours};
 use lock_stores::redis::variant::{token_over_a_pool, unfenced_token};
 use lock_testkit::Immediate;
 
@@ -30,12 +30,11 @@ pub fn with_variants(workload: Workload, strategies: &[Strategy]) -> Vec<Strateg
 /// The backend of `redis-token`. Its subject puts blocking locks on top of it.
 fn blocking_token() -> Strategy {
     let summary = "as redis-token, with blocking calls";
-    Strategy::new(BLOCKING, "hasp-Token-blocking", summary, Kind::Token, |at| ours::of(Kind::Token, at))
+    Strategy::new(BLOCKING, "hasp-Token-blocking", summary, Kind::Token)
 }
 
 /// `lock-core` alone: the store answers at once.
 fn core() -> Strategy {
-    Strategy::new("lock-core", "hasp-core", "a store that answers at once", Kind::Memory, |_| {
-        async { Ok(Arc::new(Immediate) as Arc<dyn Backend>) }.boxed()
-    })
+    Strategy::new("lock-core", "hasp-core", "a store that answers at once", Kind::Memory)
+        .with_connect(|_| async { Ok(Arc::new(Immediate) as Arc<dyn Backend>) }.boxed())
 }

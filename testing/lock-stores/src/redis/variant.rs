@@ -14,7 +14,7 @@ use crate::strategy::Strategy;
 #[must_use]
 pub fn unfenced_token() -> Strategy {
     let summary = "as redis-token, without fencing tokens";
-    Strategy::new("redis-token-unfenced", "hasp-Token-unfenced", summary, Kind::Token, |at| {
+    Strategy::new("redis-token-unfenced", "hasp-Token-unfenced", summary, Kind::Token).with_connect(|at| {
         async {
             let options = ConnectionOptions::new().with_request_limit(at.request_limit);
             let connection = Connection::connect_with(&at.urls[0], options).await?;
@@ -28,7 +28,8 @@ pub fn unfenced_token() -> Strategy {
 /// `Token` over a pool.
 #[must_use]
 pub fn token_over_a_pool() -> Strategy {
-    Strategy::new("redis-token-pool", "hasp-Token-pool", "as redis-token, over a pool of 16", Kind::Token, |at| {
+    let summary = "as redis-token, over a pool of 16";
+    Strategy::new("redis-token-pool", "hasp-Token-pool", summary, Kind::Token).with_connect(|at| {
         async {
             let options = ConnectionOptions::new().with_request_limit(at.request_limit);
             let connection = Connection::from_pool(pool(&at.urls[0])?, options).await?;
