@@ -359,7 +359,7 @@ mod tests {
         assert_eq!(slow.to_repeat(), [part(256), part(4_096)]);
         let memory = Checked::new(&[Measurement {
             subject: "memory".to_owned(),
-            ..measured(Uncontended, None, ("p50_us", 7.0), ("raw-set-nx", 0.1))
+            ..measured(Uncontended, None, ("p50_us", 9.0), ("raw-set-nx", 0.1))
         }]);
         assert_eq!(memory.to_repeat(), [Part { workload: Uncontended, at: None, subjects: vec!["memory"] }]);
     }

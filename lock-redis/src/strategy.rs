@@ -2,7 +2,7 @@
 //! and the test lock.
 //!
 //! A script is the text of its own file, after those with the functions that it calls: `mint.lua`, `fence.lua`,
-//! `replica.lua` and `force.lua`. It names its keys in one line, `… = unpack(KEYS)`, which an error about rights reads.
+//! `replica.lua` and `force.lua`. Errors about rights read the names of its keys from `… = unpack(KEYS)`.
 
 mod answer;
 pub(crate) mod entry;

@@ -1,6 +1,6 @@
 -- How a script answers if it does not find what it came for. The scripts of `lock-redlock` use these functions, too.
 
--- Returns the server's error if it is a replica. A replica may lag, so its answer "not held" could be wrong (S35demoted).
+-- Returns the server's error if it is a replica. A replica may lag, so its "not held" could be wrong (S35demoted).
 -- The test is a write without effect: a master refuses its ttl, and a replica refuses it as a write.
 local function replica_error(lock)
   local answer = redis.pcall('PEXPIRE', lock, 'never')

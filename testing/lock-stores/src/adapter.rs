@@ -1,5 +1,5 @@
-//! What each store has, and how to start and disturb its private servers. The lab, the soak, the fleet and the workloads
-//! use a store only through its [`Adapter`]. None of this needs a client library, so every build has all adapters.
+//! What each store has, and how to start and disturb its private servers. The lab, the soak, the fleet and the
+//! workloads do this through its [`Adapter`]. It needs no client library, so every build has all adapters.
 
 pub(crate) mod etcd;
 pub(crate) mod local;
