@@ -34,7 +34,7 @@ fn a_run_is_compared_with_an_earlier_one() {
     assert_eq!(code, 0, "{stderr}");
     let (code, stdout, stderr) = lock_bench(&[&run[..], &["--baseline", first.to_str().unwrap()]].concat());
     assert_eq!(code, 0, "{stderr}");
-    assert!(stdout.contains("\n0 of 10 effects of faults differ.\n"), "{stdout}");
+    assert!(stdout.contains("\n0 of 16 effects of faults differ.\n"), "{stdout}");
 
     let other = folder.path().join("other.json");
     fs::write(&other, fs::read_to_string(&first).unwrap().replacen("\"format\":1", "\"format\":2", 1)).unwrap();

@@ -17,8 +17,8 @@ const INCR: Mutant = Mutant {
     summary: "like redis-token, but each fencing token is the last one plus one",
     kind: Kind::Token,
     connect: |endpoint| {
-        let line = "math.max(token + 1, now)";
-        TOKEN.with_acquire(line, "token + 1").backend(endpoint).boxed()
+        let line = "math.max(last + 1, time)";
+        TOKEN.with_acquire(line, "last + 1").backend(endpoint).boxed()
     },
     flaw: "a server that has lost its counter starts again at one",
     detected_by: &["S43"],
