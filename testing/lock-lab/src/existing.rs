@@ -1,7 +1,7 @@
 //! Servers that existed before the run, and that may hold the data of other programs.
 //!
 //! A run uses them only as any client does, and every key that it writes contains the run's own random name. There is
-//! no handle with which a scenario could stop, configure or flush such a server: [`Lab`](crate::lab) refuses it, and
+//! no handle with which a scenario could stop, configure or flush such a server: `Lab` refuses it, and
 //! the fault is left out. At the end, [`remove_keys`](ExistingServers::remove_keys) deletes the keys of the run.
 
 mod memory;
