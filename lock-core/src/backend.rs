@@ -45,6 +45,7 @@
 //! backend working, so a method that they add must have a default too, and [`Guarantees`] gets no further field. A new
 //! variant of a `#[non_exhaustive]` enum breaks no backend.
 
+pub mod batch;
 mod claim;
 mod grant;
 mod guarantees;

@@ -1,6 +1,7 @@
 //! Tests of the lease rules and the driver, in virtual time, against a scripted store.
 
 mod acquire;
+mod batch;
 #[cfg(feature = "blocking")]
 mod blocking;
 mod cancel;

@@ -82,9 +82,9 @@ impl Script {
 
     /// The reply to the script. This is separate from its conversion, so that it is compiled only once.
     async fn reply(&self, connection: &Connection, call: &Call<'_>) -> Result<Value, Failure> {
-        let running = self.batches(connection).map(Batches::enter);
-        if let Some(running) = &running
-            && let Some(answer) = running.with_others(call).await
+        let running = self.batches(connection).map(|batches| (batches, batches.enter()));
+        if let Some((batches, running)) = &running
+            && let Some(answer) = batches.with_others(running, call).await
         {
             return answer;
         }

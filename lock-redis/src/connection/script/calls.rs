@@ -1,6 +1,7 @@
 use super::Call;
 
 /// Copies of calls, in one text. An allocation for each word would be half of the client's work for a renewal.
+#[derive(Default)]
 pub(crate) struct Calls {
     text: String,
     /// That of each key and argument.
@@ -27,14 +28,6 @@ impl Calls {
             self.lengths.push(word.len());
         }
         self.shapes.push(call.shape());
-    }
-
-    pub(super) const fn len(&self) -> usize {
-        self.shapes.len()
-    }
-
-    pub(super) const fn bytes(&self) -> usize {
-        self.text.len()
     }
 
     /// The calls in their order. They borrow their lists of keys and arguments from `words`, which this overwrites.

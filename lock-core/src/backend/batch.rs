@@ -1,0 +1,279 @@
+//! Collects the calls of several tasks, so that they share one request to the store.
+//!
+//! 1. A call that is the only one running is sent alone, and at once.
+//! 2. Any other call joins the open batch, and lets the tasks run that are ready now. It waits for no timer and for no
+//!    company. If requests take turns, as for the connections of a pool, each member then waits for its own turn.
+//! 3. The first member that can go on sends the batch, and each member gets its own answer.
+//!
+//! No task owns a batch. Whichever member is polled drives the request, so none depends on another one's caller. If a
+//! member leaves an open batch, the others are sent alone, because the call of that member must not be sent.
+//!
+//! ```
+//! use lock_core::backend::batch::Batches;
+//!
+//! async fn double(batches: &Batches<Vec<u32>, u32>, number: u32) -> u32 {
+//!     let running = batches.enter();
+//!     let send = async |numbers: Vec<u32>| numbers.iter().map(|number| number * 2).collect();
+//!     match running.with_others(size_of::<u32>(), |numbers| numbers.push(number), send).await {
+//!         Some(answer) => answer,
+//!         None => number * 2,
+//!     }
+//! }
+//! ```
+
+use std::convert::Infallible;
+use std::future::{poll_fn, ready};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::Poll;
+use std::{fmt, mem};
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use tokio::runtime::{self, Handle};
+use tokio::sync::Notify;
+
+/// The most calls in a batch. A store may do nothing else while it runs one.
+pub const CALLS: usize = 64;
+
+/// The most bytes of calls in a batch. Other requests of the connection wait until it is written, and names and labels
+/// may be long.
+const BYTES: usize = 64 * 1024;
+
+/// The batches of one kind of request. `C` is a collection of calls, such as a `Vec`, and `A` is the answer to one call.
+pub struct Batches<C, A> {
+    /// How many calls are running, alone or not.
+    running: AtomicUsize,
+    /// The latest batch of each runtime. The limit of a request is a timer of one, which may stop while others go on.
+    open: Mutex<Vec<(runtime::Id, Weak<Batch<C, A>>)>>,
+}
+
+/// A call that counts as running until this is dropped. Keep it while the call is sent alone, too.
+#[derive(Debug)]
+pub struct Running<'a, C, A> {
+    batches: &'a Batches<C, A>,
+    is_alone: bool,
+}
+
+/// What has become of a call that waited for its turn.
+#[derive(Debug)]
+#[allow(clippy::exhaustive_enums, reason = "a call was sent or was not")]
+pub enum Outcome<A, T> {
+    /// It was sent in a batch, and this is its answer.
+    Answered(A),
+    /// It was not sent. The caller sends it alone, in this turn.
+    Alone(T),
+}
+
+impl<C, A> Batches<C, A> {
+    /// Counts a call as running.
+    #[must_use]
+    pub fn enter(&self) -> Running<'_, C, A> {
+        Running { batches: self, is_alone: self.running.fetch_add(1, Ordering::Relaxed) == 0 }
+    }
+
+    /// Adds a call to the open batch of this runtime, or to a new one.
+    fn join(&self, runtime: runtime::Id, bytes: usize, add: impl FnOnce(&mut C)) -> Member<C, A>
+    where
+        C: Default,
+    {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(batch) = open.iter().find(|(other, _)| *other == runtime).and_then(|(_, batch)| batch.upgrade())
+            && let State::Open { calls, count, size } = &mut *batch.state()
+            && *count < CALLS
+            && size.saturating_add(bytes) <= BYTES
+        {
+            add(calls);
+            (*count, *size) = (*count + 1, *size + bytes);
+            return Member { batch: Arc::clone(&batch), at: *count - 1 };
+        }
+        let mut calls = C::default();
+        add(&mut calls);
+        let state = Mutex::new(State::Open { calls, count: 1, size: bytes });
+        let batch = Arc::new(Batch { state, sent: Notify::new() });
+        open.retain(|(other, batch)| *other != runtime && batch.strong_count() > 0);
+        open.push((runtime, Arc::downgrade(&batch)));
+        Member { batch, at: 0 }
+    }
+}
+
+impl<C, A> Default for Batches<C, A> {
+    fn default() -> Self {
+        Self { running: AtomicUsize::new(0), open: Mutex::default() }
+    }
+}
+
+impl<C, A> fmt::Debug for Batches<C, A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Batches").field("running", &self.running).finish_non_exhaustive()
+    }
+}
+
+impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
+    /// Sends the call together with the others that are ready now. Returns `None` if it was not sent.
+    ///
+    /// `add` copies the call, which has this many `bytes`, into a batch. `send` makes the request for two or more calls,
+    /// and must return an answer for each, in their order. The `send` of any member may serve the whole batch. Both
+    /// closures run while a mutex is held, so they must not use these batches; the future of `send` may.
+    ///
+    /// # Panics
+    ///
+    /// Outside a tokio runtime, or if an answer is missing.
+    ///
+    /// # Cancel safety
+    ///
+    /// A call that is dropped while its batch is open is not sent. Afterwards it is on its way like any request.
+    pub async fn with_others<F>(
+        &self,
+        bytes: usize,
+        add: impl FnOnce(&mut C) + Send,
+        send: impl FnOnce(C) -> F + Send,
+    ) -> Option<A>
+    where
+        F: Future<Output = Vec<A>> + Send + 'static,
+    {
+        match self.in_turn(bytes, add, ready(Ok::<_, Infallible>(())), |calls, ()| send(calls)).await {
+            Ok(Outcome::Answered(answer)) => Some(answer),
+            Ok(Outcome::Alone(())) => None,
+        }
+    }
+
+    /// Like [`with_others`](Self::with_others), for a request that needs a `turn`, such as a free connection. The batch
+    /// stays open until one member has its turn. The others then drop their `turn`, so that must be cancel safe.
+    ///
+    /// # Errors
+    ///
+    /// That of `turn`. The call was not sent.
+    ///
+    /// # Panics
+    ///
+    /// As for [`with_others`](Self::with_others).
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`with_others`](Self::with_others).
+    pub async fn in_turn<T: Send, E: Send, F>(
+        &self,
+        bytes: usize,
+        add: impl FnOnce(&mut C) + Send,
+        turn: impl Future<Output = Result<T, E>> + Send,
+        send: impl FnOnce(C, T) -> F + Send,
+    ) -> Result<Outcome<A, T>, E>
+    where
+        F: Future<Output = Vec<A>> + Send + 'static,
+    {
+        if self.is_alone {
+            return turn.await.map(Outcome::Alone);
+        }
+        let runtime = Handle::current().id();
+        let member = self.batches.join(runtime, bytes, add);
+        yield_once().await;
+        let request = tokio::select! {
+            biased;
+            request = member.batch.until_sent() => request,
+            turn = turn => {
+                // The keeper may have taken the call over, on another runtime.
+                let may_send = Handle::current().id() == runtime;
+                match member.batch.close(turn, may_send.then_some(send)) {
+                    Ok(request) => request,
+                    Err(turn) => return turn.map(Outcome::Alone),
+                }
+            }
+        };
+        Ok(Outcome::Answered(request.await[member.at].clone()))
+    }
+}
+
+impl<C, A> Drop for Running<'_, C, A> {
+    fn drop(&mut self) {
+        self.batches.running.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+type Request<A> = Shared<BoxFuture<'static, Arc<[A]>>>;
+
+/// Calls of several callers that share a request.
+struct Batch<C, A> {
+    state: Mutex<State<C, A>>,
+    sent: Notify,
+}
+
+enum State<C, A> {
+    Open {
+        calls: C,
+        count: usize,
+        size: usize,
+    },
+    Sent(Request<A>),
+    /// Each member sends its own request.
+    Dissolved,
+}
+
+impl<C, A> Batch<C, A> {
+    /// Returns the request of the batch, or gives the turn back if the member is not part of any. A member whose turn has
+    /// failed still gets its answer if another one has just sent the batch.
+    fn close<T, E, F>(
+        &self,
+        turn: Result<T, E>,
+        send: Option<impl FnOnce(C, T) -> F>,
+    ) -> Result<Request<A>, Result<T, E>>
+    where
+        A: 'static,
+        F: Future<Output = Vec<A>> + Send + 'static,
+    {
+        let mut state = self.state();
+        let request = match (mem::replace(&mut *state, State::Dissolved), turn, send) {
+            (State::Sent(request), ..) => request,
+            (State::Open { calls, count: 2.., .. }, Ok(turn), Some(send)) => {
+                send(calls, turn).map(Arc::from).boxed().shared()
+            }
+            (State::Open { .. } | State::Dissolved, turn, _) => return Err(turn),
+        };
+        *state = State::Sent(request.clone());
+        drop(state);
+        self.sent.notify_waiters();
+        Ok(request)
+    }
+
+    /// Never ends if the batch is dissolved.
+    async fn until_sent(&self) -> Request<A> {
+        loop {
+            let sent = self.sent.notified();
+            if let State::Sent(request) = &*self.state() {
+                return request.clone();
+            }
+            sent.await;
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State<C, A>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The place of a call in a batch.
+struct Member<C, A> {
+    batch: Arc<Batch<C, A>>,
+    at: usize,
+}
+
+impl<C, A> Drop for Member<C, A> {
+    fn drop(&mut self) {
+        let mut state = self.batch.state();
+        if let State::Open { .. } = *state {
+            *state = State::Dissolved;
+        }
+    }
+}
+
+/// Lets the tasks run that are ready now. Tokio's `yield_now` would also wait for those that become ready later.
+fn yield_once() -> impl Future<Output = ()> {
+    let mut has_yielded = false;
+    poll_fn(move |context| {
+        if mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+}
