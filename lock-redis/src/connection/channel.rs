@@ -98,12 +98,14 @@ impl Channel {
         self.rights.publish && self.rights.subscribe
     }
 
-    /// Waits for the lock whose releases are published on `name`.
+    /// Waits for the lock whose releases are published on `name`. An attempt that `is_pinned` needs a connection of
+    /// its own.
     pub(crate) async fn wait<A, F>(
         &self,
         connection: &Connection,
         name: impl Fn() -> String + Send + Sync,
         stop: &Stop,
+        is_pinned: bool,
         attempt: A,
     ) -> Result<Option<Grant>>
     where
@@ -113,10 +115,9 @@ impl Channel {
         let attempt = || async {
             tokio::select! {
                 biased;
-                permit = connection.transport().attempt_permit() => {
-                    let _held_until_the_reply = permit;
+                permit = connection.transport().attempt_permit(is_pinned) => {
                     // Not called before: a future that another one has captured takes its space twice.
-                    attempt().await
+                    permit.run(attempt()).await
                 }
                 () = stop.fired() => Ok(Attempt::Busy { remaining: None }),
             }

@@ -10,6 +10,7 @@ pub(crate) mod link;
 pub(crate) mod manager;
 mod marker;
 pub(crate) mod multiplexed;
+pub(crate) mod permit;
 pub(crate) mod pinned;
 #[cfg(feature = "deadpool")]
 pub(crate) mod pool;
@@ -38,6 +39,7 @@ use crate::connection::transport::cluster::Cluster;
 use crate::connection::transport::dedicated::{Dedicated, Purpose};
 use crate::connection::transport::manager::Managed;
 use crate::connection::transport::multiplexed::Multiplexed;
+use crate::connection::transport::permit::WaiterPermit;
 use crate::connection::transport::pinned::Pinned;
 use crate::connection::transport::pool::NamedPool;
 use crate::connection::transport::pubsub::PubSub;
@@ -181,10 +183,11 @@ impl Transport {
         matches!(*self.connection, ConnectionKind::Manager(_)) && failure.is_closed()
     }
 
-    /// Waits until a waiter may try to acquire. Over a pool, fewer waiters may try at once than the pool has
-    /// connections.
-    pub(crate) async fn attempt_permit(&self) -> Option<tokio::sync::OwnedSemaphorePermit> {
-        if let ConnectionKind::Pool(pool) = &*self.connection { Some(pool.waiter_permit().await) } else { None }
+    /// Waits until a waiter may try to acquire. Over a pool, waiters leave one connection free. An attempt that
+    /// `is_pinned` needs a connection of its own.
+    pub(crate) async fn attempt_permit(&self, is_pinned: bool) -> WaiterPermit {
+        let ConnectionKind::Pool(pool) = &*self.connection else { return WaiterPermit::default() };
+        pool.waiter_permit(is_pinned).await
     }
 
     /// The name of the server in errors.

@@ -159,7 +159,7 @@ impl Queue {
     /// Asks regularly, because no message can reach this client. The lock is kept for it when its turn comes.
     async fn poll(&self, claim: &Claim, texts: &Texts, stop: &Stop, ticket: &AtomicU64) -> Result<Option<Grant>> {
         let attempt = || self.attempt(claim, texts, Some(ticket));
-        self.channel.wait(&self.connection, String::new, stop, attempt).await
+        self.channel.wait(&self.connection, String::new, stop, false, attempt).await
     }
 
     /// Asks for the lock until the server has looked at all dead waiters. One script looks at a limited number of them.
@@ -181,12 +181,12 @@ impl Queue {
         stop: &Stop,
         ticket: Option<&AtomicU64>,
     ) -> Result<Option<Answer>> {
-        let _permit = tokio::select! {
+        let permit = tokio::select! {
             biased;
             () = stop.fired() => return Ok(None),
-            permit = self.connection.transport().attempt_permit() => permit,
+            permit = self.connection.transport().attempt_permit(false) => permit,
         };
-        self.ask(claim, texts, ticket).await.map(Some)
+        permit.run(self.ask(claim, texts, ticket)).await.map(Some)
     }
 
     /// Sends an acquiring request. With a ticket the claim joins the queue, or stays in it.

@@ -128,7 +128,8 @@ impl Backend for Reentrant {
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;
-        self.channel.wait(&self.connection, || names.channel.clone(), stop, || self.attempt(claim, &ttl, &names)).await
+        let (channel, is_pinned) = (|| names.channel.clone(), self.options.min_replicas.is_some());
+        self.channel.wait(&self.connection, channel, stop, is_pinned, || self.attempt(claim, &ttl, &names)).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {

@@ -196,7 +196,8 @@ impl Backend for Token {
         let ttl = self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let key = self.entries.key(&claim.key, "acquire")?;
         let channel = || keys::channel_of(&key);
-        self.channel.wait(&self.connection, channel, stop, || self.attempt(claim, &ttl, &key)).await
+        let is_pinned = self.options.min_replicas.is_some();
+        self.channel.wait(&self.connection, channel, stop, is_pinned, || self.attempt(claim, &ttl, &key)).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {

@@ -25,6 +25,7 @@ mod log;
 mod logins;
 mod monitoring;
 mod outages;
+mod pipelines;
 mod pubsub;
 mod refusals;
 mod relay;

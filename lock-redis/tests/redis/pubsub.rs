@@ -128,7 +128,7 @@ async fn a_crowd_of_waiters_leaves_a_connection_of_the_pool_free() {
     let connection = Connection::from_pool(pool.clone(), options(LONG)).await.unwrap();
     let backend = token(connection.with_pubsub(client(&fixture.server.url(), "resp3"))).await;
     let held = acquire(&*backend, &fixed_claim("a", LONG)).await;
-    let waiters = join_all((0..50).map(|_| Waiter::start(Arc::clone(&backend), fixed_claim("a", LONG)))).await;
+    let waiters = join_all((0..300).map(|_| Waiter::start(Arc::clone(&backend), fixed_claim("a", LONG)))).await;
 
     let attempts = fixture.proxy.when(requests(&*backend).acquire).every_time().hold_request();
     fixture.server.command::<()>(&["PUBLISH", "hasp-released:{hasp:a}", ""]).unwrap();

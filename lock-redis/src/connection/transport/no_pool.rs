@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redis::Value;
 
+use crate::connection::transport::permit::WaiterPermit;
 use crate::error::Failure;
 use crate::wire::request::Request;
 
@@ -19,7 +20,7 @@ impl NamedPool {
         match *self {}
     }
 
-    pub(crate) fn waiter_permit(&self) -> Ready<tokio::sync::OwnedSemaphorePermit> {
+    pub(crate) fn waiter_permit(&self, _is_pinned: bool) -> Ready<WaiterPermit> {
         match *self {}
     }
 

@@ -1,20 +1,27 @@
 //! The program's pool.
+//!
+//! Taking a connection costs a round trip, because the pool tests it. So commands that are ready together, or that wait
+//! for a connection, share one as a pipeline. Each stays a command of its own, which a proxy can send to its shard.
 
-use lock_core::backend::timeout;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use deadpool_redis::{Connection, Pool, PoolError};
-use redis::{RedisError, Value};
+use lock_core::Moment;
+use lock_core::backend::batch::{Batches, CALLS, Outcome};
+use lock_core::backend::timeout;
+use redis::{Arg, Cmd, Pipeline, RedisError, RedisResult, Value};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::attempts::Attempts;
 use crate::connection::transport::multiplexed::RECONNECT_AFTER;
+use crate::connection::transport::permit::WaiterPermit;
 use crate::connection::transport::refusals::Refusals;
 use crate::error::{Cause, Failure, blames_server, server_code};
 use crate::wire::address;
-use crate::wire::request::{Request, bounded, from_replica, is_refused};
+use crate::wire::request::{Request, bounded, from_replica, is_refused, typed};
 
 /// A pool, and the name of its server.
 #[derive(Clone)]
@@ -22,13 +29,32 @@ pub(crate) struct NamedPool {
     pool: Pool,
     /// The name of the server in errors.
     server: Arc<str>,
-    /// Limits how many waiters use the pool at once: one fewer than it has connections, so that renewals and releases
-    /// find one.
-    waiters: Arc<tokio::sync::Semaphore>,
+    has_pipelines: bool,
+    /// Limits how many waiters try at once: as many as fit into their pipelines.
+    waiters: Arc<Semaphore>,
+    /// They use all connections but one, so that renewals and releases find one.
+    of_waiters: Arc<Pipelines>,
+    of_others: Arc<Pipelines>,
     /// The slow login of a connection for the pool.
     growing: Arc<Attempts>,
     refusals: Arc<Refusals>,
 }
+
+struct Pipelines {
+    collected: Batches<Pipeline, Result<Value, Failure>>,
+    /// One for each connection that they may use. Commands wait here and not at the pool, which closes a connection if
+    /// the wait is dropped during its test.
+    turns: Arc<Semaphore>,
+}
+
+impl Pipelines {
+    fn new(connections: usize) -> Arc<Self> {
+        Arc::new(Self { collected: Batches::default(), turns: Arc::new(Semaphore::new(connections)) })
+    }
+}
+
+/// The right to take a connection until this moment.
+type Turn = (OwnedSemaphorePermit, Moment);
 
 /// A connection that has been taken out of the pool.
 pub(crate) struct Pooled {
@@ -39,8 +65,18 @@ pub(crate) struct Pooled {
 impl NamedPool {
     pub(crate) fn new(pool: Pool, options: &ConnectionOptions) -> Self {
         let server = address::name_shown_by(pool.manager(), "the server of the pool");
-        let waiters = Arc::new(tokio::sync::Semaphore::new(pool.status().max_size.saturating_sub(1).max(1)));
-        Self { pool, server, waiters, growing: Arc::new(Attempts::new(options)), refusals: Arc::default() }
+        let size = pool.status().max_size.clamp(1, Semaphore::MAX_PERMITS / CALLS);
+        let all_but_one = (size - 1).max(1);
+        Self {
+            pool,
+            server,
+            has_pipelines: options.batches,
+            waiters: Arc::new(Semaphore::new(all_but_one * CALLS)),
+            of_waiters: Pipelines::new(all_but_one),
+            of_others: Pipelines::new(size),
+            growing: Arc::new(Attempts::new(options)),
+            refusals: Arc::default(),
+        }
     }
 
     pub(crate) fn server(&self) -> Arc<str> {
@@ -49,27 +85,77 @@ impl NamedPool {
 
     /// Waits until a waiter may try once. There is no time limit here, so a crowd of waiters does not fail at the limit
     /// for a connection of the pool.
-    pub(crate) async fn waiter_permit(&self) -> tokio::sync::OwnedSemaphorePermit {
-        Arc::clone(&self.waiters).acquire_owned().await.expect("the semaphore is never closed")
+    pub(crate) async fn waiter_permit(&self, is_pinned: bool) -> WaiterPermit {
+        if self.has_pipelines && !is_pinned {
+            return WaiterPermit { _places: Some(acquire(&self.waiters, 1).await), turn: None };
+        }
+        let places = acquire(&self.waiters, CALLS as u32).await;
+        WaiterPermit { _places: Some(places), turn: Some(acquire(&self.of_waiters.turns, 1).await) }
     }
 
-    /// Takes a connection out of the pool, within `limit`. A login that takes longer continues for a later request.
+    /// Takes a connection out of the pool, within `limit`.
     pub(crate) async fn take(&self, limit: Duration) -> Result<Pooled, Failure> {
+        self.take_within(limit, limit).await
+    }
+
+    /// Waits for at most `left`, which is what remains of `limit`. A login that takes longer continues for a later
+    /// request.
+    async fn take_within(&self, left: Duration, limit: Duration) -> Result<Pooled, Failure> {
         let pool = self.pool.clone();
         let mut taking = Box::pin(async move { pool.get().await.map_err(Failure::from) });
-        let taken = timeout(limit, &mut taking).await.unwrap_or_else(|_elapsed| {
+        let taken = timeout(left, &mut taking).await.unwrap_or_else(|_elapsed| {
             // The login occupies a place in the pool, and its address may be silent.
             if self.pool.status().max_size > 1 {
                 self.growing.finish(Box::pin(async move { taking.await.map(drop) }));
             }
-            Err(Cause::Pool(format!("no connection became free within {limit:?}")).into())
+            Err(none_free(limit))
         });
         let connection = taken.map_err(|failure| failure.at(&self.server))?;
         Ok(Pooled { connection, pool: self.clone() })
     }
 
     pub(crate) async fn send(&self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
-        let mut pooled = self.take(limit).await?;
+        match request {
+            Request::One(command) if self.has_pipelines => self.send_with_others(command, limit).await,
+            Request::One(_) | Request::Many(_) => self.send_within(request, limit, limit).await,
+        }
+    }
+
+    async fn send_with_others(&self, command: &Cmd, limit: Duration) -> Result<Value, Failure> {
+        let pipelines = if WaiterPermit::needs_turn() { &self.of_waiters } else { &self.of_others };
+        let (running, end) = (pipelines.collected.enter(), Moment::now().saturating_add(limit));
+        let turn = async {
+            match timeout(limit, acquire(&pipelines.turns, 1)).await {
+                Ok(permit) => Ok((permit, end)),
+                Err(_elapsed) => Err(none_free(limit).at(&self.server)),
+            }
+        };
+        let bytes = command.args_iter().map(|arg| if let Arg::Simple(bytes) = arg { bytes.len() } else { 0 }).sum();
+        let add = |pipeline: &mut Pipeline| {
+            pipeline.add_command(command.clone());
+        };
+        match running.in_turn(bytes, add, turn, |pipeline, turn| self.clone().send_each(pipeline, turn, limit)).await? {
+            Outcome::Answered(answer) => answer,
+            Outcome::Alone((_permit, end)) => self.send_within(Request::One(command), end.remaining(), limit).await,
+        }
+    }
+
+    /// Returns the answer to each command.
+    async fn send_each(self, mut pipeline: Pipeline, turn: Turn, limit: Duration) -> Vec<Result<Value, Failure>> {
+        let ((_permit, end), count) = (turn, pipeline.len());
+        let answers = self.send_within(Request::Many(pipeline.ignore_errors()), end.remaining(), limit).await;
+        let own = |answer: RedisResult<Value>| {
+            answer.and_then(Value::extract_error).map_err(|error| Failure::from(error).at(&self.server))
+        };
+        match typed::<Vec<RedisResult<Value>>>(answers) {
+            Ok(answers) => answers.into_iter().map(own).collect(),
+            Err(failure) => vec![Err(failure); count],
+        }
+    }
+
+    /// Waits for a connection for at most `left`, and for the reply for at most `limit`.
+    async fn send_within(&self, request: Request<'_>, left: Duration, limit: Duration) -> Result<Value, Failure> {
+        let mut pooled = self.take_within(left, limit).await?;
         let answer = bounded(limit, request.on(&mut pooled.connection)).await;
         // A connection that does not answer does not go back to the pool.
         pooled.end(!matches!(&answer, Err(Failure { cause: Cause::Limit(_), .. })));
@@ -113,6 +199,14 @@ impl Pooled {
             drop(Connection::take(self.connection));
         }
     }
+}
+
+async fn acquire(semaphore: &Arc<Semaphore>, count: u32) -> OwnedSemaphorePermit {
+    Arc::clone(semaphore).acquire_many_owned(count).await.expect("the semaphore is never closed")
+}
+
+fn none_free(limit: Duration) -> Failure {
+    Cause::Pool(format!("no connection became free within {limit:?}")).into()
 }
 
 impl From<PoolError> for Failure {
