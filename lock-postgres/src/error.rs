@@ -21,8 +21,8 @@ pub(crate) enum Failure {
     Connect(SqlError),
     /// There was no connection within this time, so the request was not sent.
     SlowLogin(Duration),
-    /// The login for which several requests waited has failed. Only one of them gets the client's error.
-    SharedLogin(Diagnosis),
+    /// A login or a batch for which several calls waited has failed. The client's error cannot be copied for each.
+    Shared(Diagnosis),
     /// The client or the server returned an error.
     Request(SqlError),
     /// The same after a part of the request may have been committed.
@@ -132,6 +132,11 @@ impl Failure {
         matches!(self.sqlstate().as_deref(), Some("40001" | "40P01" | "0A000"))
     }
 
+    /// Whether the request was refused as it stands, and has changed nothing.
+    pub(crate) fn is_refusal(&self) -> bool {
+        matches!(self, Self::Request(_)) && self.diagnosis().effect == Effect::None
+    }
+
     /// Whether the connection can be used after this failure. If the server may have become a replica, is broken, or
     /// says something unknown, the next request looks for the primary again. After a missing function, the connection
     /// may have prepared a call of the wrong one.
@@ -145,7 +150,7 @@ impl Failure {
 
     /// The same failure for a further request.
     pub(crate) fn without_source(&self) -> Self {
-        Self::SharedLogin(self.diagnosis())
+        Self::Shared(self.diagnosis())
     }
 
     fn diagnosis(&self) -> Diagnosis {
@@ -156,7 +161,7 @@ impl Failure {
                 format!("the server did not answer a new connection within {limit:?}"),
                 "check that the server is up and reachable, or raise the connect limit",
             ),
-            Self::SharedLogin(diagnosis) => diagnosis.clone(),
+            Self::Shared(diagnosis) => diagnosis.clone(),
             Self::Request(error) => diagnose(error),
             Self::Partial(error) => Diagnosis { effect: Effect::Unknown, ..diagnose(error) },
             Self::Limit(limit) => Diagnosis::outage(

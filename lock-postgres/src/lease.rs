@@ -2,6 +2,7 @@
 
 mod algorithm;
 mod arrivals;
+mod batch;
 mod blockers;
 mod migration;
 mod share;
@@ -23,6 +24,7 @@ use sqlx::PgPool;
 
 use self::algorithm::Table;
 use self::arrivals::Arrivals;
+use self::batch::{Batch, Step};
 use self::share::is_group;
 use self::statements::Statements;
 use self::upkeep::{RETENTIONS, Upkeep};
@@ -177,8 +179,10 @@ impl Lease {
         let connections = Arc::new(Connections::new(Arc::clone(&server), pooler, connections, limits));
         connections.check().await.map_err(|failure| error::explain_connect(failure, NAME, &server))?;
         let upkeep = Upkeep::new(Arc::clone(&connections), Arc::clone(&statements), retention);
-        let arrivals = Arrivals::default();
-        let table = Table { statements, connections, wake_ups, poll_interval, fence, upkeep, arrivals };
+        let (arrivals, acquires, releases) =
+            (Arrivals::default(), Batch::new(Step::Acquire), Batch::new(Step::Release));
+        let table =
+            Table { statements, connections, wake_ups, poll_interval, fence, upkeep, arrivals, acquires, releases };
         let lease = Self { names, table };
         lease.find_functions().await.map_err(|failure| error::explain_connect(failure, NAME, &server))?;
         lease.table.upkeep.run_at_start().await;

@@ -20,6 +20,8 @@
 //! A release wakes one waiter, because otherwise each grant costs a statement for every waiter. Without a waiter it
 //! sends no message, because the server commits transactions that send messages one after another.
 //!
+//! Writers that are ready together take steps 1 and 4 [in batches](super::batch).
+//!
 //! Readers and permits have [their own steps](super::share). A writer that can wait skips step 1 while one of them is
 //! before it in the queue. Otherwise busy writers would starve it, because they ask before its message arrives.
 //!
@@ -35,6 +37,7 @@ use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Release, Result
 use tokio::time::sleep;
 
 use super::arrivals::{Arrival, Arrivals};
+use super::batch::{Batch, Call};
 use super::blockers::{Blockers, Searches};
 use super::share::{entry, undone};
 use super::statements::Statements;
@@ -70,6 +73,8 @@ pub(crate) struct Table {
     pub(crate) fence: Arc<FenceFunction>,
     pub(crate) upkeep: Arc<Upkeep>,
     pub(super) arrivals: Arrivals,
+    pub(super) acquires: Batch,
+    pub(super) releases: Batch,
 }
 
 impl Table {
@@ -134,7 +139,7 @@ impl Table {
         loop {
             let ticket = waiter.map(Waiter::ticket);
             let answer = if claim.mode.is_exclusive() {
-                let Some(answer) = self.ask_as_writer(claim, id, ttl, ticket).await? else { return Ok(None) };
+                let Some(answer) = self.ask_as_writer(claim, id, ttl, ticket, looks).await? else { return Ok(None) };
                 answer
             } else {
                 let arrival = Arrival { claim: claim.clone(), ttl, ticket };
@@ -191,6 +196,7 @@ impl Table {
         id: &str,
         ttl: Duration,
         ticket: Option<i64>,
+        looks: u32,
     ) -> Result<Option<Answer>> {
         let values = [
             Value::Text(claim.key.as_str()),
@@ -200,7 +206,15 @@ impl Table {
             Value::Boolean(ticket.is_some()),
             Value::Integer(ticket.unwrap_or(0)),
         ];
-        match self.connections.run(&self.statements.acquire, &values).await {
+        // A batch serves no claim that is in the queue, or whose row is locked.
+        let answer = if ticket.unwrap_or(0) == 0 && looks == 0 {
+            let call =
+                Call { key: claim.key.clone(), id: id.to_owned(), number: micros(ttl), label: claim.label.clone() };
+            self.acquires.run(&self.connections, &self.statements, call, &values).await
+        } else {
+            self.connections.run(&self.statements.acquire, &values).await
+        };
+        match answer {
             // Another client creates the same lock, and its transaction has not ended. Or somebody has locked the
             // whole table, and then a release fails, too. It names a claim that holds nothing, because it may
             // arrive after this claim has been granted the lock.
@@ -302,7 +316,13 @@ impl Table {
         operation: &'static str,
     ) -> Result<Release> {
         let values = [Value::Text(key.as_str()), Value::Text(id), Value::Integer(stored(token))];
-        let released = self.run_release(&self.statements.release, &values).await;
+        let answer = if token.is_some() {
+            let call = Call { key: key.clone(), id: id.to_owned(), number: stored(token), label: None };
+            self.releases.run(&self.connections, &self.statements, call, &values).await
+        } else {
+            self.connections.run(&self.statements.release, &values).await
+        };
+        let released = answer.and_then(|answer| self.read_release(&answer));
         released.map_err(|failure| explain(failure, NAME, operation).with_key(key))
     }
 

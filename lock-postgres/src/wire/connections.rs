@@ -41,12 +41,22 @@ pub(crate) struct Connections {
 }
 
 /// The answer to a request.
+#[derive(Clone)]
 pub(crate) struct Answer {
     /// The instant before the request was sent.
     pub(crate) sent_at: Moment,
     pub(crate) rows: Vec<Row>,
     /// Whether it was sent before, over a connection that was closed. The server may have applied it twice.
     pub(crate) is_repeated: bool,
+}
+
+/// A connection for the first try of a request.
+pub(crate) struct Turn {
+    pool: Arc<Pool>,
+    purpose: Purpose,
+    /// When the wait for it began.
+    began: Moment,
+    lent: Lent,
 }
 
 impl Connections {
@@ -78,6 +88,26 @@ impl Connections {
         self.request(Purpose::Other, Sql::Statement(statement, values), self.limit()).await
     }
 
+    /// Waits for a connection, before it is known what will be sent on it. This is cancel safe.
+    pub(crate) async fn turn(&self) -> Result<Turn, Failure> {
+        self.turn_for(Purpose::Other).await
+    }
+
+    async fn turn_for(&self, purpose: Purpose) -> Result<Turn, Failure> {
+        let (pool, began) = (self.pool(), Moment::now());
+        Ok(Turn { lent: pool.take(purpose).await?, pool, purpose, began })
+    }
+
+    /// As [`run`](Self::run), in this turn.
+    pub(crate) async fn run_in(
+        &self,
+        turn: Turn,
+        statement: &Statement,
+        values: &[Value<'_>],
+    ) -> Result<Answer, Failure> {
+        self.request_in(turn, Sql::Statement(statement, values), self.limit()).await
+    }
+
     /// Runs `first`, and `second` if that answers with no row.
     pub(crate) async fn run_or(
         &self,
@@ -85,7 +115,16 @@ impl Connections {
         second: &Statement,
         values: &[Value<'_>],
     ) -> Result<Answer, Failure> {
-        let first = self.run(first, values).await?;
+        self.run_unless(self.run(first, values).await?, second, values).await
+    }
+
+    /// Runs `second`, unless the answer to the `first` statement has a row.
+    pub(crate) async fn run_unless(
+        &self,
+        first: Answer,
+        second: &Statement,
+        values: &[Value<'_>],
+    ) -> Result<Answer, Failure> {
         if !first.rows.is_empty() {
             return Ok(first);
         }
@@ -125,13 +164,13 @@ impl Connections {
     }
 
     async fn request(&self, purpose: Purpose, sql: Sql<'_>, limit: Duration) -> Result<Answer, Failure> {
-        let (pool, began) = (self.pool(), Moment::now());
+        self.request_in(self.turn_for(purpose).await?, sql, limit).await
+    }
+
+    async fn request_in(&self, turn: Turn, sql: Sql<'_>, limit: Duration) -> Result<Answer, Failure> {
+        let Turn { pool, purpose, began, mut lent } = turn;
         let (mut tries, mut is_repeated) = (1, false);
         let failure = loop {
-            let mut lent = match pool.take(purpose).await {
-                Ok(lent) => lent,
-                Err(failure) => break failure,
-            };
             let sent_at = Moment::now();
             let failure = match self.send_within(limit, &pool, &mut lent, sql).await {
                 Ok(rows) => return Ok(Answer { sent_at, rows, is_repeated }),
@@ -146,6 +185,11 @@ impl Connections {
                 break failure;
             }
             tries += 1;
+            drop(lent);
+            lent = match pool.take(purpose).await {
+                Ok(lent) => lent,
+                Err(failure) => break failure,
+            };
         };
         Err(if is_repeated { Failure::Repeated(Some(failure.into())) } else { failure })
     }

@@ -5,6 +5,7 @@
 
 mod acquire;
 mod advisory;
+mod batches;
 mod blockers;
 mod cancel;
 mod connections;

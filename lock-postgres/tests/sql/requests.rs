@@ -1,6 +1,7 @@
 //! The requests of writers, readers and permits, against a model. Any claim may send any request at any time, so many
 //! are repeated or stale.
 
+mod batches;
 mod calls;
 mod model;
 mod play;

@@ -1,4 +1,5 @@
 use std::fmt::Display;
+use std::sync::Arc;
 
 use sqlx::postgres::PgRow;
 use sqlx::{ColumnIndex, Decode, Postgres, Row as _, Type};
@@ -8,14 +9,14 @@ use tokio_postgres::types::FromSqlOwned;
 use crate::error::convert;
 
 /// A row of a reply.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Row(Format);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Format {
-    Sqlx(PgRow),
+    Sqlx(Arc<PgRow>),
     Binary(tokio_postgres::Row),
-    Text(SimpleQueryRow),
+    Text(Arc<SimpleQueryRow>),
 }
 
 impl Row {
@@ -44,7 +45,7 @@ impl Row {
 
 impl From<PgRow> for Row {
     fn from(row: PgRow) -> Self {
-        Self(Format::Sqlx(row))
+        Self(Format::Sqlx(Arc::new(row)))
     }
 }
 
@@ -56,7 +57,7 @@ impl From<tokio_postgres::Row> for Row {
 
 impl From<SimpleQueryRow> for Row {
     fn from(row: SimpleQueryRow) -> Self {
-        Self(Format::Text(row))
+        Self(Format::Text(Arc::new(row)))
     }
 }
 

@@ -138,6 +138,6 @@ async fn no_claim_joins_or_inherits_a_writers_lease_if_the_clock_goes_back_durin
 }
 
 /// The query with which another session learns whether `session` waits for it.
-async fn waits(session: &Session) -> String {
+pub(super) async fn waits(session: &Session) -> String {
     format!("SELECT pg_backend_pid() = ANY (pg_blocking_pids({}))", session.answer("SELECT pg_backend_pid()").await)
 }

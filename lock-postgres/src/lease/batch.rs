@@ -1,0 +1,103 @@
+//! Lets writers that are ready together, or that wait for a connection, share one statement and its commit.
+//!
+//! The statements in `sql/batch` serve only the common case: nobody waits for the lock, and no other transaction has
+//! locked its row. A claim without an answer is then sent alone, and so are all if the server refuses the batch. So a
+//! blocked row delays no other lock, and an error has the same words as without a batch.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use lock_core::backend::batch::{Batches, Outcome};
+use lock_core::{LockKey, Moment};
+
+use super::statements::Statements;
+use crate::error::Failure;
+use crate::wire::client::row::Row;
+use crate::wire::connections::{Answer, Connections, Turn};
+use crate::wire::value::Value;
+
+/// The batches of one step of the algorithm.
+pub(super) struct Batch {
+    step: Step,
+    /// An answer has the row of its claim, if there is one.
+    collected: Batches<Vec<Call>, Result<Answer, Arc<Failure>>>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Step {
+    Acquire,
+    Release,
+}
+
+/// What a batch needs of a claim.
+pub(super) struct Call {
+    pub(super) key: LockKey,
+    pub(super) id: String,
+    /// The ttl of an acquisition, or the token of a release.
+    pub(super) number: i64,
+    pub(super) label: Option<Arc<str>>,
+}
+
+impl Batch {
+    pub(super) fn new(step: Step) -> Self {
+        Self { step, collected: Batches::default() }
+    }
+
+    /// Answers as the statement for one lock does, which has these `values`.
+    pub(super) async fn run(
+        &self,
+        connections: &Arc<Connections>,
+        statements: &Arc<Statements>,
+        call: Call,
+        values: &[Value<'_>],
+    ) -> Result<Answer, Failure> {
+        let alone = match self.step {
+            Step::Acquire => &statements.acquire,
+            Step::Release => &statements.release,
+        };
+        let bytes = call.key.as_str().len() + call.id.len() + call.label.as_deref().map_or(0, str::len);
+        let send = |calls, turn| send(self.step, Arc::clone(connections), Arc::clone(statements), calls, turn);
+        let running = self.collected.enter();
+        match running.in_turn(bytes, |calls| calls.push(call), connections.turn(), send).await? {
+            Outcome::Alone(turn) => connections.run_in(turn, alone, values).await,
+            Outcome::Answered(Ok(answer)) => connections.run_unless(answer, alone, values).await,
+            Outcome::Answered(Err(failure)) => Err(failure.without_source()),
+        }
+    }
+}
+
+async fn send(
+    step: Step,
+    connections: Arc<Connections>,
+    statements: Arc<Statements>,
+    calls: Vec<Call>,
+    turn: Turn,
+) -> Vec<Result<Answer, Arc<Failure>>> {
+    let names: Vec<_> = calls.iter().map(|call| call.key.as_str()).collect();
+    let ids: Vec<_> = calls.iter().map(|call| &*call.id).collect();
+    let numbers: Vec<_> = calls.iter().map(|call| call.number).collect();
+    let labels: Vec<_> = calls.iter().map(|call| call.label.as_deref()).collect();
+    let values = [Value::Texts(&names), Value::Texts(&ids), Value::Integers(&numbers), Value::Optionals(&labels)];
+    let answer = match step {
+        Step::Acquire => connections.run_in(turn, &statements.acquire_batch, &values).await,
+        Step::Release => connections.run_in(turn, &statements.release_batch, &values[..3]).await,
+    };
+    let answers = match answer {
+        Err(failure) if failure.is_refusal() => {
+            Ok(vec![Answer { sent_at: Moment::now(), rows: Vec::new(), is_repeated: false }; calls.len()])
+        }
+        answer => answer.and_then(|answer| divide(answer, &calls)),
+    };
+    match answers {
+        Ok(answers) => answers.into_iter().map(Ok).collect(),
+        Err(failure) => vec![Err(Arc::new(failure)); calls.len()],
+    }
+}
+
+/// Gives each call its row. Of two equal calls only the first gets it, because it has had its effect once.
+fn divide(Answer { sent_at, rows, is_repeated }: Answer, calls: &[Call]) -> Result<Vec<Answer>, Failure> {
+    let by_claim = |row: Row| Ok(((row.try_get("name")?, row.try_get("claim")?), row));
+    let mut rows = rows.into_iter().map(by_claim).collect::<sqlx::Result<HashMap<(String, String), Row>>>()?;
+    let own = |call: &Call| rows.remove(&(call.key.as_str().to_owned(), call.id.clone()));
+    Ok(calls.iter().map(own).map(|row| Answer { sent_at, rows: Vec::from_iter(row), is_repeated }).collect())
+}
