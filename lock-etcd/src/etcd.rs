@@ -11,7 +11,7 @@ use crate::guarantees::{self, whole_seconds};
 use crate::keys::{self, Layout};
 use crate::leases::{Leases, explain_without_effect};
 use crate::options::Limits;
-use crate::recipe::{ClaimKeys, GrantState, Position, QueueEntry, WaitOutcome, delete, grant, renewal};
+use crate::recipe::{ClaimKeys, GrantState, Position, QueueEntry, Releases, WaitOutcome, delete, grant, renewal};
 use crate::{EtcdOptions, listing};
 
 /// How often a claim is tried again with a new lease, because the lease that it was to use had ended.
@@ -66,6 +66,7 @@ pub struct Etcd {
     layout: Layout,
     leases: Arc<Leases>,
     claim_keys: Arc<ClaimKeys>,
+    releases: Releases,
 }
 
 impl Etcd {
@@ -154,7 +155,7 @@ impl Etcd {
         let layout = Layout::new(options)?;
         let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect")), limits));
         let leases = Arc::new(Leases::new(Arc::clone(&endpoints), layout.clone()));
-        let etcd = Self { endpoints, layout, leases, claim_keys: Arc::default() };
+        let etcd = Self { endpoints, layout, leases, claim_keys: Arc::default(), releases: Releases::default() };
         etcd.reach_cluster(Moment::now().saturating_add(limits.connect)).await?;
         if has_secrets {
             etcd.endpoints.expect_new_secrets();
@@ -384,7 +385,7 @@ impl Backend for Etcd {
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
         let state = GrantState::of(grant, "release")?;
-        let deleted = delete(&self.endpoints, state.key.as_bytes(), state.revision).await;
+        let deleted = self.releases.delete(&self.endpoints, state).await;
         // The holder has stopped, so it does not need the lease any more, even if the deletion failed.
         state.stop_using_leases();
         if deleted.is_ok() {
@@ -392,7 +393,7 @@ impl Backend for Etcd {
             self.leases.revoke_fixed(&state.lease()).await;
             self.leases.end_retired().await;
         }
-        let deleted = deleted.map_err(|failure| explain(failure, "release").with_key(&grant.claim.key))?;
+        let deleted = deleted.map_err(|error| error.with_key(&grant.claim.key))?;
         Ok(if deleted { Release::Released } else { Release::NotHeld })
     }
 

@@ -6,7 +6,7 @@
 //! 3. **Check.** When no older key is left, it holds the lock only if its own key is still there, because its lease
 //!    may have ended during the wait.
 //! 4. **Renew.** Keep-alives restart the ttl of the lease. When the lease ends, the server deletes the key.
-//! 5. **Leave.** The client deletes its key.
+//! 5. **Leave.** The client deletes its key. Holders that leave at the same moment [share a transaction](releases).
 //!
 //! We add three things. Steps 3 to 5 compare the key's create revision, because a client uses the same key again. A
 //! keep-alive counts only together with a later transaction in the same raft term ([`Lease::prove`]). And step 1 checks
@@ -19,6 +19,7 @@ mod claim_keys;
 mod grant;
 mod modes;
 mod predecessor;
+mod releases;
 pub(crate) mod renewal;
 
 use std::sync::Arc;
@@ -38,6 +39,7 @@ pub(crate) use self::claim_keys::ClaimKeys;
 pub(crate) use self::grant::{GrantState, grant};
 use self::modes::SharedEntry;
 use self::predecessor::{NextStep, PredecessorWatch};
+pub(crate) use self::releases::Releases;
 use self::renewal::{BatchItem, IndexedRenewal};
 use crate::endpoints::Endpoints;
 use crate::error::{Failure, explain};
@@ -284,9 +286,15 @@ impl Holders<'_> {
 
 /// Step 5: deletes a key if it still has this create revision. Returns whether it did.
 pub(crate) async fn delete(endpoints: &Endpoints, key: &[u8], revision: i64) -> Result<bool, Failure> {
+    delete_all(endpoints, &[(key, revision)]).await
+}
+
+/// Deletes the keys if each still has its create revision, and otherwise none. Returns whether it did.
+async fn delete_all(endpoints: &Endpoints, keys: &[(&[u8], i64)]) -> Result<bool, Failure> {
     let delete = endpoints.txn(|| {
-        let ours = Compare::create_revision(key, CompareOp::Equal, revision);
-        Txn::new().when([ours]).and_then([TxnOp::delete(key, None)])
+        let ours = keys.iter().map(|&(key, revision)| Compare::create_revision(key, CompareOp::Equal, revision));
+        let deletes = keys.iter().map(|&(key, _)| TxnOp::delete(key, None));
+        Txn::new().when(Vec::from_iter(ours)).and_then(Vec::from_iter(deletes))
     });
     Ok(delete.await?.succeeded())
 }

@@ -5,6 +5,7 @@
 
 mod abandon;
 mod access;
+mod batches;
 mod clusters;
 mod errors;
 mod failing;
