@@ -6,7 +6,8 @@
 //! 4. Otherwise ask whether the node with the next lower number exists, and watch it.
 //! 5. When that node is gone, go to step 2.
 //!
-//! To release the lock, delete the node. The server does so itself when the session ends.
+//! To release the lock, delete the node. The server does so itself when the session ends. Holders that
+//! release at the same moment share a transaction.
 //!
 //! We add two things. The holder [renews](renew), because a deadline needs a proof that the session lives. And a claim
 //! is refused if the numbers of its path have [run out](has_overflowed).
@@ -86,6 +87,10 @@ impl QueueEntry {
             let created = call.client().create(&node, label, &mode);
             let arrival = (!claim.mode.is_exclusive()).then(|| arrivals.join(session.id(), &parent));
             let sharing = arrival.as_ref().filter(|arrival| arrival.shares_list);
+            if !call.is_alone() {
+                // Other claims send their creates first. The server is much slower if writes and reads alternate.
+                tokio::task::yield_now().await;
+            }
             // The server handles the create first, so it answers with the new node and every node before it.
             let children = OptionFuture::from(sharing.is_none().then(|| call.client().list_children(&parent)));
             let (created, children) = call.replies(async { tokio::join!(created, children) }).await?;

@@ -279,7 +279,7 @@ impl ZooKeeper {
             Some(session) => session,
             None => self.session(Purpose::Call).await?,
         };
-        match delete(&session, &entry.path).await {
+        match session.releases.delete(session.session(), &entry.path, delete(&session, &entry.path)).await {
             Err(failure) if failure.needs_new_session() => {
                 delete(&*self.session(Purpose::Call).await?, &entry.path).await
             }

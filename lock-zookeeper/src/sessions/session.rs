@@ -1,4 +1,5 @@
 mod call;
+mod releases;
 mod rotation;
 mod tasks;
 
@@ -15,6 +16,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use zookeeper_client::{Client, Error as ClientError, SessionState, StateWatcher};
 
 pub(crate) use self::call::Call;
+use self::releases::Releases;
 use self::tasks::{forward_states, monitor};
 use super::dialer::Dialer;
 use super::load::{NODE_BYTES, PathBudget, WAIT_BYTES};
@@ -47,6 +49,7 @@ pub(crate) struct Session {
     faults: Mutex<Option<(Moment, Moment)>>,
     /// Notified when the server answers `NoAuth`.
     denied: Arc<Notify>,
+    pub(crate) releases: Releases,
     over: AtomicBool,
     loss: LossSignal,
 }
@@ -161,6 +164,7 @@ impl Session {
             last_run: Mutex::new(Moment::now()),
             faults: Mutex::default(),
             denied: Arc::default(),
+            releases: Releases::new(),
             over: AtomicBool::new(false),
             loss: LossSignal::new(),
         });

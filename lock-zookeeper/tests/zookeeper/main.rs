@@ -1,6 +1,7 @@
 //! The locks with real servers, a bad network and bad input; one file per topic.
 
 mod access;
+mod batches;
 mod cancelled;
 mod ensembles;
 mod errors;

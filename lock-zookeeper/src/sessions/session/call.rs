@@ -31,6 +31,11 @@ impl Call<'_> {
         &self.client
     }
 
+    /// Whether no other call uses the client. The session has one handle of it, and each call has one.
+    pub(crate) fn is_alone(&self) -> bool {
+        Arc::strong_count(&self.client) <= 2
+    }
+
     /// Waits for one reply.
     pub(crate) async fn reply<T>(&self, reply: impl Future<Output = Result<T, ClientError>>) -> Result<T, Failure> {
         self.check(self.replies(reply).await?)

@@ -1,0 +1,70 @@
+//! Lets the releases of a session share a transaction, which deletes all their nodes or none.
+//!
+//! If a node is gone, or the server refuses to delete one, each release is sent alone and gets its own answer.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use lock_core::backend::batch::{Batches, Outcome};
+use lock_core::backend::timeout;
+use tokio::sync::Semaphore;
+use zookeeper_client::MultiWriteError;
+
+use super::Session;
+use crate::error::{Failure, is_answer};
+
+/// While so many requests are on their way, further releases collect. A busy server answers one request at a time, so
+/// releases are seldom ready at the same moment.
+const REQUESTS: usize = 8;
+
+pub(crate) struct Releases {
+    /// Collects the paths of nodes. An answer says whether their transaction has deleted them.
+    collected: Batches<Vec<String>, Result<bool, Failure>>,
+    turns: Arc<Semaphore>,
+}
+
+impl Releases {
+    pub(super) fn new() -> Self {
+        Self { collected: Batches::default(), turns: Arc::new(Semaphore::new(REQUESTS)) }
+    }
+
+    /// Deletes the node at `path` with others or `alone`, and returns whether it existed.
+    pub(crate) async fn delete(
+        &self,
+        session: &Arc<Session>,
+        path: &str,
+        alone: impl Future<Output = Result<bool, Failure>> + Send,
+    ) -> Result<bool, Failure> {
+        // In an outage, a release goes on without a turn.
+        let turn = async { Ok(timeout(session.request_limit / 4, Arc::clone(&self.turns).acquire_owned()).await) };
+        let send = |paths: Vec<String>, turn| {
+            let session = Arc::clone(session);
+            async move {
+                let _held_until_the_reply = turn;
+                vec![delete_all(&session, &paths).await; paths.len()]
+            }
+        };
+        let running = self.collected.enter();
+        let Ok::<_, Infallible>(outcome) = running.in_turn(path.len(), |all| all.push(path.into()), turn, send).await;
+        match outcome {
+            Outcome::Alone(_held_until_the_reply) => alone.await,
+            Outcome::Answered(Ok(false)) => alone.await,
+            Outcome::Answered(answer) => answer,
+        }
+    }
+}
+
+/// Returns whether it has deleted the nodes.
+async fn delete_all(session: &Session, paths: &[String]) -> Result<bool, Failure> {
+    let call = session.call().await?;
+    let mut transaction = call.client().new_multi_writer();
+    for path in paths {
+        transaction.add_delete(path, None)?;
+    }
+    match call.replies(transaction.commit()).await? {
+        Ok(_) => call.check(Ok(true)),
+        Err(MultiWriteError::OperationFailed { .. }) => Ok(false),
+        Err(MultiWriteError::RequestFailed { source }) if is_answer(&source) => Ok(false),
+        Err(MultiWriteError::RequestFailed { source }) => call.check(Err(source)),
+    }
+}
