@@ -33,6 +33,11 @@ pub trait Floor: Send + Sync {
 pub trait Peer: Send + Sync {
     /// Waits for the lock.
     async fn acquire(&self, name: &str) -> Result<PeerRelease, Failure>;
+
+    /// Waits for the releases that the library has left to a task of its own, so that they count as its work.
+    async fn finish(&self) -> Result<(), Failure> {
+        Ok(())
+    }
 }
 
 /// Releases the lock of a peer when it is awaited.

@@ -148,6 +148,11 @@ impl Peer for Recipe {
             Ok(())
         }))
     }
+
+    /// The server answers the requests of a session in their order.
+    async fn finish(&self) -> Result<(), Failure> {
+        Ok(self.0.sync("/").await?)
+    }
 }
 
 async fn session(urls: &[String]) -> Result<Session, ZooKeeperError> {

@@ -22,7 +22,7 @@ pub(crate) enum FloorKind {
     EtcdTxns,
     /// The creation and deletion of an ephemeral sequential node in `ZooKeeper`.
     ZooKeeperNodes,
-    /// The statements of `lock_postgres::Lease`, prepared on one connection.
+    /// The statements of `lock_postgres::Lease`, prepared on as many connections as it has.
     PostgresRows,
 }
 

@@ -1,8 +1,10 @@
+use std::sync::atomic::{AtomicUsize, Ordering};
+
 use lock_core::backend::async_trait;
-use lock_postgres::{Lease, lab};
+use lock_postgres::{Lease, LeaseOptions, lab};
 use sqlx::postgres::{PgConnection, PgListener};
 use sqlx::{Connection as _, Executor as _};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, MutexGuard};
 
 use crate::Failure;
 use crate::endpoint::Endpoint;
@@ -22,9 +24,11 @@ const TOKEN: i64 = 1;
 
 const CHANNEL: &str = "raw";
 
-/// The statements of `lock_postgres::Lease`, prepared on one connection. Tasks take turns.
+/// The statements of `lock_postgres::Lease`, prepared on as many connections as it has. Tasks take turns.
 pub(super) struct PostgresRows {
-    connection: Mutex<PgConnection>,
+    connections: Vec<Mutex<PgConnection>>,
+    /// How many tasks have had to wait for one.
+    waits: AtomicUsize,
     listener: Mutex<PgListener>,
 }
 
@@ -34,8 +38,18 @@ impl PostgresRows {
         Lease::connect(url).await?.migrate().await?;
         let mut listener = PgListener::connect(url).await?;
         listener.listen(CHANNEL).await?;
-        let connection = Mutex::new(PgConnection::connect(url).await?);
-        Ok(Self { connection, listener: Mutex::new(listener) })
+        let mut connections = Vec::new();
+        for _ in 0..LeaseOptions::new().connections {
+            connections.push(Mutex::new(PgConnection::connect(url).await?));
+        }
+        Ok(Self { connections, waits: AtomicUsize::new(0), listener: Mutex::new(listener) })
+    }
+
+    async fn connection(&self) -> MutexGuard<'_, PgConnection> {
+        match self.connections.iter().find_map(|connection| connection.try_lock().ok()) {
+            Some(free) => free,
+            None => self.connections[self.waits.fetch_add(1, Ordering::Relaxed) % self.connections.len()].lock().await,
+        }
     }
 }
 
@@ -45,20 +59,20 @@ impl Floor for PostgresRows {
     async fn request(&self, _: &str) -> Result<(), Failure> {
         let mut listener = self.listener.lock().await;
         let notify = sqlx::query("SELECT pg_notify($1, '')").bind(CHANNEL);
-        self.connection.lock().await.execute(notify).await?;
+        self.connection().await.execute(notify).await?;
         listener.recv().await?;
         Ok(())
     }
 
     async fn pair(&self, name: &str, claim: &str) -> Result<(), Failure> {
-        let mut connection = self.connection.lock().await;
+        let mut connection = self.connection().await;
         acquire(&mut connection, name, claim, TTL).await?;
         let released = connection.fetch_all(sqlx::query(lab::RELEASE).bind(name).bind(claim).bind(0_i64)).await?;
         if released.len() == 1 { Ok(()) } else { Err("a raw lock was lost".into()) }
     }
 
     async fn hold(&self, names: &[String]) -> Result<(), Failure> {
-        let mut connection = self.connection.lock().await;
+        let mut connection = self.connection().await;
         // A commit for each row would wait for the disk each time.
         let mut transaction = connection.begin().await?;
         for name in names {
@@ -73,7 +87,7 @@ impl Floor for PostgresRows {
         let (owners, ttls, are_last) =
             (vec![OWNER; names.len()], vec![HELD_TTL; names.len()], vec![false; names.len()]);
         let renew = sqlx::query(lab::RENEW).bind(names).bind(owners).bind(ttls).bind(are_last);
-        let renewed = self.connection.lock().await.fetch_all(renew.bind(vec![TOKEN; names.len()])).await?;
+        let renewed = self.connection().await.fetch_all(renew.bind(vec![TOKEN; names.len()])).await?;
         if renewed.len() == names.len() { Ok(()) } else { Err("a raw row ended before its renewal".into()) }
     }
 }

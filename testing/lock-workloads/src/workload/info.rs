@@ -65,7 +65,7 @@ impl Texts {
             Workload::Throughput => Self {
                 title: "Many tasks, a lock each",
                 method: "The tasks of one client acquire and release in a loop, each with its own lock. The floor is \
-                         the same number of tasks with raw commands on one connection.",
+                         the same number of tasks with raw commands on one connection, or on PostgreSQL on four.",
                 parameter: Some("tasks"),
                 figures: &[
                     OPS_PER_S,

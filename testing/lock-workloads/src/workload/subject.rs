@@ -157,6 +157,9 @@ impl Connected {
         for samples in try_join_all(keys.iter().map(task)).await? {
             all.append(samples);
         }
+        if let Self::Peer(peer) = &**self {
+            peer.finish().await?;
+        }
         Ok(all)
     }
 
