@@ -38,9 +38,11 @@ pub struct ConnectionOptions {
     pub quick_start: bool,
     /// Whether up to 64 locks that are ready at the same moment may share one call of a script; yes unless set.
     ///
-    /// Each connection must first pass a test that one server has all keys. There are no batches over a manager or a
-    /// pool, in a cluster, or after a quick start. Turn them off behind a proxy that answers `HELLO 3` and `CLIENT ID`,
-    /// if it routes by the names of the locks or gains shards without closing its connections.
+    /// Each connection must first pass a test that one server has all keys. There are no batches over a manager, in a
+    /// cluster, or after a quick start. Turn them off behind a proxy that answers `HELLO 3` and `CLIENT ID`, if it
+    /// routes by the names of the locks or gains shards without closing its connections.
+    ///
+    /// Over a pool, the locks share a connection instead, and each keeps its own command. That needs no test.
     pub batches: bool,
     pub(crate) credentials: Option<Arc<Source>>,
     pub(crate) secrets: Option<Secrets>,

@@ -5,7 +5,7 @@
 //! is not enough that a batch is accepted.
 //!
 //! An address may lead to such a proxy later, so a test counts only for the connection on which it was made. A manager
-//! and a pool do not show which connection a request uses, and therefore have no batches.
+//! and a pool do not show which connection a request uses, and therefore run a script for each lock.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
