@@ -6,7 +6,7 @@
 //! 3. The first member that can go on sends the batch, and each member gets its own answer.
 //!
 //! No task owns a batch. Whichever member is polled drives the request, so none depends on another one's caller. If a
-//! member leaves an open batch, the others are sent alone, because the call of that member must not be sent.
+//! member leaves an open batch, the others form a new one, because the call of that member must not be sent.
 //!
 //! ```
 //! use lock_core::backend::batch::Batches;
@@ -23,6 +23,7 @@
 
 use std::convert::Infallible;
 use std::future::{poll_fn, ready};
+use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::Poll;
@@ -73,7 +74,7 @@ impl<C, A> Batches<C, A> {
     }
 
     /// Adds a call to the open batch of this runtime, or to a new one.
-    fn join(&self, runtime: runtime::Id, bytes: usize, add: impl FnOnce(&mut C)) -> Member<C, A>
+    fn join(&self, runtime: runtime::Id, bytes: usize, add: &impl Fn(&mut C)) -> Member<C, A>
     where
         C: Default,
     {
@@ -90,7 +91,7 @@ impl<C, A> Batches<C, A> {
         let mut calls = C::default();
         add(&mut calls);
         let state = Mutex::new(State::Open { calls, count: 1, size: bytes });
-        let batch = Arc::new(Batch { state, sent: Notify::new() });
+        let batch = Arc::new(Batch { state, closed: Notify::new() });
         open.retain(|(other, batch)| *other != runtime && batch.strong_count() > 0);
         open.push((runtime, Arc::downgrade(&batch)));
         Member { batch, at: 0 }
@@ -126,7 +127,7 @@ impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
     pub async fn with_others<F>(
         &self,
         bytes: usize,
-        add: impl FnOnce(&mut C) + Send,
+        add: impl Fn(&mut C) + Send,
         send: impl FnOnce(C) -> F + Send,
     ) -> Option<A>
     where
@@ -155,7 +156,7 @@ impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
     pub async fn in_turn<T: Send, E: Send, F>(
         &self,
         bytes: usize,
-        add: impl FnOnce(&mut C) + Send,
+        add: impl Fn(&mut C) + Send,
         turn: impl Future<Output = Result<T, E>> + Send,
         send: impl FnOnce(C, T) -> F + Send,
     ) -> Result<Outcome<A, T>, E>
@@ -166,21 +167,30 @@ impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
             return turn.await.map(Outcome::Alone);
         }
         let runtime = Handle::current().id();
-        let member = self.batches.join(runtime, bytes, add);
-        yield_once().await;
-        let request = tokio::select! {
-            biased;
-            request = member.batch.until_sent() => request,
-            turn = turn => {
-                // The keeper may have taken the call over, on another runtime.
-                let may_send = Handle::current().id() == runtime;
-                match member.batch.close(turn, may_send.then_some(send)) {
-                    Ok(request) => request,
-                    Err(turn) => return turn.map(Outcome::Alone),
+        // The wait for a turn ends with this block. Otherwise it would occupy one during the request.
+        let (request, at) = {
+            let mut turn = pin!(turn);
+            loop {
+                let member = self.batches.join(runtime, bytes, &add);
+                yield_once().await;
+                tokio::select! {
+                    biased;
+                    request = member.batch.until_closed() => {
+                        let Some(request) = request else { continue };
+                        break (request, member.at);
+                    }
+                    turn = &mut turn => {
+                        // The keeper may have taken the call over, on another runtime.
+                        let may_send = Handle::current().id() == runtime;
+                        match member.batch.close(turn, may_send.then_some(send)) {
+                            Ok(request) => break (request, member.at),
+                            Err(turn) => return turn.map(Outcome::Alone),
+                        }
+                    }
                 }
             }
         };
-        Ok(Outcome::Answered(request.await[member.at].clone()))
+        Ok(Outcome::Answered(request.await[at].clone()))
     }
 }
 
@@ -195,7 +205,7 @@ type Request<A> = Shared<BoxFuture<'static, Arc<[A]>>>;
 /// Calls of several callers that share a request.
 struct Batch<C, A> {
     state: Mutex<State<C, A>>,
-    sent: Notify,
+    closed: Notify,
 }
 
 enum State<C, A> {
@@ -205,7 +215,7 @@ enum State<C, A> {
         size: usize,
     },
     Sent(Request<A>),
-    /// Each member sends its own request.
+    /// A member has left, or is sent alone.
     Dissolved,
 }
 
@@ -230,19 +240,19 @@ impl<C, A> Batch<C, A> {
             (State::Open { .. } | State::Dissolved, turn, _) => return Err(turn),
         };
         *state = State::Sent(request.clone());
-        drop(state);
-        self.sent.notify_waiters();
         Ok(request)
     }
 
-    /// Never ends if the batch is dissolved.
-    async fn until_sent(&self) -> Request<A> {
+    /// Returns `None` if the batch is dissolved.
+    async fn until_closed(&self) -> Option<Request<A>> {
         loop {
-            let sent = self.sent.notified();
-            if let State::Sent(request) = &*self.state() {
-                return request.clone();
+            let closed = self.closed.notified();
+            match &*self.state() {
+                State::Open { .. } => {}
+                State::Sent(request) => return Some(request.clone()),
+                State::Dissolved => return None,
             }
-            sent.await;
+            closed.await;
         }
     }
 
@@ -257,12 +267,15 @@ struct Member<C, A> {
     at: usize,
 }
 
+/// A member ends when it has a request or goes alone, so this wakes the others in either case.
 impl<C, A> Drop for Member<C, A> {
     fn drop(&mut self) {
         let mut state = self.batch.state();
         if let State::Open { .. } = *state {
             *state = State::Dissolved;
         }
+        drop(state);
+        self.batch.closed.notify_waiters();
     }
 }
 

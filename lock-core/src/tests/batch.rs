@@ -90,6 +90,21 @@ async fn a_call_that_is_dropped_or_gets_no_turn_is_not_sent() {
             assert_eq!(first.await, None);
         }
         assert_eq!(join_all(others).await, [Some(4), Some(6)]);
-        assert_eq!(store.requests(), [[2], [3]]);
+        assert_eq!(store.requests(), [[2, 3]]);
     }
+}
+
+#[tokio::test]
+async fn a_member_gives_up_its_place_in_the_queue_of_turns_when_the_batch_is_sent() {
+    let (batches, turns) = (Batches::<Vec<()>, ()>::default(), Semaphore::new(0));
+    let _another = batches.enter();
+    let call = async || batches.enter().in_turn(1, |all| all.push(()), turns.acquire(), |_, _| pending()).await.is_ok();
+    let mut calls = [Box::pin(call()), Box::pin(call())];
+    for added in [0, 0, 1] {
+        turns.add_permits(added);
+        for call in &mut calls {
+            assert!(poll!(call).is_pending());
+        }
+    }
+    assert_eq!(turns.available_permits(), 1);
 }

@@ -53,9 +53,6 @@ impl Pipelines {
     }
 }
 
-/// The right to take a connection until this moment.
-type Turn = (OwnedSemaphorePermit, Moment);
-
 /// A connection that has been taken out of the pool.
 pub(crate) struct Pooled {
     pub(crate) connection: Connection,
@@ -125,10 +122,8 @@ impl NamedPool {
         let pipelines = if WaiterPermit::needs_turn() { &self.of_waiters } else { &self.of_others };
         let (running, end) = (pipelines.collected.enter(), Moment::now().saturating_add(limit));
         let turn = async {
-            match timeout(limit, acquire(&pipelines.turns, 1)).await {
-                Ok(permit) => Ok((permit, end)),
-                Err(_elapsed) => Err(none_free(limit).at(&self.server)),
-            }
+            let turn = timeout(limit, acquire(&pipelines.turns, 1)).await;
+            turn.map_err(|_elapsed| none_free(limit).at(&self.server))
         };
         let bytes = command.args_iter().map(|arg| if let Arg::Simple(bytes) = arg { bytes.len() } else { 0 }).sum();
         let add = |pipeline: &mut Pipeline| {
@@ -136,14 +131,19 @@ impl NamedPool {
         };
         match running.in_turn(bytes, add, turn, |pipeline, turn| self.clone().send_each(pipeline, turn, limit)).await? {
             Outcome::Answered(answer) => answer,
-            Outcome::Alone((_permit, end)) => self.send_within(Request::One(command), end.remaining(), limit).await,
+            Outcome::Alone(_turn) => self.send_within(Request::One(command), end.remaining(), limit).await,
         }
     }
 
-    /// Returns the answer to each command.
-    async fn send_each(self, mut pipeline: Pipeline, turn: Turn, limit: Duration) -> Vec<Result<Value, Failure>> {
-        let ((_permit, end), count) = (turn, pipeline.len());
-        let answers = self.send_within(Request::Many(pipeline.ignore_errors()), end.remaining(), limit).await;
+    /// Returns the answer to each command. It has the whole limit, because the last one may have come just now.
+    async fn send_each(
+        self,
+        mut pipeline: Pipeline,
+        _turn: OwnedSemaphorePermit,
+        limit: Duration,
+    ) -> Vec<Result<Value, Failure>> {
+        let count = pipeline.len();
+        let answers = self.send_within(Request::Many(pipeline.ignore_errors()), limit, limit).await;
         let own = |answer: RedisResult<Value>| {
             answer.and_then(Value::extract_error).map_err(|error| Failure::from(error).at(&self.server))
         };
