@@ -132,9 +132,13 @@ impl Failure {
         matches!(self.sqlstate().as_deref(), Some("40001" | "40P01" | "0A000"))
     }
 
-    /// Whether the request was refused as it stands, and has changed nothing.
+    /// Whether the last try of the request was refused as it stands, and has changed nothing.
     pub(crate) fn is_refusal(&self) -> bool {
-        matches!(self, Self::Request(_)) && self.diagnosis().effect == Effect::None
+        match self {
+            Self::Request(_) => self.diagnosis().effect == Effect::None,
+            Self::Repeated(Some(last)) => last.is_refusal(),
+            _ => false,
+        }
     }
 
     /// Whether the connection can be used after this failure. If the server may have become a replica, is broken, or

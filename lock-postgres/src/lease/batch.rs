@@ -2,7 +2,7 @@
 //!
 //! The statements in `sql/batch` serve only the common case: nobody waits for the lock, and no other transaction has
 //! locked its row. A claim without an answer is then sent alone, and so are all if the server refuses the batch. So a
-//! blocked row delays no other lock, and an error has the same words as without a batch.
+//! fenced row delays no other lock, and an error has the same words as without a batch.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,6 +30,7 @@ pub(super) enum Step {
 }
 
 /// What a batch needs of a claim.
+#[derive(Clone)]
 pub(super) struct Call {
     pub(super) key: LockKey,
     pub(super) id: String,
@@ -58,7 +59,7 @@ impl Batch {
         let bytes = call.key.as_str().len() + call.id.len() + call.label.as_deref().map_or(0, str::len);
         let send = |calls, turn| send(self.step, Arc::clone(connections), Arc::clone(statements), calls, turn);
         let running = self.collected.enter();
-        match running.in_turn(bytes, |calls| calls.push(call), connections.turn(), send).await? {
+        match running.in_turn(bytes, |calls| calls.push(call.clone()), connections.turn(), send).await? {
             Outcome::Alone(turn) => connections.run_in(turn, alone, values).await,
             Outcome::Answered(Ok(answer)) => connections.run_unless(answer, alone, values).await,
             Outcome::Answered(Err(failure)) => Err(failure.without_source()),
@@ -84,7 +85,8 @@ async fn send(
     };
     let answers = match answer {
         Err(failure) if failure.is_refusal() => {
-            Ok(vec![Answer { sent_at: Moment::now(), rows: Vec::new(), is_repeated: false }; calls.len()])
+            let is_repeated = matches!(failure, Failure::Repeated(_));
+            Ok(vec![Answer { sent_at: Moment::now(), rows: Vec::new(), is_repeated }; calls.len()])
         }
         answer => answer.and_then(|answer| divide(answer, &calls)),
     };

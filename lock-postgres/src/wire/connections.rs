@@ -287,6 +287,8 @@ fn settings(limit: Duration) -> Vec<(&'static str, String)> {
         ("statement_timeout", millis(limit).to_string()),
         // With a large table, the server would compile a listing for seconds.
         ("jit", "off".to_owned()),
+        // A plan from the time of a small table would read the whole table for each lock, however it has grown since.
+        ("enable_seqscan", "off".to_owned()),
         ("hasp.direct", "yes".to_owned()),
     ]
 }

@@ -118,3 +118,31 @@ async fn a_batch_whose_reply_is_lost_keeps_its_grants_and_calls_no_release_too_l
     assert_eq!((lost.times_seen(), lost_again.times_seen()), (1, 1));
     assert_eq!(lease.list("").await.unwrap(), []);
 }
+
+#[tokio::test]
+async fn a_refusal_after_a_lost_connection_fails_only_its_own_claim() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let options = patient().with_pooler(true).with_connections(1);
+    let lease = Lease::connect_with(&fixture.server.url_at(proxy.addr()), options).await.unwrap();
+    fixture.server.query("ALTER TABLE hasp_lease ADD CHECK (name <> 'b')").unwrap();
+    let cut = proxy.when(Request::any().with_part("ARRAY['a','b']")).cut();
+    let answers = try_all(&lease, &claims(&["first", "a", "b"])).await;
+    assert!(cut.times_seen() == 1 && matches!(answers[..], [Ok(Some(_)), Ok(Some(_)), Err(_)]), "{answers:?}");
+}
+
+#[tokio::test]
+async fn no_plan_reads_the_whole_table_although_it_is_small() {
+    const REFUSE_SCANS: &str = "CREATE FUNCTION refuse_scans() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+            ASSERT pg_stat_get_xact_numscans('hasp_lease'::regclass) = 0, 'the whole table was read';
+            RETURN NULL;
+        END $$;
+        CREATE TRIGGER refuse_scans AFTER UPDATE ON hasp_lease EXECUTE FUNCTION refuse_scans()";
+
+    let (fixture, wanted) = (Fixture::start().await, claims(&["first", "a", "b"]));
+    let lease = fixture.lease().await;
+    release_all(&lease, &acquire_all(&lease, &wanted).await).await;
+    fixture.server.query(&format!("ANALYZE hasp_lease; {REFUSE_SCANS}")).unwrap();
+    let released = release_all(&lease, &acquire_all(&lease, &wanted).await).await;
+    assert!(released.iter().all(Result::is_ok), "{released:?}");
+}

@@ -3,10 +3,11 @@
 -- Grants each lock that is new or released, and for which nobody waits. The other claims get no answer.
 --
 -- Only an INSERT can wait, for a transaction that creates the same row. All batches insert in the order of the names,
--- and lock other rows only afterwards. So two of them never wait for each other.
+-- and lock other rows only afterwards. So two of them never wait for each other. The wait is short, because it delays
+-- all locks of the batch.
 WITH wanted AS MATERIALIZED (
     SELECT name, claim, ttl * interval '1 microsecond' AS ttl, label
-    FROM unnest($1, $2, $3, $4) AS w (name, claim, ttl, label)
+    FROM unnest($1, $2, $3, $4) AS w (name, claim, ttl, label), set_config('lock_timeout', '50', true)
     WHERE (SELECT true FROM hasp_waiter WHERE name = w.name AND until > clock_timestamp() LIMIT 1) IS NULL
 ), made AS (
     INSERT INTO hasp_lease (name, claim, label, token, expires_at)

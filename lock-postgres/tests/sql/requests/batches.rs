@@ -1,6 +1,6 @@
 //! The statements for several writers. The clock stands at 100.
 
-use lock_testkit::support::eventually;
+use lock_testkit::support::{eventually, soon};
 
 use super::races::waits;
 use crate::session::{Session, statement};
@@ -71,8 +71,9 @@ async fn a_batch_releases_only_its_own_grants_for_which_nobody_waits() {
 async fn a_batch_that_waits_for_a_new_row_has_locked_only_new_rows_with_smaller_names() {
     let (session, other) = (Session::migrated("ordered").await, Session::join("ordered").await);
     session.run("INSERT INTO hasp_lease VALUES ('a', NULL, 7, to_timestamp(200), to_timestamp(90))").await;
-    let (waits, request) = (waits(&session).await, acquire("d c b a"));
+    let (waits, request) = (waits(&session).await, acquire("d c b a").replace("'50'", "'0'"));
     other.run(&format!("BEGIN; {}", acquire("b"))).await;
+    assert_eq!(soon(session.answer(&acquire("c b"))).await, "55P03", "the real batch gives up");
     let (first, second) = tokio::join!(sorted(&session, &request), async {
         eventually("it waits", async || other.answer(&waits).await == "t").await;
         sorted(&other, &format!("{}; COMMIT", acquire("a c"))).await
