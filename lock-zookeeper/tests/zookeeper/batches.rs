@@ -40,10 +40,12 @@ async fn releases_collect_while_eight_requests_are_on_their_way() {
     let (grants, before) = (hold(&*backend, 12).await, fixture.proxy.count("delete"));
     let slow = fixture.proxy.when(Request::command("delete")).hold_reply();
     let mut releases = Vec::from_iter(grants.iter().map(|grant| backend.release(grant)));
+    tokio::time::pause();
     for release in &mut releases {
         // The second poll is after the other tasks have run.
         assert!(futures_util::poll!(&mut *release).is_pending() && futures_util::poll!(release).is_pending());
     }
+    tokio::time::resume();
     eventually("eight are sent", async || fixture.proxy.count("delete") - before == 8).await;
     slow.release();
     assert!(soon(join_all(releases)).await.iter().all(|answer| matches!(answer, Ok(Released))));

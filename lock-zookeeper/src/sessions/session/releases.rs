@@ -4,6 +4,7 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::batch::{Batches, Outcome};
 use lock_core::backend::timeout;
@@ -16,6 +17,9 @@ use crate::error::{Failure, is_answer};
 /// While so many requests are on their way, further releases collect. A busy server answers one request at a time, so
 /// releases are seldom ready at the same moment.
 const REQUESTS: usize = 8;
+
+/// How long they collect at most. The server may be silent, or the tasks of those requests may stand still.
+const LONGEST_WAIT: Duration = Duration::from_millis(20);
 
 pub(crate) struct Releases {
     /// Collects the paths of nodes. An answer says whether their transaction has deleted them.
@@ -35,8 +39,7 @@ impl Releases {
         path: &str,
         alone: impl Future<Output = Result<bool, Failure>> + Send,
     ) -> Result<bool, Failure> {
-        // In an outage, a release goes on without a turn.
-        let turn = async { Ok(timeout(session.request_limit / 4, Arc::clone(&self.turns).acquire_owned()).await) };
+        let turn = async { Ok(timeout(LONGEST_WAIT, Arc::clone(&self.turns).acquire_owned()).await) };
         let send = |paths: Vec<String>, turn| {
             let session = Arc::clone(session);
             async move {
