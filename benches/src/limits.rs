@@ -4,12 +4,13 @@ use std::fmt;
 use std::thread::available_parallelism;
 
 use comfy_table::{Cell, Table};
+use lock_lab::named;
 use lock_workloads::peer::Peer;
 use lock_workloads::round;
 use lock_workloads::workload::Workload::{self, Handover, Herd, Leases, Sharing, Throughput, Uncontended};
 
 use self::Bound::{AtLeast, AtMost, PerCore};
-use self::Value::{Figure, RatioTo, RelativeTo};
+use self::Value::{Figure, Growth, RatioTo, RelativeTo};
 use crate::comparison::data::Measurement;
 use crate::table::{Medium, good, wrong};
 use crate::workload_table::title;
@@ -35,6 +36,8 @@ enum Value {
     RelativeTo(&'static str, Option<u32>),
     /// Another figure.
     Figure(&'static str),
+    /// This figure, divided by the same with a tenth of the parameter.
+    Growth(&'static str),
 }
 
 #[derive(Clone, Copy)]
@@ -62,11 +65,16 @@ const LIMITS: &[Limit] = &[
     limit(Throughput, Some(256), "redis-token", Figure("script_us"), AtMost(1_000.0)),
     limit(Throughput, Some(256), "redis-token", Figure("longest_script_us"), AtMost(5_000.0)).with_goal(1_000.0),
     limit(Throughput, Some(256), "redis-token", RatioTo("raw-set-nx"), AtLeast(0.52)),
+    limit(Throughput, Some(256), "redis-token-pool", RelativeTo("redis-token", Some(256)), AtLeast(0.4)).with_goal(0.7),
     limit(Throughput, Some(256), "redis-token-unfenced", RatioTo("raw-set-nx"), AtLeast(0.65)),
     limit(Throughput, Some(256), "redis-reentrant", RatioTo("raw-set-nx"), AtLeast(0.42)).with_goal(0.45),
     limit(Throughput, Some(256), "redlock", RatioTo("raw-quorum"), AtLeast(0.75)),
-    limit(Throughput, Some(256), "etcd", RatioTo("raw-etcd-txns"), AtLeast(0.7)).with_goal(0.85),
-    limit(Throughput, Some(256), "zookeeper", RatioTo("raw-zookeeper-nodes"), AtLeast(0.6)).with_goal(0.85),
+    limit(Throughput, Some(256), "etcd", RatioTo("raw-etcd-txns"), AtLeast(0.95)),
+    limit(Throughput, Some(256), "etcd", Figure("peer_ratio"), AtLeast(1.0)).with_goal(1.1),
+    limit(Throughput, Some(256), "zookeeper", RatioTo("raw-zookeeper-nodes"), AtLeast(0.7)).with_goal(0.85),
+    limit(Throughput, Some(256), "zookeeper", Figure("peer_ratio"), AtLeast(1.0)),
+    limit(Throughput, Some(256), "postgres-lease", RelativeTo("postgres-lease", Some(1)), AtLeast(6.0)),
+    limit(Throughput, Some(256), "postgres-lease", RatioTo("raw-postgres-rows"), AtLeast(3.0)),
     limit(Throughput, Some(256), "memory", RelativeTo("memory", Some(1)), PerCore(0.4)).with_goal(0.7),
     // The cost of a pair or of a lease does not grow with their number.
     limit(Throughput, Some(4_096), "redis-token", RelativeTo("redis-token", Some(256)), AtLeast(0.75)).with_goal(0.9),
@@ -81,7 +89,17 @@ const LIMITS: &[Limit] = &[
     limit(Herd, None, "redis-token", Figure("reads_per_op"), AtMost(14.0)),
     limit(Herd, None, "redis-fair", Figure("reads_per_op"), AtMost(4.0)),
     limit(Herd, None, "postgres-lease", Figure("reads_per_op"), AtMost(4.5)).with_goal(4.0),
-    limit(Leases, Some(100_000), "lock-core", RelativeTo("lock-core", Some(10_000)), AtMost(12.0)),
+    // Ten times the leases cost at most twelve times the time and the memory. `bytes` is for each lease.
+    limit(Leases, Some(100_000), "lock-core", Growth("cpu_percent"), AtMost(12.0)),
+    limit(Leases, Some(100_000), "lock-core", Growth("bytes"), AtMost(1.2)),
+    limit(Leases, Some(100_000), "redis-token", Growth("cpu_percent"), AtMost(12.0)),
+    limit(Leases, Some(100_000), "redis-token", Growth("bytes"), AtMost(1.2)),
+    limit(Leases, Some(100_000), "etcd", Growth("cpu_percent"), AtMost(12.0)),
+    limit(Leases, Some(100_000), "etcd", Growth("bytes"), AtMost(1.2)),
+    limit(Leases, Some(10_000), "zookeeper", Growth("cpu_percent"), AtMost(12.0)),
+    limit(Leases, Some(10_000), "zookeeper", Growth("bytes"), AtMost(1.2)),
+    limit(Leases, Some(100_000), "postgres-lease", Growth("cpu_percent"), AtMost(12.0)),
+    limit(Leases, Some(100_000), "postgres-lease", Growth("bytes"), AtMost(1.2)),
     limit(Leases, Some(100_000), "lock-core", Figure("cpu_percent"), AtMost(5.0)).with_goal(3.0),
     limit(Leases, Some(100_000), "lock-core", Figure("late_ms"), AtMost(20.0)).with_goal(10.0),
     limit(Leases, Some(100_000), "lock-core", Figure("bytes"), AtMost(650.0)),
@@ -180,11 +198,13 @@ impl Checked {
         for checked in &self.0 {
             let CheckedLimit { limit, measured, repeated } = checked;
             let figures = limit.workload.info().figures;
+            let title_of = |name| figures.iter().find(|figure| figure.name == name).map(title).unwrap_or_default();
             let value = match limit.value {
                 RatioTo(floor) => format!("relative to {floor}"),
                 RelativeTo(other, None) => format!("relative to {other}"),
                 RelativeTo(other, Some(at)) => format!("relative to {other}, {at}"),
-                Figure(name) => figures.iter().find(|figure| figure.name == name).map(title).unwrap_or_default(),
+                Figure(name) => title_of(name),
+                Growth(name) => format!("{}, relative to a tenth", title_of(name)),
             };
             let repeats: String = repeated.iter().map(|value| format!(", {}", round(*value))).collect();
             let measured = format!("{}{repeats}", round(*measured));
@@ -243,6 +263,9 @@ impl Limit {
             RatioTo(floor) => of.ratios.iter().find(|ratio| ratio.to == floor)?.spread.median,
             RelativeTo(other, at) => of.figures.get(&main)?.median / find(other, at)?.figures.get(&main)?.median,
             Figure(name) => of.figures.get(name)?.median,
+            Growth(name) => {
+                of.figures.get(name)?.median / find(self.of, Some(self.at? / 10))?.figures.get(name)?.median
+            }
         })
     }
 
@@ -250,7 +273,11 @@ impl Limit {
     fn subjects(&self) -> impl Iterator<Item = (Option<u32>, &'static str)> {
         let other = match self.value {
             RelativeTo(other, at) => Some((at, other)),
-            Figure("peer_ratio") => Some((self.at, Peer::Rslock.name())),
+            Figure("peer_ratio") => {
+                let store = named::all(&[self.of.to_owned()]).ok().and_then(|all| Some(all.first()?.kind().store()));
+                Peer::ALL.into_iter().find(|peer| Some(peer.store()) == store).map(|peer| (self.at, peer.name()))
+            }
+            Growth(_) => Some((self.at.map(|at| at / 10), self.of)),
             RatioTo(_) | Figure(_) => None,
         };
         [(self.at, self.of)].into_iter().chain(other)
@@ -349,6 +376,24 @@ mod tests {
             assert!(checked.all_met() && table.contains("at most 1.2 "), "{table}");
             assert_eq!(table.contains("not reached"), !is_reached, "{table}");
         }
+    }
+
+    #[test]
+    fn a_missed_growth_or_peer_ratio_repeats_the_smaller_size_or_the_peer_of_its_store() {
+        let etcd = |workload, at, figure| Measurement {
+            subject: "etcd".to_owned(),
+            ..measured(workload, Some(at), figure, ("none", 1.0))
+        };
+        let leases =
+            |percent| [etcd(Leases, 10_000, ("cpu_percent", 2.0)), etcd(Leases, 100_000, ("cpu_percent", percent))];
+        let part = |at| Part { workload: Leases, at: Some(at), subjects: vec!["etcd"] };
+        assert_eq!(Checked::new(&leases(24.0)).to_repeat(), []);
+        assert_eq!(Checked::new(&leases(25.0)).to_repeat(), [part(100_000), part(10_000)]);
+        let behind = Checked::new(&[etcd(Throughput, 256, ("peer_ratio", 0.5))]);
+        assert_eq!(
+            behind.to_repeat(),
+            [Part { workload: Throughput, at: Some(256), subjects: vec!["etcd", "etcd-client"] }]
+        );
     }
 
     #[test]

@@ -160,10 +160,12 @@ impl Workload {
             // With thousands of tasks, the other stores do not answer within the request limit.
             Self::Throughput if at > Some(256) => matches!(strategy.kind().store(), Store::Process | Store::Redis),
             // All strategies use the same keeper, so one of each server is enough.
-            Self::Leases if at > Some(10_000) => ["lock-core", "redis-token"].contains(&strategy.name()),
-            Self::Leases => {
-                ["lock-core", "redis-token", "etcd", "zookeeper", "postgres-lease"].contains(&strategy.name())
-            }
+            Self::Leases => match strategy.name() {
+                "lock-core" | "redis-token" | "etcd" | "postgres-lease" => true,
+                // A private server needs minutes to create 100,000 paths and nodes.
+                "zookeeper" => at <= Some(10_000),
+                _ => false,
+            },
             // `local` renews on threads for blocking calls, whose processor time the workload does not see.
             Self::Renewal => !Kind::LOCAL(strategy.kind()),
             Self::Loss | Self::SlowNetwork => !Kind::NO_SERVER(strategy.kind()),
