@@ -3,6 +3,7 @@
 use std::future::{pending, ready};
 use std::pin::pin;
 use std::sync::Mutex;
+use std::task::Poll;
 
 use futures_util::future::join_all;
 use futures_util::poll;
@@ -70,7 +71,7 @@ async fn a_batch_stays_open_until_one_member_has_its_turn() {
     turns.add_permits(1);
     // The first member is not polled, and delays no other.
     assert_eq!(late.await, Some(4));
-    assert_eq!(early.await, Some(2));
+    assert_eq!(poll!(early), Poll::Ready(Some(2)));
     assert_eq!(store.requests(), [[1, 2]]);
 }
 
