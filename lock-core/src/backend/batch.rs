@@ -46,7 +46,7 @@ pub struct Batches<C, A> {
     /// How many calls are running, alone or not.
     running: AtomicUsize,
     /// The latest batch of each runtime. The limit of a request is a timer of one, which may stop while others go on.
-    open: Mutex<Vec<(runtime::Id, Weak<Batch<C, A>>)>>,
+    open: Mutex<Vec<Latest<C, A>>>,
 }
 
 /// A call that counts as running until this is dropped. Keep it while the call is sent alone, too.
@@ -200,6 +200,8 @@ impl<C, A> Drop for Running<'_, C, A> {
     }
 }
 
+type Latest<C, A> = (runtime::Id, Weak<Batch<C, A>>);
+
 type Request<A> = Shared<BoxFuture<'static, Arc<[A]>>>;
 
 /// Calls of several callers that share a request.
@@ -244,7 +246,11 @@ impl<C, A> Batch<C, A> {
     }
 
     /// Returns `None` if the batch is dissolved.
-    async fn until_closed(&self) -> Option<Request<A>> {
+    async fn until_closed(&self) -> Option<Request<A>>
+    where
+        C: Send,
+        A: Send + Sync,
+    {
         loop {
             let closed = self.closed.notified();
             match &*self.state() {

@@ -1,5 +1,7 @@
 //! Releases that share a transaction. Of those that start together, the first goes alone and the others form batches.
 
+use std::sync::Arc;
+
 use futures_util::future::join_all;
 use lock_core::Release::{self, NotHeld, Released};
 use lock_core::backend::{Backend, Grant};
@@ -29,7 +31,7 @@ async fn up_to_64_releases_share_a_transaction_and_wake_their_waiters() {
     let (ours, theirs) = (etcd_at(url(&proxy)).await, etcd(&cluster).await);
     let grants = hold(&ours, 129).await;
     let waiters =
-        join_all(["n1", "n2"].map(|name| Waiter::start(theirs.clone(), renewed_claim(name, secs(600))))).await;
+        join_all(["n1", "n2"].map(|name| Waiter::start(Arc::clone(&theirs), renewed_claim(name, secs(600))))).await;
     let before = proxy.count("Txn");
     assert_eq!(answers(&ours, &grants).await, [Released; 129]);
     assert_eq!(proxy.count("Txn") - before, 3);
