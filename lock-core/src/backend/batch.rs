@@ -41,7 +41,7 @@ pub const CALLS: usize = 64;
 /// may be long.
 const BYTES: usize = 64 * 1024;
 
-/// The batches of one kind of request. `C` is a collection of calls, such as a `Vec`, and `A` is the answer to one call.
+/// The batches of one kind of request. `C` is a collection of calls, such as a `Vec`, and `A` the answer to one call.
 pub struct Batches<C, A> {
     /// How many calls are running, alone or not.
     running: AtomicUsize,
@@ -113,9 +113,9 @@ impl<C, A> fmt::Debug for Batches<C, A> {
 impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
     /// Sends the call together with the others that are ready now. Returns `None` if it was not sent.
     ///
-    /// `add` copies the call, which has this many `bytes`, into a batch. `send` makes the request for two or more calls,
-    /// and must return an answer for each, in their order. The `send` of any member may serve the whole batch. Both
-    /// closures run while a mutex is held, so they must not use these batches; the future of `send` may.
+    /// `add` copies the call, which has this many `bytes`, into a batch. `send` makes the request for two or more
+    /// calls, and must return an answer for each, in their order. The `send` of any member may serve the whole batch.
+    /// Both closures run while a mutex is held, so they must not use these batches; the future of `send` may.
     ///
     /// # Panics
     ///
@@ -222,8 +222,8 @@ enum State<C, A> {
 }
 
 impl<C, A> Batch<C, A> {
-    /// Returns the request of the batch, or gives the turn back if the member is not part of any. A member whose turn has
-    /// failed still gets its answer if another one has just sent the batch.
+    /// Returns the request of the batch, or gives the turn back if the member is not part of any. A member whose turn
+    /// has failed still gets its answer if another one has just sent the batch.
     fn close<T, E, F>(
         &self,
         turn: Result<T, E>,

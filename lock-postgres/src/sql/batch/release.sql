@@ -1,7 +1,7 @@
 -- $1 names, $2 claims, $3 tokens
 --
--- Releases each lock whose row has the claim and the token, and for which nobody waits. It answers whether the lease had
--- not ended yet. The other claims get no answer. It waits for no row.
+-- Releases each lock whose row has the claim and the token, and for which nobody waits. It answers whether the lease
+-- had not ended yet. The other claims get no answer. It waits for no row.
 WITH held AS MATERIALIZED (
     SELECT w.name, w.claim
     FROM unnest($1, $2, $3) AS w (name, claim, token), LATERAL (

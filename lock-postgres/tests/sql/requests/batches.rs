@@ -32,8 +32,10 @@ async fn sorted(session: &Session, sql: &str) -> String {
 async fn a_batch_grants_only_new_and_released_locks_for_which_nobody_waits() {
     let (session, other) = (Session::migrated("granting").await, Session::join("granting").await);
     let setup = "INSERT INTO hasp_lease VALUES ('b', NULL, 7, to_timestamp(200), to_timestamp(90), 'old'),
-            ('c', NULL, 900000000, to_timestamp(200), to_timestamp(90), NULL), ('d', 'x', 7, to_timestamp(200), NULL, NULL),
-            ('e', NULL, 7, to_timestamp(200), to_timestamp(90), NULL), ('f', NULL, 7, to_timestamp(200), to_timestamp(90), NULL),
+            ('c', NULL, 900000000, to_timestamp(200), to_timestamp(90), NULL),
+            ('d', 'x', 7, to_timestamp(200), NULL, NULL),
+            ('e', NULL, 7, to_timestamp(200), to_timestamp(90), NULL),
+            ('f', NULL, 7, to_timestamp(200), to_timestamp(90), NULL),
             ('z', NULL, 7, to_timestamp(200), to_timestamp(90), NULL);
         INSERT INTO hasp_waiter VALUES ('b', 'gone', 1, to_timestamp(99)), ('e', '~0.r', 1, to_timestamp(101))";
     session.run(&format!("{setup}; SET lock_timeout = '10 s'")).await;
