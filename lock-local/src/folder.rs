@@ -5,6 +5,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::clock::{Clock, micros};
 use crate::entry::{Entry, unless_occupied};
@@ -20,7 +21,10 @@ const DRAFT: &str = ".hasp-new-";
 /// How many names a clean-up reads at most.
 const LISTED: usize = 1_024;
 
-/// How many entries a clean-up examines. Each new key starts one, so about a quarter of all entries are overdue.
+/// How many names are read for each new key, on average.
+const LISTED_PER_KEY: usize = 32;
+
+/// How many entries are examined for each new key, on average. So about a quarter of all entries are overdue.
 pub(crate) const EXAMINED: usize = 4;
 
 #[derive(Debug)]
@@ -30,6 +34,8 @@ pub(crate) struct Folder {
     pub(crate) clock: Clock,
     /// Whether it must belong to this user alone.
     is_private: bool,
+    /// How many names the last clean-up of a shard has found. All shards have about the same size.
+    shard_size: AtomicUsize,
 }
 
 impl Folder {
@@ -38,7 +44,7 @@ impl Folder {
         // The process may change its working directory later.
         let path = std::path::absolute(path).map_err(|error| Failure::io("find the folder", path, error))?;
         system::prepare(&path, is_private)?;
-        Ok(Self { path, options, clock, is_private })
+        Ok(Self { path, options, clock, is_private, shard_size: AtomicUsize::new(0) })
     }
 
     pub(crate) fn entry(&self, prefix: &str, key: &str) -> Entry {
@@ -64,24 +70,35 @@ impl Folder {
         let rights = system::prepare(&self.path, self.is_private)?;
         let shard = entry.0.parent().unwrap_or(&self.path);
         if step("examine", shard, || fs::symlink_metadata(shard))?.is_none() {
-            self.clean(&self.path, is_draft);
+            self.clean(&self.path, EXAMINED, is_draft);
             install(shard, &rights, None)?;
         }
-        self.clean(shard, |name| is_hex(name, 64) || is_draft(name));
+        self.clean_sometimes(shard);
         let state = State::free(self.clock.now()?.date);
         install(&entry.0, &rights, Some((&state, &Record::new(&self.options.prefix, key, state.token, None))))
     }
 
-    /// Examines a few entries or drafts in `parent`, from a random position, and removes the old ones. A failure here
-    /// must not keep another key from being created.
-    fn clean(&self, parent: &Path, wanted: fn(&str) -> bool) {
+    /// A large shard is cleaned less often and more thoroughly, so that the cost of a new key does not grow with the
+    /// store. Chance decides, because a short process would never reach a count.
+    fn clean_sometimes(&self, shard: &Path) {
+        let one_in = self.shard_size.load(Ordering::Relaxed).div_ceil(LISTED_PER_KEY).max(1);
+        if (random() as usize).is_multiple_of(one_in) {
+            let found = self.clean(shard, EXAMINED * one_in, |name| is_hex(name, 64) || is_draft(name));
+            self.shard_size.store(found, Ordering::Relaxed);
+        }
+    }
+
+    /// Examines `count` entries or drafts in `parent`, from a random position, and removes the old ones. Returns how
+    /// many it has listed. A failure here must not keep another key from being created.
+    fn clean(&self, parent: &Path, count: usize, wanted: fn(&str) -> bool) -> usize {
         let report = |failure: Failure| tracing::debug!(error = %failure.during("clean up"), "an old lock stays");
         let mut paths = children(parent, LISTED, wanted).map_err(report).unwrap_or_default();
-        let start = (random() as usize).checked_rem(paths.len()).unwrap_or(0);
-        paths.rotate_left(start);
-        for path in paths.into_iter().take(EXAMINED) {
+        let listed = paths.len();
+        paths.rotate_left((random() as usize).checked_rem(listed).unwrap_or(0));
+        for path in paths.into_iter().take(count) {
             self.remove_if_old(&Entry(path)).unwrap_or_else(report);
         }
+        listed
     }
 
     /// The next token of a removed key is the date, so the date must be far beyond its last token.

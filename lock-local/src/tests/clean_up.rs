@@ -53,6 +53,34 @@ fn one_new_key_removes_only_a_few_and_several_remove_all() {
 }
 
 #[test]
+fn a_large_shard_is_cleaned_less_often_and_more_thoroughly() {
+    let store = Store::new();
+    let old: Vec<_> = store.neighbours("key").take(100).collect();
+    for key in &old {
+        store.hold(key);
+    }
+    let steps_of_a_new_key = || {
+        let steps = Rc::new(Cell::new(0));
+        let counted = Rc::clone(&steps);
+        let count = move |_: &str| {
+            counted.set(counted.get() + 1);
+            Ok(())
+        };
+        with_hook(count, || store.hold("key"));
+        store.entry("key").remove(&store.state("key").unwrap()).unwrap();
+        steps.get()
+    };
+    let steps: Vec<_> = (0..200).map(|_| steps_of_a_new_key()).collect();
+    assert!(steps.iter().min().unwrap() * 2 < *steps.iter().max().unwrap(), "{steps:?}");
+
+    pass(DAY * 2);
+    let left = || old.iter().filter(|key| store.entry(key).0.exists()).count();
+    let mut cleaned = (0..500).map(|_| steps_of_a_new_key()).map(|_| left()).skip_while(|left| *left == old.len());
+    assert_eq!(cleaned.next(), Some(old.len() - 4 * EXAMINED));
+    assert!(cleaned.any(|left| left == 0));
+}
+
+#[test]
 fn the_draft_of_a_stopped_creator_is_removed_and_the_creator_starts_again() {
     let store = Rc::new(Store::new());
     let neighbours: Vec<_> = store.neighbours("key").take(2).collect();
