@@ -55,9 +55,10 @@ impl Error {
         self
     }
 
-    /// Takes over the source of `quoted`, an error whose message this one repeats.
-    pub(crate) fn with_source_of(mut self, quoted: &Self) -> Self {
-        Arc::make_mut(&mut self.0).source = quoted.0.source.clone();
+    /// Shares the cause of `other`. For a cause that cannot be copied and has made several calls fail.
+    #[must_use]
+    pub fn with_source_of(mut self, other: &Self) -> Self {
+        Arc::make_mut(&mut self.0).source.clone_from(&other.0.source);
         self
     }
 

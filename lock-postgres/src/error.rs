@@ -21,8 +21,8 @@ pub(crate) enum Failure {
     Connect(SqlError),
     /// There was no connection within this time, so the request was not sent.
     SlowLogin(Duration),
-    /// A login or a batch for which several calls waited has failed. The client's error cannot be copied for each.
-    Shared(Diagnosis),
+    /// A login or a batch for which several calls waited has failed.
+    Shared(SharedFailure),
     /// The client or the server returned an error.
     Request(SqlError),
     /// The same after a part of the request may have been committed.
@@ -52,6 +52,20 @@ pub(crate) enum Failure {
     Certificates(String),
     /// The server refuses a login or a role that has worked, and a new one may arrive. It counts as an outage.
     Outdated(Box<Self>),
+}
+
+/// A failure that can be copied for each call that it concerns.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedFailure {
+    diagnosis: Diagnosis,
+    /// Keeps the source, because a `SqlError` cannot be copied.
+    error: Error,
+}
+
+impl From<Failure> for SharedFailure {
+    fn from(failure: Failure) -> Self {
+        Self { diagnosis: failure.diagnosis(), error: explain(failure, NAME, "request") }
+    }
 }
 
 /// Unless it is known that nothing was sent, an error of the client is one of the request.
@@ -152,11 +166,6 @@ impl Failure {
             && !matches!(error.code().as_deref(), Some("25006" | "0A000" | "42883" | PROTOCOL))
     }
 
-    /// The same failure for a further request.
-    pub(crate) fn without_source(&self) -> Self {
-        Self::Shared(self.diagnosis())
-    }
-
     fn diagnosis(&self) -> Diagnosis {
         match self {
             Self::Connect(error) => Diagnosis { effect: Effect::None, ..diagnose(error) },
@@ -165,7 +174,7 @@ impl Failure {
                 format!("the server did not answer a new connection within {limit:?}"),
                 "check that the server is up and reachable, or raise the connect limit",
             ),
-            Self::Shared(diagnosis) => diagnosis.clone(),
+            Self::Shared(shared) => shared.diagnosis.clone(),
             Self::Request(error) => diagnose(error),
             Self::Partial(error) => Diagnosis { effect: Effect::Unknown, ..diagnose(error) },
             Self::Limit(limit) => Diagnosis::outage(
@@ -230,12 +239,12 @@ impl Failure {
         }
     }
 
-    fn into_source(self) -> Option<SqlError> {
+    fn into_source_of(self, error: Error) -> Error {
         match self {
-            Self::Connect(source) | Self::Request(source) | Self::Partial(source) => Some(source),
-            Self::Repeated(failure) => failure?.into_source(),
-            Self::Outdated(failure) => failure.into_source(),
-            _ => None,
+            Self::Connect(source) | Self::Request(source) | Self::Partial(source) => error.with_source(source),
+            Self::Shared(shared) => error.with_source_of(&shared.error),
+            Self::Repeated(Some(failure)) | Self::Outdated(failure) => failure.into_source_of(error),
+            _ => error,
         }
     }
 }
@@ -255,10 +264,7 @@ pub(crate) fn explain_connect(failure: Failure, backend: &str, server: &dyn Disp
 
 fn with_cause(error: Error, failure: Failure) -> Error {
     let error = if failure.diagnosis().is_full { error.temporary() } else { error };
-    match failure.into_source() {
-        Some(source) => error.with_source(source),
-        None => error,
-    }
+    failure.into_source_of(error)
 }
 
 pub(crate) fn no_url(backend: &str) -> Error {

@@ -326,10 +326,6 @@ impl Table {
         released.map_err(|failure| explain(failure, NAME, operation).with_key(key))
     }
 
-    pub(super) async fn run_release(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Release, Failure> {
-        self.read_release(&self.connections.run(statement, values).await?)
-    }
-
     pub(super) fn read_release(&self, answer: &Answer) -> Result<Release, Failure> {
         let Some(was_held) = answer.rows.first().map_or(Ok(None), |row| row.try_get("was_held"))? else {
             return if answer.is_repeated { Err(Failure::Repeated(None)) } else { Ok(Release::NotHeld) };

@@ -11,7 +11,7 @@ use lock_core::backend::batch::{Batches, Outcome};
 use lock_core::{LockKey, Moment};
 
 use super::statements::Statements;
-use crate::error::Failure;
+use crate::error::{Failure, SharedFailure};
 use crate::wire::client::row::Row;
 use crate::wire::connections::{Answer, Connections, Turn};
 use crate::wire::value::Value;
@@ -20,7 +20,7 @@ use crate::wire::value::Value;
 pub(super) struct Batch {
     step: Step,
     /// An answer has the row of its claim, if there is one.
-    collected: Batches<Vec<Call>, Result<Answer, Arc<Failure>>>,
+    collected: Batches<Vec<Call>, Result<Answer, SharedFailure>>,
 }
 
 #[derive(Clone, Copy)]
@@ -62,7 +62,7 @@ impl Batch {
         match running.in_turn(bytes, |calls| calls.push(call.clone()), connections.turn(), send).await? {
             Outcome::Alone(turn) => connections.run_in(turn, alone, values).await,
             Outcome::Answered(Ok(answer)) => connections.run_unless(answer, alone, values).await,
-            Outcome::Answered(Err(failure)) => Err(failure.without_source()),
+            Outcome::Answered(Err(failure)) => Err(Failure::Shared(failure)),
         }
     }
 }
@@ -73,7 +73,7 @@ async fn send(
     statements: Arc<Statements>,
     calls: Vec<Call>,
     turn: Turn,
-) -> Vec<Result<Answer, Arc<Failure>>> {
+) -> Vec<Result<Answer, SharedFailure>> {
     let names: Vec<_> = calls.iter().map(|call| call.key.as_str()).collect();
     let ids: Vec<_> = calls.iter().map(|call| &*call.id).collect();
     let numbers: Vec<_> = calls.iter().map(|call| call.number).collect();
@@ -92,7 +92,7 @@ async fn send(
     };
     match answers {
         Ok(answers) => answers.into_iter().map(Ok).collect(),
-        Err(failure) => vec![Err(Arc::new(failure)); calls.len()],
+        Err(failure) => vec![Err(failure.into()); calls.len()],
     }
 }
 

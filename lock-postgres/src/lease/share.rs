@@ -132,6 +132,6 @@ impl Table {
         let holds = self.holds(key, token).await?;
         let holds: Vec<_> = holds.iter().map(String::as_str).collect();
         let values = [Value::Text(key.as_str()), Value::Texts(&holds), Value::Integer(token.value().cast_signed())];
-        self.run_release(&self.statements.share.force, &values).await
+        self.read_release(&self.connections.run(&self.statements.share.force, &values).await?)
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::sleep;
 use super::client::Client;
 use super::login::Profile;
 use super::server::{Limits, Server};
-use crate::error::Failure;
+use crate::error::{Failure, SharedFailure};
 
 /// How long a request waits for a connection that is in use, in request limits. Each becomes free within one.
 const QUEUE: u32 = 10;
@@ -218,10 +218,14 @@ impl State {
             let earlier = queue.waiting.partition_point(|(_, since)| *since <= began);
             queue.waiting.drain(..earlier).map(|(waiter, _)| waiter)
         });
-        let mut waiting = waiting.filter(|waiter| !waiter.is_closed());
-        if let Some(first) = waiting.next() {
-            waiting.for_each(|other| drop(other.send(Err(failure.without_source()))));
-            drop(first.send(Err(failure)));
+        let mut waiting = Vec::from_iter(waiting.filter(|waiter| !waiter.is_closed()));
+        if waiting.len() > 1 {
+            let failure = SharedFailure::from(failure);
+            for waiter in waiting {
+                drop(waiter.send(Err(Failure::Shared(failure.clone()))));
+            }
+        } else if let Some(only) = waiting.pop() {
+            drop(only.send(Err(failure)));
         }
         false
     }

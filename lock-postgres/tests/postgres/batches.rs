@@ -1,10 +1,12 @@
 //! Locks that share a statement. Of the calls that start together, the first goes alone and the others form batches.
 
+use std::error::Error as _;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::FutureExt as _;
+use futures_util::future::{join, join_all};
 use lock_core::backend::{Backend as _, Claim, Grant};
-use lock_core::{Effect, ErrorKind, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, Release, Result};
 use lock_postgres::Lease;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{Waiter, acquire, renewed_claim, soon};
@@ -18,8 +20,22 @@ fn claims(names: &[&str]) -> Vec<Claim> {
     names.iter().map(|name| renewed_claim(name, LONG)).collect()
 }
 
+/// Starts the other calls while the first is running. If the server answers that one within a single poll, the second
+/// would be alone, too. So it is repeated then, and its first answer counts.
+async fn together<I, T>(items: &[I], call: impl AsyncFn(&I) -> T) -> Vec<T> {
+    let mut early = None;
+    let first = loop {
+        let mut first = Box::pin(call(&items[0]));
+        let Some(answer) = (&mut first).now_or_never() else { break first };
+        early.get_or_insert(answer);
+    };
+    let (mut answers, first) = soon(join(join_all(items[1..].iter().map(|item| call(item))), first)).await;
+    answers.insert(0, early.unwrap_or(first));
+    answers
+}
+
 async fn try_all(lease: &Lease, claims: &[Claim]) -> Vec<Result<Option<Grant>>> {
-    soon(join_all(claims.iter().map(|claim| lease.try_acquire(claim)))).await
+    together(claims, async |claim| lease.try_acquire(claim).await).await
 }
 
 async fn acquire_all(lease: &Lease, claims: &[Claim]) -> Vec<Grant> {
@@ -27,7 +43,7 @@ async fn acquire_all(lease: &Lease, claims: &[Claim]) -> Vec<Grant> {
 }
 
 async fn release_all(lease: &Lease, grants: &[Grant]) -> Vec<Result<Release>> {
-    soon(join_all(grants.iter().map(|grant| lease.release(grant)))).await
+    together(grants, async |grant| lease.release(grant).await).await
 }
 
 #[tokio::test]
@@ -36,10 +52,12 @@ async fn up_to_64_locks_share_a_commit_over_each_kind_of_connection() {
     let pool = PgPool::connect(&fixture.server.url()).await.unwrap();
     let commits = || fixture.value("SELECT count(DISTINCT xmin::text) FROM hasp_lease").unwrap();
     let claim = |number| renewed_claim(&format!("it's \\{number}"), LONG).with_label(format!("$1 '{number}"));
+    // Two batches at once could wait for each other to extend the table, and a batch does not wait for long.
+    let options = || patient().with_connections(1);
     for lease in [
-        fixture.lease().await,
-        fixture.lease_with(patient().with_pooler(true)).await,
-        Lease::from_pool(&pool, patient()).await.unwrap(),
+        fixture.lease_with(options()).await,
+        fixture.lease_with(options().with_pooler(true)).await,
+        Lease::from_pool(&pool, options()).await.unwrap(),
     ] {
         let grants = acquire_all(&lease, &Vec::from_iter((0..129).map(claim))).await;
         assert_eq!(commits(), "3");
@@ -129,6 +147,27 @@ async fn a_refusal_after_a_lost_connection_fails_only_its_own_claim() {
     let cut = proxy.when(Request::any().with_part("ARRAY['a','b']")).cut();
     let answers = try_all(&lease, &claims(&["first", "a", "b"])).await;
     assert!(cut.times_seen() == 1 && matches!(answers[..], [Ok(Some(_)), Ok(Some(_)), Err(_)]), "{answers:?}");
+}
+
+#[tokio::test]
+async fn each_error_of_a_shared_statement_or_login_has_the_source() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let options = patient().with_pooler(true).with_connections(4);
+    let lease = Lease::connect_with(&fixture.server.url_at(proxy.addr()), options).await.unwrap();
+    let has_source = |error: &Error| error.source().is_some_and(<dyn std::error::Error>::is::<sqlx::Error>);
+
+    let wanted = claims(&["first", "a", "b"]);
+    let held = proxy.when(Request::any().with_part("ARRAY['a','b']")).hold_request();
+    let (answers, ()) = tokio::join!(try_all(&lease, &wanted), async {
+        soon(held.seen()).await;
+        proxy.refuse_connections();
+        proxy.cut_connections();
+    });
+    assert!(answers[1..].iter().all(|answer| answer.as_ref().is_err_and(has_source)), "{answers:?}");
+
+    let answers = soon(join_all((0..8).map(|_| lease.list("")))).await;
+    assert!(answers.iter().all(|answer| answer.as_ref().is_err_and(has_source)), "{answers:?}");
 }
 
 #[tokio::test]
