@@ -4,7 +4,7 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::{join, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use lock_core::backend::{Backend as _, Claim, Grant};
 use lock_core::{Effect, Error, ErrorKind, Release, Result};
 use lock_postgres::Lease;
@@ -22,20 +22,20 @@ fn claims(names: &[&str]) -> Vec<Claim> {
 
 /// Starts the other calls while the first is running. If the server answers that one within a single poll, the second
 /// would be alone, too. So it is repeated then, and its first answer counts.
-async fn together<I, T>(items: &[I], call: impl AsyncFn(&I) -> T) -> Vec<T> {
+async fn together<'a, I: Sync, T: Send>(items: &'a [I], call: impl Fn(&'a I) -> BoxFuture<'a, T> + Send) -> Vec<T> {
     let mut early = None;
     let first = loop {
-        let mut first = Box::pin(call(&items[0]));
+        let mut first = call(&items[0]);
         let Some(answer) = (&mut first).now_or_never() else { break first };
         early.get_or_insert(answer);
     };
-    let (mut answers, first) = soon(join(join_all(items[1..].iter().map(|item| call(item))), first)).await;
+    let (mut answers, first) = soon(join(join_all(items[1..].iter().map(call)), first)).await;
     answers.insert(0, early.unwrap_or(first));
     answers
 }
 
 async fn try_all(lease: &Lease, claims: &[Claim]) -> Vec<Result<Option<Grant>>> {
-    together(claims, async |claim| lease.try_acquire(claim).await).await
+    together(claims, |claim| lease.try_acquire(claim)).await
 }
 
 async fn acquire_all(lease: &Lease, claims: &[Claim]) -> Vec<Grant> {
@@ -43,7 +43,7 @@ async fn acquire_all(lease: &Lease, claims: &[Claim]) -> Vec<Grant> {
 }
 
 async fn release_all(lease: &Lease, grants: &[Grant]) -> Vec<Result<Release>> {
-    together(grants, async |grant| lease.release(grant).await).await
+    together(grants, |grant| lease.release(grant)).await
 }
 
 #[tokio::test]
