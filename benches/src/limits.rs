@@ -72,7 +72,7 @@ const LIMITS: &[Limit] = &[
     limit(Throughput, Some(256), "redlock", RatioTo("raw-quorum"), AtLeast(0.75)),
     limit(Throughput, Some(256), "etcd", RatioTo("raw-etcd-txns"), AtLeast(1.05)),
     limit(Throughput, Some(256), "etcd", Figure("peer_ratio"), AtLeast(1.0)).with_goal(1.1),
-    limit(Throughput, Some(256), "zookeeper", RatioTo("raw-zookeeper-nodes"), AtLeast(0.65)).with_goal(0.85),
+    limit(Throughput, Some(256), "zookeeper", RatioTo("raw-zookeeper-nodes"), AtLeast(0.7)).with_goal(0.85),
     limit(Throughput, Some(256), "zookeeper", Figure("peer_ratio"), AtLeast(1.0)),
     limit(Throughput, Some(256), "postgres-lease", RelativeTo("postgres-lease", Some(1)), AtLeast(8.0)),
     limit(Throughput, Some(256), "postgres-lease", RatioTo("raw-postgres-rows"), AtLeast(4.0)),
