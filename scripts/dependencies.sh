@@ -13,12 +13,13 @@ lock-redis     lock-core
 lock-redlock   lock-core lock-redis
 lock-etcd      lock-core
 lock-postgres  lock-core
+lock-kubernetes lock-core
 lock-zookeeper lock-core
 lock-testkit   lock-core
-lock-stores    lock-core lock-local lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-testkit
+lock-stores    lock-core lock-local lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-kubernetes lock-testkit
 lock-lab       lock-core lock-memory lock-redis lock-redlock lock-stores lock-testkit lock-clock
 lock-workloads lock-core lock-memory lock-stores lock-testkit lock-lab
-lock-cli       lock-core lock-local lock-redis lock-redlock lock-etcd lock-postgres lock-zookeeper
+lock-cli       lock-core lock-local lock-redis lock-redlock lock-etcd lock-kubernetes lock-postgres lock-zookeeper
 lock-bench     *
 lock-criterion *
 lock-examples  *
