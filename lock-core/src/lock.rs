@@ -9,7 +9,7 @@ use std::time::Duration;
 pub use self::once::{Once, Run};
 pub use self::set::{LockSet, LockSetGuard};
 use crate::driver::{Acquisition, KeeperRef, LockRequest};
-use crate::{Lease, LockGuard, LockKey, Mode, Owner, Result};
+use crate::{Follower, Lease, LockGuard, LockKey, Mode, Owner, Result};
 
 /// One lock: a key, and how to acquire it. Cheap to clone. A `Lock` does not hold anything itself; its guards do.
 ///
@@ -271,7 +271,7 @@ impl Lock {
     /// when `body` has stopped.
     ///
     /// Keep state that outlives a term in a borrowed mutex or atomic. Give other tasks a [`watch`](LockGuard::watch).
-    /// [`inspect`](crate::backend::Backend::inspect) names the leader, if the candidates have
+    /// [`follow`](Lock::follow) names the leader, if the candidates have
     /// [labels](crate::Options::with_label).
     ///
     /// # Errors
@@ -343,6 +343,11 @@ impl Lock {
     /// ```
     pub fn once(&self, id: impl AsRef<str>, keep: Duration) -> Result<Once> {
         Once::new(self, id.as_ref(), keep)
+    }
+
+    /// Returns a [`Follower`] that reports who holds this lock, as a hint. It does not take part. No I/O.
+    pub fn follow(&self) -> Follower {
+        Follower::new(Arc::clone(&self.handle.driver.backend), [self.key.clone()])
     }
 
     fn request(&self) -> LockRequest<'_> {

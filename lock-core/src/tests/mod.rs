@@ -7,6 +7,7 @@ mod blocking;
 mod cancel;
 mod delayed_release;
 mod election;
+mod follower;
 mod grace;
 mod granted_ttl;
 mod groups;

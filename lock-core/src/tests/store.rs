@@ -483,7 +483,8 @@ impl Backend for Store {
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let read = |state: &mut StoreState| {
             state.expire(key);
-            Inspection { held: state.entries.contains_key(key), ..Inspection::default() }
+            let fencing_token = state.entries.get(key).map(|entry| FencingToken::new(entry.token));
+            Inspection { held: fencing_token.is_some(), fencing_token, ..Inspection::default() }
         };
         self.step("inspect", None, Duration::ZERO, 1, read).await
     }
