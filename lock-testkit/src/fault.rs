@@ -21,6 +21,8 @@ use bytes::Bytes;
 
 use self::connection::Shared;
 pub use self::flow::{Direction, Segments};
+#[cfg(feature = "tls")]
+pub(crate) use self::listener::bind;
 use self::listener::{Command, Listener};
 pub(crate) use self::protocol::{Kind, Refusal, Scripts};
 pub use self::request::Request;
@@ -33,9 +35,9 @@ use crate::port::Port;
 /// A TCP proxy in front of a server. It can hold, lose and delay messages, and cut connections.
 ///
 /// It parses the protocols of Redis ([`start`](Proxy::start)), etcd ([`start_etcd`](Proxy::start_etcd)), `ZooKeeper`
-/// ([`start_zookeeper`](Proxy::start_zookeeper)) and `PostgreSQL` ([`start_postgres`](Proxy::start_postgres)), so it
-/// can select requests by their arguments and match each reply to its request. For any other protocol use
-/// [`start_opaque`](Proxy::start_opaque).
+/// ([`start_zookeeper`](Proxy::start_zookeeper)), `PostgreSQL` ([`start_postgres`](Proxy::start_postgres)) and
+/// Kubernetes ([`start_kubernetes`](Proxy::start_kubernetes)), so it can select requests by their arguments and match
+/// each reply to its request. For any other protocol use [`start_opaque`](Proxy::start_opaque).
 ///
 /// It runs on its own thread, so it continues when a test blocks its runtime. Its port stays the same for as long as
 /// the proxy lives. Dropping the proxy closes every connection.
@@ -207,6 +209,19 @@ impl Proxy {
     /// ```
     pub fn start_postgres(server: SocketAddr) -> io::Result<Self> {
         Self::start_with(server, Kind::Postgres)
+    }
+
+    /// Starts a proxy in front of an API server of Kubernetes that takes plain HTTP/1.1 at `server`.
+    ///
+    /// The command of a request is its verb (`get`, `list`, `watch`, `create`, `update`, `delete`), or `check` for a dry
+    /// run. The arguments are the name of the object and the body. A reply is the status code, a space and the body.
+    /// Each event of a watch is a push with the command `watch`, except the bookmarks.
+    ///
+    /// # Errors
+    ///
+    /// If no port is free.
+    pub fn start_kubernetes(server: SocketAddr) -> io::Result<Self> {
+        Self::start_with(server, Kind::Kubernetes)
     }
 
     /// Starts a proxy that does not parse the messages. Faults of whole connections work. [`when`](Proxy::when) never

@@ -25,7 +25,7 @@
 //! The private servers, [`Process`] and [`sweep`] need Linux. On other systems they compile, and fail with
 //! [`Unsupported`](std::io::ErrorKind::Unsupported).
 //!
-//! The feature `tls` adds `Certificates` for private servers that speak TLS.
+//! The feature `tls` adds `Certificates` for private servers that speak TLS, and `KubernetesCluster`.
 //!
 //! Each action on a server, such as killing or stopping it, is logged as a `tracing` event with the target
 //! `lock_testkit::act` and the server's `port`. So a log shows it between the messages of the program under test.
@@ -109,6 +109,8 @@ pub use self::immediate::Immediate;
 pub use self::server::certificates::Certificates;
 pub use self::server::etcd::{EtcdCluster, EtcdClusterBuilder, EtcdMember, EtcdSnapshot};
 pub use self::server::folder::TempFolder;
+#[cfg(feature = "tls")]
+pub use self::server::kubernetes::{ApiServer, KubernetesCluster, KubernetesClusterBuilder};
 pub use self::server::postgres::{PgBouncer, PgBouncerBuilder, PostgresServer, PostgresServerBuilder};
 pub use self::server::process::Process;
 pub use self::server::redis::{

@@ -5,6 +5,8 @@ mod act;
 pub(crate) mod certificates;
 pub(crate) mod etcd;
 pub(crate) mod folder;
+#[cfg(feature = "tls")]
+pub(crate) mod kubernetes;
 pub(crate) mod postgres;
 pub(crate) mod process;
 mod program;

@@ -47,6 +47,7 @@
 //! | `outage` | from this write on, and for the same time, each request of the client ends its connection |
 //! | `error:full` | in `elect`, the store refuses the write because it has no room |
 //! | `error:NAME` | the request is not applied, and gets a transient error of its protocol |
+//! | `error:timed-out` | on Kubernetes, the request is applied, and answered with 504 |
 //! | `refused:COMMAND` | Redis runs the script, and refuses this command in it |
 //! | `cancel` | the caller drops its future while the message travels |
 //! | `event:NAME` | a planned event that loses no data, such as a failover, happens while the message travels |

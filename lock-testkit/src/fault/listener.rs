@@ -72,7 +72,7 @@ pub(super) fn addr_of(port: &Port) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port.number()).into()
 }
 
-pub(super) fn bind() -> io::Result<(Port, TcpListener)> {
+pub(crate) fn bind() -> io::Result<(Port, TcpListener)> {
     loop {
         let port = Port::free()?;
         match TcpListener::bind(addr_of(&port)) {

@@ -1,6 +1,7 @@
 mod etcd;
 mod http2;
 mod kind;
+mod kubernetes;
 mod opaque;
 mod postgres;
 #[cfg(test)]

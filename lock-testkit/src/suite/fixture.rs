@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::Mode;
 use lock_core::backend::{Backend, Guarantees, async_trait};
@@ -16,6 +17,12 @@ pub trait Fixture: Send + Sync + 'static {
     /// which are listed before any client connects.
     fn supports(&self, mode: Mode) -> bool {
         mode.is_exclusive()
+    }
+
+    /// How long after the end of a lease a client that has not watched it may still see it as held. It is zero, unless
+    /// the store's clock is coarser than a few milliseconds.
+    fn expiry_lag(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// The clock of the trials.

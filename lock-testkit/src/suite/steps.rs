@@ -140,7 +140,7 @@ pub(super) async fn hold_shortly(fixture: &dyn Fixture, client: &dyn Backend, ke
 pub(super) async fn hold_until_it_ends(fixture: &dyn Fixture, client: &dyn Backend, key: &LockKey) -> Result<Grant> {
     let held = hold_shortly(fixture, client, key).await?;
     // The store's ttl started before its reply arrived. The extra time is for clocks that count coarsely or run slow.
-    tokio::time::sleep(held.ttl + held.ttl / 50 + Duration::from_millis(20)).await;
+    tokio::time::sleep(held.ttl + held.ttl / 50 + Duration::from_millis(20) + fixture.expiry_lag()).await;
     Ok(held)
 }
 

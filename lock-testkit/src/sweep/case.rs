@@ -73,9 +73,10 @@ impl Position {
         const ETCD: &str = "LeaseGrant LeaseTimeToLive Range Watch";
         const ZOOKEEPER: &str = "closeSession connect getChildren getData ping removeWatches sync";
         const POSTGRES: &str = "LISTEN Parse Sync UNLISTEN cancel connect hasp_inspect";
+        const KUBERNETES: &str = "check get list watch";
 
-        let mut others = [Self::PUSH, REDIS, ETCD, ZOOKEEPER, POSTGRES].into_iter().flat_map(|list| list.split(' '));
-        !others.any(|command| command == self.command)
+        let others = [Self::PUSH, REDIS, ETCD, ZOOKEEPER, POSTGRES, KUBERNETES];
+        !others.iter().flat_map(|list| list.split(' ')).any(|command| command == self.command)
     }
 }
 

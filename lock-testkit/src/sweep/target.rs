@@ -106,6 +106,8 @@ pub enum Protocol {
     Postgres,
     /// Any other one over TCP. Each write of a client counts as a request. There are no pushes and no error replies.
     Other,
+    /// Plain HTTP/1.1 to an API server of Kubernetes.
+    Kubernetes,
 }
 
 impl Protocol {
@@ -115,6 +117,7 @@ impl Protocol {
             Self::Etcd => Kind::Etcd,
             Self::ZooKeeper => Kind::ZooKeeper,
             Self::Postgres => Kind::Postgres,
+            Self::Kubernetes => Kind::Kubernetes,
             Self::Other => Kind::Turns,
         }
     }

@@ -1,5 +1,6 @@
 use super::Framing;
 use super::etcd::Etcd;
+use super::kubernetes::Kubernetes;
 use super::opaque::Opaque;
 use super::postgres::Postgres;
 use super::resp::Resp;
@@ -15,6 +16,7 @@ pub(crate) enum Kind {
     Etcd,
     ZooKeeper,
     Postgres,
+    Kubernetes,
 }
 
 impl Kind {
@@ -27,6 +29,7 @@ impl Kind {
             Self::Etcd => Box::new(Etcd::new()),
             Self::ZooKeeper => Box::new(ZooKeeper::new()),
             Self::Postgres => Box::new(Postgres::new()),
+            Self::Kubernetes => Box::new(Kubernetes::new()),
         }
     }
 }

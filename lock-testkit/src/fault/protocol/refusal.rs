@@ -16,6 +16,10 @@ pub(crate) enum Refusal {
     ZooKeeper,
     /// The SQLSTATE.
     Postgres(&'static str),
+    /// The status code and the message.
+    Kubernetes(u16, &'static str),
+    /// The API server applies the request, and answers 504 all the same.
+    AppliedLate,
 }
 
 impl Refusal {
@@ -29,6 +33,7 @@ impl Refusal {
             Kind::Redis => Some(Self::Redis("OOM")),
             Kind::Etcd => Some(Self::Etcd("8", "etcdserver: mvcc: database space exceeded")),
             Kind::Postgres => Some(Self::Postgres("53100")),
+            Kind::Kubernetes => Some(Self::Kubernetes(500, "etcdserver: mvcc: database space exceeded")),
         }
     }
 
@@ -46,6 +51,11 @@ impl Refusal {
                 ("locked", Self::Postgres("55P03")),
                 ("cancelled", Self::Postgres("57014")),
                 ("conflict", Self::Postgres("40001")),
+            ],
+            Kind::Kubernetes => &[
+                ("throttled", Self::Kubernetes(429, "too many requests")),
+                ("no-leader", Self::Kubernetes(500, "etcdserver: no leader")),
+                ("timed-out", Self::AppliedLate),
             ],
         }
     }
@@ -81,6 +91,11 @@ impl Refusal {
                 let length = u32::try_from(4 + sql.len()).expect("the statement is short");
                 [b"Q", &length.to_be_bytes()[..], sql.as_bytes()].concat().into()
             }
+            // The events of a watch would follow the error.
+            Self::AppliedLate if words[0] != "watch" => frame.bytes.clone(),
+            Self::Kubernetes(..) | Self::AppliedLate => {
+                Bytes::from_static(b"GET /livez/ping HTTP/1.1\r\nHost: a\r\n\r\n")
+            }
         }
     }
 
@@ -98,6 +113,11 @@ impl Refusal {
             }
             // The length, the number and the zxid, and the error.
             Self::ZooKeeper => [b"\0\0\0\x10", &frame.bytes[4..16], &(-127_i32).to_be_bytes()].concat().into(),
+            Self::Kubernetes(code, message) => {
+                let status = serde_json::json!({ "kind": "Status", "code": code, "message": message }).to_string();
+                format!("HTTP/1.1 {code} Error\r\nContent-Length: {}\r\n\r\n{status}", status.len()).into()
+            }
+            Self::AppliedLate => Self::Kubernetes(504, "the request did not complete in time").reply(frame),
             Self::InScript(..) | Self::Etcd(..) | Self::Postgres(_) => frame.bytes.clone(),
         }
     }
