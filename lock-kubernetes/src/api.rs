@@ -1,0 +1,265 @@
+//! The requests for the Leases of one namespace, each with its limit.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use http::header::{ACCEPT, CONTENT_TYPE, DATE, USER_AGENT};
+use http::{Method, Request, Response, StatusCode};
+use k8s_openapi::List;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::jiff::Timestamp;
+use k8s_openapi::jiff::fmt::rfc2822::DateTimeParser;
+use kube::client::Body;
+use kube::core::params::ListParams;
+use lock_core::backend::timeout;
+use lock_core::{Effect, ErrorKind, Moment};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+
+use crate::connection::{Connection, NextClient};
+use crate::options::KubernetesOptions;
+use crate::problem::{Problem, kind_in, status_in};
+use crate::record::{MANAGER, Record};
+
+/// The API server, as one namespace sees it.
+#[derive(Debug)]
+pub(crate) struct Api {
+    connection: Connection,
+    pub(crate) namespace: String,
+    pub(crate) request_limit: Duration,
+    may_delete: AtomicBool,
+}
+
+/// A write that the server has applied.
+pub(crate) struct Written {
+    pub(crate) record: Record,
+    pub(crate) sent_at: Moment,
+}
+
+/// A part of a list.
+pub(crate) struct Page {
+    pub(crate) records: Vec<Record>,
+    pub(crate) version: String,
+    /// Where the next part begins.
+    pub(crate) next: Option<String>,
+}
+
+/// A whole reply.
+pub(crate) struct Answer {
+    code: StatusCode,
+    /// The server's time, rounded down to a second.
+    pub(crate) date: Option<Timestamp>,
+    body: Vec<u8>,
+    sent_at: Moment,
+    /// The effect of its request, unless the server has refused it.
+    effect: Effect,
+}
+
+impl Api {
+    pub(crate) async fn new(namespace: &str, options: &KubernetesOptions) -> Result<Self, Problem> {
+        Ok(Self {
+            connection: Connection::new(options).await?,
+            namespace: namespace.to_owned(),
+            request_limit: options.request_limit,
+            may_delete: AtomicBool::new(true),
+        })
+    }
+
+    pub(crate) fn server(&self) -> &str {
+        &self.connection.server
+    }
+
+    /// Checks the address, the login and the namespace, by a write that the server does not store. A read would not
+    /// tell a missing namespace from a free lock.
+    pub(crate) async fn check(&self) -> Result<(), Problem> {
+        /// A plug-in may ask its own servers.
+        const LOGIN_LIMIT: Duration = Duration::from_secs(60);
+
+        let login = timeout(LOGIN_LIMIT, self.connection.client()).await;
+        login.map_err(|_| Problem::unavailable("the login plug-in of the kubeconfig did not end within 60 s"))??;
+        let lease = json!({ "metadata": { "name": "hasp.test", "resourceVersion": "1" } });
+        let path = format!("{}/hasp.test?dryRun=All", self.leases());
+        let answer = self.send(Method::PUT, &path, lease.to_string().into()).await;
+        let answer = answer.map_err(|problem| problem.with_effect(Effect::None))?;
+        let Err(problem) = self.read::<Lease>(&answer) else { return Ok(()) };
+        // The client may have rights for some names only, or only read. A policy or a quota may refuse this Lease.
+        let is_about_lease = matches!(answer.code.as_u16(), 400 | 403 | 409 | 422) && status_in(&answer.body).is_some();
+        let is_anonymous = String::from_utf8_lossy(&answer.body).contains("system:anonymous");
+        let is_full = problem.kind == ErrorKind::Rejected && answer.code.is_server_error();
+        if is_about_lease && !is_anonymous || is_full { Ok(()) } else { Err(problem.with_effect(Effect::None)) }
+    }
+
+    /// Reads the latest state of a Lease.
+    pub(crate) async fn get(&self, name: &str) -> Result<Option<Record>, Problem> {
+        let answer = self.send(Method::GET, &format!("{}/{name}", self.leases()), Vec::new()).await?;
+        if answer.is_missing() { Ok(None) } else { self.record(&answer).map(Some) }
+    }
+
+    /// Writes a Lease. None if it is no longer at the version that it names.
+    pub(crate) async fn put(&self, lease: &Lease) -> Result<Option<Written>, Problem> {
+        let name = lease.metadata.name.as_deref().unwrap_or_default();
+        let body = serde_json::to_vec(lease).expect("a Lease has only strings as keys");
+        let answer = self.send(Method::PUT, &format!("{}/{name}?fieldManager={MANAGER}", self.leases()), body).await?;
+        if answer.is_conflict() {
+            return Ok(None);
+        }
+        Ok(Some(Written { record: self.record(&answer)?, sent_at: answer.sent_at }))
+    }
+
+    /// Deletes a Lease. False if it has changed since this record.
+    pub(crate) async fn delete(&self, record: &Record) -> Result<bool, Problem> {
+        let options = json!({ "preconditions": { "uid": record.uid(), "resourceVersion": record.version() } });
+        let path = format!("{}/{}", self.leases(), record.name());
+        let answer = self.send(Method::DELETE, &path, options.to_string().into()).await?;
+        if answer.is_conflict() || answer.is_missing() {
+            return Ok(false);
+        }
+        self.read::<serde::de::IgnoredAny>(&answer).map(|_| true)
+    }
+
+    /// Frees a lock: deletes a temporary Lease, and clears another. False if it has changed since this record.
+    pub(crate) async fn free(&self, record: &Record) -> Result<bool, Problem> {
+        if record.is_temporary() && self.may_delete.load(Ordering::Relaxed) {
+            match self.delete(record).await {
+                // A policy may refuse it, too.
+                Err(problem) if problem.kind == ErrorKind::Rejected && problem.effect == Effect::None => {
+                    if problem.is_forbidden && self.may_delete.swap(false, Ordering::Relaxed) {
+                        tracing::warn!("the right `delete` on Leases is missing, so the Leases of free locks stay");
+                    }
+                }
+                deleted => return deleted,
+            }
+        }
+        Ok(self.put(&record.cleared()).await?.is_some())
+    }
+
+    /// Reads the part of a list that begins at `next`.
+    pub(crate) async fn list(&self, selection: &ListParams, next: Option<String>) -> Result<Page, Problem> {
+        let selection = ListParams { continue_token: next, limit: Some(500), ..selection.clone() };
+        let request = kube::core::Request::new(self.leases()).list(&selection).expect("the selection is valid");
+        let answer = self.send(Method::GET, &request.uri().to_string(), Vec::new()).await?;
+        let List { items, metadata } = self.read::<List<Lease>>(&answer)?;
+        Ok(Page {
+            records: items.into_iter().map(|lease| Record::new(lease, answer.date)).collect(),
+            version: metadata.resource_version.unwrap_or_default(),
+            next: metadata.continue_.filter(|next| !next.is_empty()),
+        })
+    }
+
+    /// Starts a watch of a Lease, which the server ends after `length`. Returns its events, one on each line.
+    pub(crate) async fn watch(&self, name: &str, version: &str, length: Duration) -> Result<Body, Problem> {
+        let (leases, seconds) = (self.leases(), length.as_secs());
+        let selection = format!("fieldSelector=metadata.name%3D{name}&resourceVersion={version}");
+        let path = format!("{leases}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{selection}");
+        let request = self.request(Method::GET, &path, Vec::new())?;
+        self.limited(Effect::None, async |client| {
+            let response = client.send(request).await.map_err(|error| self.lost(error, Effect::None))?;
+            if response.status().is_success() {
+                return Ok(Ok(response.into_body()));
+            }
+            Ok(Err(self.refusal(&self.answer(response, Moment::now(), Effect::None).await?)))
+        })
+        .await?
+    }
+
+    /// Sends a request, and reads its reply.
+    ///
+    /// A refusal of the login or of a right is checked once. The token may have been rotated, and a server that is
+    /// starting refuses everything until it has read the Roles.
+    pub(crate) async fn send(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Answer, Problem> {
+        let client = self.connection.client();
+        let answer = self.exchange(method.clone(), path, body.clone()).await?;
+        match answer.code {
+            StatusCode::UNAUTHORIZED => self.connection.replace(&client),
+            StatusCode::FORBIDDEN => {}
+            _ => return Ok(answer),
+        }
+        if self.exchange(Method::GET, "/readyz", Vec::new()).await?.code.is_server_error() {
+            return Err(Problem::unavailable(format!("{} is not ready; it starts or lacks its etcd", self.server())));
+        }
+        self.exchange(method, path, body).await
+    }
+
+    /// The content of a successful answer.
+    pub(crate) fn read<T: DeserializeOwned>(&self, answer: &Answer) -> Result<T, Problem> {
+        if !answer.code.is_success() {
+            return Err(self.refusal(answer));
+        }
+        serde_json::from_slice(&answer.body)
+            .map_err(|_| Problem::unexpected(self.server(), "sent an unknown answer").with_effect(answer.effect))
+    }
+
+    fn record(&self, answer: &Answer) -> Result<Record, Problem> {
+        let record = Record::new(self.read(answer)?, answer.date);
+        // Without these, the next write would have no condition.
+        if record.uid().is_empty() || record.version().is_empty() {
+            return Err(Problem::unexpected(self.server(), "sent no Lease").with_effect(answer.effect));
+        }
+        Ok(record)
+    }
+
+    async fn exchange(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Answer, Problem> {
+        let effect = if method == Method::GET { Effect::None } else { Effect::Unknown };
+        let request = self.request(method, path, body)?;
+        self.limited(effect, async |client| {
+            let sent_at = Moment::now();
+            let response = client.send(request).await.map_err(|error| self.lost(error, effect))?;
+            self.answer(response, sent_at, effect).await
+        })
+        .await
+    }
+
+    /// Runs one request within the limit. After a failure the client's other connections are probably dead as well, or
+    /// its runtime has ended, so it is replaced.
+    async fn limited<T, F>(&self, effect: Effect, request: impl FnOnce(kube::Client) -> F + Send) -> Result<T, Problem>
+    where
+        F: Future<Output = Result<T, Problem>> + Send,
+    {
+        let next: NextClient = self.connection.client();
+        let no_answer = |_| Problem::no_answer(self.server(), self.request_limit);
+        // A slow login goes on for the next request.
+        let outcome = match timeout(self.request_limit, next.clone()).await.map_err(no_answer)? {
+            Ok(client) => timeout(self.request_limit, request(client)).await,
+            Err(problem) => Ok(Err(problem)),
+        };
+        let outcome = outcome.unwrap_or_else(|elapsed| Err(no_answer(elapsed).with_effect(effect)));
+        outcome.inspect_err(|_| self.connection.replace(&next))
+    }
+
+    async fn answer(&self, response: Response<Body>, sent_at: Moment, effect: Effect) -> Result<Answer, Problem> {
+        let (head, body) = response.into_parts();
+        let date = head.headers.get(DATE).and_then(|date| DateTimeParser::new().parse_timestamp(date.as_bytes()).ok());
+        let body = body.collect_bytes().await.map_err(|error| self.lost(error, effect))?.into();
+        Ok(Answer { code: head.status, date, body, sent_at, effect })
+    }
+
+    fn request(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Request<Body>, Problem> {
+        let request = Request::builder().method(method).uri(path);
+        let request = request.header(USER_AGENT, concat!("hasp/", env!("CARGO_PKG_VERSION")));
+        let request = request.header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json");
+        request.body(body.into()).map_err(|_| Problem::unexpected(self.server(), "sent an invalid name or version"))
+    }
+
+    fn lost(&self, error: kube::Error, effect: Effect) -> Problem {
+        Problem::of_client(error, self.server(), effect)
+    }
+
+    fn refusal(&self, answer: &Answer) -> Problem {
+        Problem::of_answer(answer.code, &answer.body, self.server(), &self.namespace, answer.effect)
+    }
+
+    fn leases(&self) -> String {
+        format!("/apis/coordination.k8s.io/v1/namespaces/{}/leases", self.namespace)
+    }
+}
+
+impl Answer {
+    /// The 404 of a proxy must not make a lock look free.
+    fn is_missing(&self) -> bool {
+        self.code == StatusCode::NOT_FOUND && kind_in(&self.body).as_deref() == Some("leases")
+    }
+
+    fn is_conflict(&self) -> bool {
+        self.code == StatusCode::CONFLICT
+    }
+}

@@ -1,0 +1,399 @@
+//! The algorithm: that of client-go's package `leaderelection`, with fencing tokens, a watch and the server's time.
+//!
+//! The API server expires nothing. It only refuses a write if the Lease has changed since it was read. Every write here
+//! has that condition, so one that arrives late or twice cannot undo a later one.
+//!
+//! 1. **Acquire.** Read the Lease. If it is missing, has no holder, or its lease has ended, write the claim into it.
+//! 2. **A lease has ended** if this client has seen no renewal for a whole ttl. A client that has only just arrived
+//!    goes by the server's record of the last write instead, plus a margin.
+//! 3. **Renew.** Write the Lease again, which makes the other clients count from zero.
+//! 4. **Release.** Delete a Lease that Hasp has created. In any other, clear the holder.
+
+use std::collections::HashMap;
+use std::future::pending;
+use std::ptr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kube::core::params::ListParams;
+use lock_core::backend::wait::{self, Attempt};
+use lock_core::backend::{
+    Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
+    Stop, Undone, WakeUp, async_trait,
+};
+use lock_core::{Effect, ErrorKind, FencingToken, LockKey, Release, Result};
+use tokio::sync::Notify;
+
+use crate::api::{Api, Written};
+use crate::diagnosis::Diagnosis;
+use crate::name;
+use crate::observation::Observation;
+use crate::options::KubernetesOptions;
+use crate::problem::{NAME, Problem};
+use crate::record::Record;
+use crate::tidy::Tidy;
+use crate::turns::Turns;
+use crate::watch::Watch;
+
+/// How often a call reads and writes again after other writers have come first.
+const ROUNDS: usize = 5;
+
+/// Locks that are Leases in one namespace of a Kubernetes cluster. Clones share their connections.
+///
+/// A key that is a valid name, such as `my-operator`, is the name of its Lease. Any other key is hashed; see
+/// [`lease_name`](Self::lease_name).
+#[derive(Clone, Debug)]
+pub struct Kubernetes(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    api: Arc<Api>,
+    clock_margin: Duration,
+    calls: Turns,
+    /// Renewals never wait behind other calls.
+    renewals: Turns,
+    tidy: Tidy,
+    may_watch: AtomicBool,
+}
+
+/// The state of a grant: its Lease as this client last saw it.
+struct Held {
+    token: FencingToken,
+    seen: Mutex<Observation>,
+}
+
+impl Kubernetes {
+    /// The guarantees with the default options.
+    pub const GUARANTEES: Guarantees = Guarantees {
+        exclusion: Exclusion::WhileLeaseHolds,
+        fencing: Fencing::Consensus,
+        fair: false,
+        reentrant: false,
+        idempotent_acquire: true,
+        release_check: OwnerCheck::Atomic,
+        renew_check: OwnerCheck::Atomic,
+        frees_after_crash: true,
+        trusts_client_clock: false,
+        wake_up: WakeUp::Push,
+        node_failure: NodeFailure::SurvivesMinority,
+        expiry: Expiry::Entry,
+        outlives_client: true,
+        min_ttl: Duration::from_secs(1),
+        ttl_step: Duration::from_secs(1),
+        request_limit: KubernetesOptions::REQUEST_LIMIT,
+    };
+
+    /// Connects as `kubectl` does: with the kubeconfig in `KUBECONFIG` or `~/.kube/config`, or else with the service
+    /// account of this pod. A rotated token is read again.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidInput` for an invalid namespace or kubeconfig, `Rejected` if the login is refused or the namespace does
+    /// not exist, and `Unavailable` if the server cannot be reached. The first lock finds missing rights.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it stores nothing.
+    pub async fn connect(namespace: &str) -> Result<Self> {
+        Self::connect_with(namespace, KubernetesOptions::new()).await
+    }
+
+    /// As [`connect`](Self::connect), with options.
+    ///
+    /// # Errors
+    ///
+    /// As for `connect`; `InvalidInput` if the request limit is zero.
+    ///
+    /// # Cancel safety
+    ///
+    /// As for `connect`.
+    pub async fn connect_with(namespace: &str, options: KubernetesOptions) -> Result<Self> {
+        let api = async {
+            if !name::is_namespace(namespace) {
+                let message = format!("{namespace:?} is no namespace; use up to 63 lower-case letters, digits and `-`");
+                return Err(Problem::new(ErrorKind::InvalidInput, message));
+            }
+            if options.request_limit.is_zero() {
+                return Err(Problem::new(ErrorKind::InvalidInput, "the request limit must be longer than zero"));
+            }
+            let api = Api::new(namespace, &options).await?;
+            api.check().await.map(|()| api)
+        };
+        Ok(Self(Arc::new(Inner {
+            api: Arc::new(api.await.map_err(|problem| problem.into_error("connect", None))?),
+            clock_margin: options.clock_margin,
+            calls: Turns::new(options.request_limit),
+            renewals: Turns::new(options.request_limit),
+            tidy: Tidy::new(),
+            may_watch: AtomicBool::new(true),
+        })))
+    }
+
+    /// Returns the name of a key's Lease, for `kubectl` or for the `resourceNames` of a Role.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use lock_core::LockKey;
+    /// use lock_kubernetes::Kubernetes;
+    ///
+    /// assert_eq!(Kubernetes::lease_name(&LockKey::new("my-operator")?), "my-operator");
+    /// assert!(Kubernetes::lease_name(&LockKey::new("orders/42")?).starts_with("hasp.orders-42."));
+    /// # Ok::<(), lock_core::Error>(())
+    /// ```
+    #[must_use]
+    pub fn lease_name(key: &LockKey) -> String {
+        name::of(key)
+    }
+
+    /// Asks the server for its version and time, and for the rights of this client.
+    ///
+    /// # Errors
+    ///
+    /// If the server does not answer, or refuses the questions.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: it stores nothing.
+    pub async fn diagnose(&self) -> Result<Diagnosis> {
+        Diagnosis::read(&self.0.api).await.map_err(|problem| problem.into_error("diagnose", None))
+    }
+
+    /// One attempt to acquire. `watch` has what earlier attempts of this wait have seen.
+    async fn attempt(&self, claim: &Claim, watch: &Watch) -> Result<Attempt> {
+        claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
+        let ttl = round_ttl(claim.lease.ttl(), "acquire", &claim.key)?;
+        let Inner { api, clock_margin, tidy, .. } = &*self.0;
+        self.call("acquire", &claim.key, async {
+            let name = name::of(&claim.key);
+            for _ in 0..ROUNDS {
+                let lease = match api.get(&name).await?.map(|record| watch.observe(record)) {
+                    None => Record::created(claim, ttl),
+                    // The reply to an earlier request of this claim was lost.
+                    Some(Observation { record, .. }) if record.is_held_by(claim) => {
+                        record.renewed(ttl, token_for(&record, claim)?)
+                    }
+                    Some(seen) => match seen.wait(*clock_margin) {
+                        Duration::ZERO => seen.record.taken(claim, ttl, token_for(&seen.record, claim)?),
+                        remaining => return Ok(Attempt::Busy { remaining: Some(remaining) }),
+                    },
+                };
+                if let Some(written) = api.put(&lease).await? {
+                    if lease.metadata.uid.is_none() {
+                        tidy.start(api, *clock_margin);
+                    }
+                    return grant(claim, written, ttl).map(Attempt::Granted);
+                }
+            }
+            // The lock changes hands faster than this client reads and writes.
+            Ok(Attempt::Busy { remaining: Some(Duration::ZERO) })
+        })
+        .await
+    }
+
+    async fn renew_one(&self, &Renew { grant, ttl, .. }: &Renew<'_>) -> Result<Renewal> {
+        let ttl = round_ttl(ttl, "renew", &grant.claim.key)?;
+        let api = &self.0.api;
+        let renewal = self.0.renewals.run(async {
+            let held = Held::of(grant)?;
+            let mut seen = held.seen().clone();
+            for _ in 0..ROUNDS {
+                if seen.remaining().is_zero() {
+                    // Newcomers would see the end only after the clock margin.
+                    if api.free(&seen.record).await? {
+                        return Ok(None);
+                    }
+                } else if let Some(Written { record, sent_at }) = api.put(&seen.record.renewed(ttl, held.token)).await?
+                {
+                    let renewal = Renewal::new(sent_at, ttl.min(record.ttl()));
+                    *held.seen() = Observation::new(record);
+                    return Ok(Some(renewal));
+                }
+                if !self.read_again(&mut seen).await? {
+                    return Ok(None);
+                }
+            }
+            Err(busy_lease())
+        });
+        let lost = || Problem::new(ErrorKind::Lost, "the Lease has ended, was deleted, or has another holder");
+        let renewal = renewal.await.and_then(|renewal| renewal.ok_or_else(lost));
+        renewal.map_err(|problem| problem.into_error("renew", Some(&grant.claim.key)))
+    }
+
+    /// Ends the grant that was seen, also if it has been renewed since. Answers `NotHeld` if its lease had ended.
+    async fn end(&self, mut seen: Observation) -> Result<Release, Problem> {
+        for _ in 0..ROUNDS {
+            let has_ended = seen.remaining().is_zero();
+            if self.0.api.free(&seen.record).await? {
+                return Ok(if has_ended { Release::NotHeld } else { Release::Released });
+            }
+            if !self.read_again(&mut seen).await? {
+                return Ok(Release::NotHeld);
+            }
+        }
+        Err(busy_lease())
+    }
+
+    /// Reads a Lease after a conflict, and returns whether it still has the same grant. The other write may have been a
+    /// renewal whose reply was lost, or somebody's new label.
+    async fn read_again(&self, seen: &mut Observation) -> Result<bool, Problem> {
+        let record = self.0.api.get(seen.record.name()).await?.filter(|record| record.has_grant_of(&seen.record));
+        Ok(record.map(|record| seen.update(record)).is_some())
+    }
+
+    /// Ends the present grant, if it is the wanted one.
+    async fn end_if(&self, key: &LockKey, is_wanted: impl Fn(&Record) -> bool + Send) -> Result<Release, Problem> {
+        let record = self.0.api.get(&name::of(key)).await?.filter(is_wanted);
+        match record {
+            Some(record) => self.end(Observation::new(record)).await,
+            None => Ok(Release::NotHeld),
+        }
+    }
+
+    async fn call<T>(
+        &self,
+        operation: &'static str,
+        key: &LockKey,
+        requests: impl Future<Output = Result<T, Problem>> + Send,
+    ) -> Result<T> {
+        self.0.calls.run(requests).await.map_err(|problem| problem.into_error(operation, Some(key)))
+    }
+}
+
+#[async_trait]
+impl Backend for Kubernetes {
+    fn name(&self) -> &str {
+        NAME
+    }
+
+    fn guarantees(&self) -> Guarantees {
+        Guarantees { request_limit: self.0.api.request_limit, ..Self::GUARANTEES }
+    }
+
+    async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
+        match self.attempt(claim, &Watch::default()).await? {
+            Attempt::Granted(grant) => Ok(Some(grant)),
+            Attempt::Busy { .. } => Ok(None),
+        }
+    }
+
+    async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        let (watch, is_busy) = (Watch::default(), Notify::new());
+        let attempt = async || {
+            let attempt = self.attempt(claim, &watch).await;
+            is_busy.notify_one();
+            attempt
+        };
+        let follow = async {
+            is_busy.notified().await;
+            if self.0.may_watch.load(Ordering::Relaxed) {
+                watch.follow(&self.0.api, &name::of(&claim.key)).await;
+                if self.0.may_watch.swap(false, Ordering::Relaxed) {
+                    tracing::warn!("the right `watch` or `list` on Leases is missing, so waiters poll");
+                }
+            }
+            pending().await
+        };
+        tokio::select! {
+            biased;
+            grant = wait::subscribed(stop, || attempt(), &watch.signal) => grant,
+            never = follow => never,
+        }
+    }
+
+    async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        // Copies of a renewal would conflict with each other.
+        let id = |renew: &Renew<'_>| (ptr::from_ref(renew.grant).addr(), renew.ttl);
+        let distinct: HashMap<_, _> = batch.iter().map(|renew| (id(renew), renew)).collect();
+        let answers = join_all(distinct.values().map(|renew| self.renew_one(renew))).await;
+        let answers: HashMap<_, _> = distinct.keys().zip(answers).collect();
+        batch.iter().map(|renew| answers[&id(renew)].clone()).collect()
+    }
+
+    async fn release(&self, grant: &Grant) -> Result<Release> {
+        self.call("release", &grant.claim.key, async {
+            let seen = Held::of(grant)?.seen().clone();
+            self.end(seen).await
+        })
+        .await
+    }
+
+    async fn abandon(&self, claim: &Claim) -> Result<Undone> {
+        let _ = self.call("abandon", &claim.key, self.end_if(&claim.key, |record| record.is_held_by(claim))).await?;
+        Ok(Undone::MayStillLand)
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
+        let record = self.call("inspect", key, self.0.api.get(&name::of(key))).await?;
+        Ok(record
+            .filter(|record| record.is_held(self.0.clock_margin))
+            .map(|held| held.inspection())
+            .unwrap_or_default())
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
+        let (mut keys, mut next) = (Vec::new(), None);
+        loop {
+            let page = self.0.api.list(&ListParams::default(), next).await;
+            let page = page.map_err(|problem| problem.into_error("list", None))?;
+            let held = page.records.iter().filter(|record| record.is_held(self.0.clock_margin));
+            keys.extend(held.filter_map(Record::key).filter(|key| key.as_str().starts_with(prefix)));
+            let Some(more) = page.next else { return Ok(keys) };
+            next = Some(more);
+        }
+    }
+
+    async fn force_release(&self, key: &LockKey) -> Result<Release> {
+        self.call("force_release", key, self.end_if(key, |record| record.is_held(self.0.clock_margin))).await
+    }
+
+    async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
+        let is_seen = |record: &Record| record.is_held(self.0.clock_margin) && record.inspection().has_grant_of(seen);
+        self.call("force_release", key, self.end_if(key, is_seen)).await
+    }
+
+    async fn close(&self) -> Result<()> {
+        self.0.tidy.finish(self.0.api.request_limit).await;
+        Ok(())
+    }
+}
+
+impl Held {
+    fn of(grant: &Grant) -> Result<&Self, Problem> {
+        let held = grant.state.as_deref().and_then(|state| state.downcast_ref());
+        held.ok_or_else(|| Problem::new(ErrorKind::InvalidInput, "the grant comes from another backend"))
+    }
+
+    fn seen(&self) -> MutexGuard<'_, Observation> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn grant(claim: &Claim, Written { record, sent_at }: Written, ttl: Duration) -> Result<Grant, Problem> {
+    // An admission webhook can change what was written.
+    if !record.is_held_by(claim) {
+        let message = "the server has stored another holder than the one that was sent; check its admission webhooks";
+        return Err(Problem::new(ErrorKind::Backend, message).with_effect(Effect::Unknown));
+    }
+    let token = token_for(&record, claim).map_err(|problem| problem.with_effect(Effect::Unknown))?;
+    let grant = Grant::new(claim.clone(), sent_at, ttl.min(record.ttl())).with_fencing_token(token);
+    Ok(grant.with_state(Arc::new(Held { token, seen: Mutex::new(Observation::new(record)) })))
+}
+
+fn token_for(record: &Record, claim: &Claim) -> Result<FencingToken, Problem> {
+    record.token_for(claim).ok_or_else(|| {
+        let message =
+            format!("the resource version {:?} is no number below 2^53, so it gives no token", record.version());
+        Problem::new(ErrorKind::Unsupported, message)
+    })
+}
+
+fn round_ttl(ttl: Duration, operation: &'static str, key: &LockKey) -> Result<Duration> {
+    Kubernetes::GUARANTEES.round_ttl(ttl, NAME, operation).map_err(|error| error.with_key(key))
+}
+
+fn busy_lease() -> Problem {
+    Problem::unavailable("another program keeps changing the Lease")
+}

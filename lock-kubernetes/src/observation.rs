@@ -1,0 +1,56 @@
+use std::time::Duration;
+
+use lock_core::Moment;
+
+use crate::record::Record;
+
+/// A Lease, and since when this client has seen no renewal of it. The holder sent its last one before that moment, so
+/// its deadline is less than a ttl later, whatever any wall clock shows.
+#[derive(Clone, Debug)]
+pub(crate) struct Observation {
+    pub(crate) record: Record,
+    since: Moment,
+    /// Whether this client has seen the Lease change.
+    has_changed: bool,
+}
+
+impl Observation {
+    /// Starts with a record that has just arrived.
+    pub(crate) fn new(record: Record) -> Self {
+        Self { record, since: Moment::now(), has_changed: false }
+    }
+
+    /// Goes on with a record that has just arrived.
+    pub(crate) fn update(&mut self, record: Record) {
+        if !record.has_write_of(&self.record) {
+            (self.since, self.has_changed) = (Moment::now(), true);
+        }
+        self.record = record;
+    }
+
+    /// How long the lease may still last, by this client's monotonic clock.
+    pub(crate) fn remaining(&self) -> Duration {
+        self.since.saturating_add(self.record.ttl()).remaining()
+    }
+
+    /// How long a candidate must still wait. The server's clock counts only for a write that is older than the
+    /// observation, so a wrong clock cannot mislead a candidate that has seen the holder at work.
+    pub(crate) fn wait(&self, clock_margin: Duration) -> Duration {
+        if self.record.holder().is_none() {
+            return Duration::ZERO;
+        }
+        let by_server = self.record.remaining_by_server(clock_margin).filter(|_| !self.has_changed);
+        by_server.map_or_else(|| self.remaining(), |by_server| by_server.min(self.remaining()))
+    }
+}
+
+/// Updates an observation, or starts it.
+pub(crate) fn observe(observation: &mut Option<Observation>, record: Record) -> &Observation {
+    match observation {
+        Some(observation) => {
+            observation.update(record);
+            observation
+        }
+        None => observation.insert(Observation::new(record)),
+    }
+}

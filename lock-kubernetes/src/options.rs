@@ -1,0 +1,103 @@
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Options of [`Kubernetes`](crate::Kubernetes).
+///
+/// # Examples
+///
+/// ```
+/// use lock_kubernetes::KubernetesOptions;
+///
+/// let options = KubernetesOptions::new().with_kubeconfig("/etc/shop/kubeconfig").with_context("production");
+/// ```
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct KubernetesOptions {
+    /// The context of the kubeconfig; its current context unless set.
+    pub context: Option<String>,
+    /// The longest that one request may take before it fails as `Unavailable`; 2 s unless set. Keep it well below a
+    /// third of the ttl.
+    pub request_limit: Duration,
+    /// How far the clocks of the API servers may differ or jump; 5 s unless set. This includes a proxy that writes the
+    /// header `Date`.
+    ///
+    /// A client that has just arrived cannot know for how long a holder has been silent, so it asks these clocks. It
+    /// waits this much longer than they say. With [`Duration::MAX`] no clock is trusted: only a waiter can then take
+    /// over from a crashed holder, and Leases that have ended are neither seen as free nor deleted.
+    pub clock_margin: Duration,
+    pub(crate) kubeconfig: Option<Source>,
+}
+
+impl KubernetesOptions {
+    pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+
+    /// Returns the default options.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self {
+            context: None,
+            request_limit: Self::REQUEST_LIMIT,
+            clock_margin: Duration::from_secs(5),
+            kubeconfig: None,
+        }
+    }
+
+    /// Uses only this kubeconfig file.
+    #[must_use]
+    pub fn with_kubeconfig(mut self, path: impl Into<PathBuf>) -> Self {
+        self.kubeconfig = Some(Source::File(path.into()));
+        self
+    }
+
+    /// Uses only the kubeconfig with this content, in YAML or JSON.
+    #[must_use]
+    pub fn with_kubeconfig_text(mut self, text: impl Into<String>) -> Self {
+        self.kubeconfig = Some(Source::Text(text.into()));
+        self
+    }
+
+    /// Sets the context.
+    #[must_use]
+    pub fn with_context(mut self, context: impl Into<String>) -> Self {
+        self.context = Some(context.into());
+        self
+    }
+
+    /// Sets the limit per request.
+    #[must_use]
+    pub const fn with_request_limit(mut self, limit: Duration) -> Self {
+        self.request_limit = limit;
+        self
+    }
+
+    /// Sets the margin for the clocks of the API servers.
+    #[must_use]
+    pub const fn with_clock_margin(mut self, margin: Duration) -> Self {
+        self.clock_margin = margin;
+        self
+    }
+}
+
+impl Default for KubernetesOptions {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// Where a kubeconfig comes from.
+#[derive(Clone)]
+pub(crate) enum Source {
+    File(PathBuf),
+    Text(String),
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(path) => path.fmt(f),
+            // It contains the login.
+            Self::Text(_) => f.write_str("<text>"),
+        }
+    }
+}

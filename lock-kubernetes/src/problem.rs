@@ -1,0 +1,175 @@
+//! Maps the failures of kube and the refusals of the API server.
+
+use std::error::Error as StdError;
+use std::io;
+use std::iter::successors;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
+use kube::client::AuthError;
+use lock_core::{Effect, Error, ErrorKind, LockKey};
+
+use crate::diagnosis::role;
+
+pub(crate) const NAME: &str = "kubernetes";
+
+/// An error without its operation and key.
+#[derive(Clone, Debug)]
+pub(crate) struct Problem {
+    pub(crate) kind: ErrorKind,
+    pub(crate) effect: Effect,
+    /// Whether the server has said that the user lacks a right.
+    pub(crate) is_forbidden: bool,
+    is_temporary: bool,
+    message: String,
+    source: Option<Arc<kube::Error>>,
+}
+
+impl Problem {
+    /// A problem with a request that was not applied.
+    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        let (effect, message) = (Effect::None, message.into());
+        Self { kind, effect, is_forbidden: false, is_temporary: false, message, source: None }
+    }
+
+    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::Unavailable, message)
+    }
+
+    pub(crate) const fn with_effect(mut self, effect: Effect) -> Self {
+        self.effect = effect;
+        self
+    }
+
+    /// A refusal that can end without a change to the client.
+    const fn temporary(mut self) -> Self {
+        self.is_temporary = true;
+        self
+    }
+
+    pub(crate) fn no_answer(server: &str, limit: Duration) -> Self {
+        Self::unavailable(format!("{server} did not answer within {limit:?}; check the API server and the network"))
+    }
+
+    pub(crate) fn unexpected(server: &str, what: &str) -> Self {
+        Self::new(
+            ErrorKind::Backend,
+            format!("{server} {what}; check that it is the address of a Kubernetes API server"),
+        )
+    }
+
+    /// A request got no reply. `if_sent` is its effect if it may have left this process.
+    pub(crate) fn of_client(error: kube::Error, server: &str, if_sent: Effect) -> Self {
+        if let Some(login) = causes(&error).find_map(|cause| cause.downcast_ref()) {
+            return Self::of_login(login);
+        }
+        let is_unsent = causes(&error)
+            .filter_map(|cause| cause.downcast_ref::<hyper_util::client::legacy::Error>())
+            .any(hyper_util::client::legacy::Error::is_connect);
+        let cause = causes(&error).last().map(ToString::to_string).unwrap_or_default();
+        let problem = if is_unsent && causes(&error).any(<dyn StdError>::is::<rustls::Error>) {
+            let remedy = "check `server` and `certificate-authority` in the kubeconfig";
+            Self::new(ErrorKind::Rejected, format!("TLS with {server} failed ({cause}); {remedy}"))
+        } else if is_unsent {
+            Self::unavailable(format!("cannot connect to {server} ({cause}); check the API server and the network"))
+        } else {
+            Self::unavailable(format!("the connection to {server} was lost ({cause})")).with_effect(if_sent)
+        };
+        Self { source: Some(Arc::new(error)), ..problem }
+    }
+
+    /// kube cannot make a client from the configuration.
+    pub(crate) fn of_configuration(error: &kube::Error) -> Self {
+        match error {
+            kube::Error::Auth(login) => Self::of_login(login),
+            // Its text has the proxy's password.
+            kube::Error::ProxyProtocolUnsupported { .. } => {
+                Self::new(ErrorKind::InvalidInput, "the URL of the proxy must begin with http, https or socks5")
+            }
+            _ => Self::new(ErrorKind::InvalidInput, format!("the kubeconfig cannot be used: {error}")),
+        }
+    }
+
+    /// The errors of kube quote what a plug-in has printed, which may be a token. So they are no source.
+    fn of_login(error: &AuthError) -> Self {
+        let cause = match error {
+            AuthError::AuthExecRun { out, .. } => {
+                format!("its plug-in ended with {}: {}", out.status, String::from_utf8_lossy(&out.stderr).trim())
+            }
+            AuthError::AuthExecParse(_) => "its plug-in printed no ExecCredential".to_owned(),
+            _ => error.to_string(),
+        };
+        Self::new(ErrorKind::Rejected, format!("the login of the kubeconfig failed: {cause}")).temporary()
+    }
+
+    /// The server has answered a request with an error. `if_sent` is its effect if it may have been applied.
+    pub(crate) fn of_answer(code: StatusCode, body: &[u8], server: &str, namespace: &str, if_sent: Effect) -> Self {
+        let status = status_in(body);
+        let said = status.as_ref().and_then(|status| status.message.as_deref());
+        let said = said.or_else(|| code.canonical_reason()).unwrap_or_default().trim_end_matches('.');
+        let rejected = |message: String| Self::new(ErrorKind::Rejected, message);
+        match code.as_u16() {
+            // A rotated token may be on its way, and a server that cannot check a token refuses it too.
+            401 => rejected(format!("{server} does not accept the login; check or renew the credentials")).temporary(),
+            403 if said.contains("exceeded quota") => rejected(format!("{said}; raise the quota")).temporary(),
+            403 if said.contains("\"system:anonymous\"") => {
+                rejected(format!("{server} got no login; check the user of the kubeconfig's context"))
+            }
+            403 if let Some(verb) = missing_verb(said) => {
+                let role = role(namespace);
+                let message = format!("the right `{verb}` is missing ({said}); bind this Role to the user: {role}");
+                Self { is_forbidden: true, ..rejected(message) }
+            }
+            404 if kind_in(body).as_deref() == Some("namespaces") => {
+                rejected(format!("the namespace `{namespace}` does not exist; create it, or name another"))
+            }
+            429 => Self::unavailable(format!(
+                "{server} throttles this client (429); use a longer ttl or fewer locks, or give it a FlowSchema"
+            )),
+            500 if said.contains("database space exceeded") => {
+                rejected(format!("the cluster's etcd is full ({said})")).with_effect(if_sent).temporary()
+            }
+            408 | 500.. => {
+                Self::unavailable(format!("{server} answered {} ({said})", code.as_u16())).with_effect(if_sent)
+            }
+            400.. if status.is_some() => rejected(format!("{server} refused the request: {said}")),
+            _ => Self::unexpected(server, &format!("answered {code}")).with_effect(if_sent),
+        }
+    }
+
+    pub(crate) fn into_error(self, operation: &'static str, key: Option<&LockKey>) -> Error {
+        let mut error = Error::new(self.kind, self.effect, NAME, operation, self.message);
+        if let Some(key) = key {
+            error = error.with_key(key);
+        }
+        if let Some(source) = self.source {
+            error = error.with_source(source);
+        }
+        if self.is_temporary { error.temporary() } else { error }
+    }
+}
+
+/// What the API server says in an error. None if the body is something else, such as the page of a proxy.
+pub(crate) fn status_in(body: &[u8]) -> Option<Status> {
+    serde_json::from_slice(body).ok().filter(|status: &Status| status.code.is_some())
+}
+
+/// The kind of object that an error is about.
+pub(crate) fn kind_in(body: &[u8]) -> Option<String> {
+    status_in(body)?.details?.kind
+}
+
+/// Finds the verb in `… is forbidden: User "a" cannot get resource "leases" …`.
+fn missing_verb(said: &str) -> Option<&str> {
+    said.split_once(" resource \"leases\"")?.0.rsplit_once(" cannot ").map(|(_, verb)| verb)
+}
+
+/// An error and its causes. `source` of an I/O error skips the error that it wraps.
+fn causes(error: &kube::Error) -> impl Iterator<Item = &(dyn StdError + 'static)> {
+    successors(Some(error as &(dyn StdError + 'static)), |&error| match error.downcast_ref::<io::Error>() {
+        Some(error) => error.get_ref().map(|inner| inner as _),
+        None => error.source(),
+    })
+}

@@ -1,0 +1,261 @@
+//! What a Lease says about its lock, and how each step changes it. This is format 1 of `docs/compatibility.md`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{FieldsV1, ManagedFieldsEntry, MicroTime, ObjectMeta};
+use k8s_openapi::jiff::Timestamp;
+use lock_core::backend::{Claim, Inspection};
+use lock_core::{FencingToken, LockKey};
+use serde_json::json;
+
+use crate::name;
+
+/// The label of a Lease that Hasp has created, and so may delete.
+pub(crate) const TEMPORARY: &str = "hasp/temporary";
+/// The annotation with the key of a hashed name.
+const KEY: &str = "hasp/key";
+/// The annotations of the holder. client-go keeps them when it takes over, so they count only if the holder ends with
+/// the claim.
+const CLAIM: &str = "hasp/claim";
+const TOKEN: &str = "hasp/token";
+
+/// Who writes, in the managed fields of a Lease.
+pub(crate) const MANAGER: &str = "hasp";
+
+/// A Lease as the server has sent it.
+#[derive(Clone, Debug)]
+pub(crate) struct Record {
+    metadata: ObjectMeta,
+    spec: LeaseSpec,
+    /// The server's time when it answered, rounded down to a second.
+    answered_at: Option<Timestamp>,
+}
+
+impl Record {
+    pub(crate) fn new(lease: Lease, answered_at: Option<Timestamp>) -> Self {
+        Self { metadata: lease.metadata, spec: lease.spec.unwrap_or_default(), answered_at }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    /// Distinguishes this Lease from earlier and later ones with its name.
+    pub(crate) fn uid(&self) -> &str {
+        self.metadata.uid.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn version(&self) -> &str {
+        self.metadata.resource_version.as_deref().unwrap_or_default()
+    }
+
+    /// The key that leads to this Lease, if there is one.
+    pub(crate) fn key(&self) -> Option<LockKey> {
+        let text = if name::is_hashed(self.name()) { self.annotation(KEY)? } else { self.name() };
+        LockKey::new(text).ok().filter(|key| name::of(key) == self.name())
+    }
+
+    pub(crate) fn holder(&self) -> Option<&str> {
+        self.spec.holder_identity.as_deref().filter(|holder| !holder.is_empty())
+    }
+
+    /// The holder's claim id, unless it is another program.
+    fn claim(&self) -> Option<&str> {
+        self.annotation(CLAIM).filter(|claim| claim.len() == 32 && self.holder().is_some_and(|at| at.ends_with(claim)))
+    }
+
+    pub(crate) fn is_held_by(&self, claim: &Claim) -> bool {
+        self.holder().is_some_and(|holder| holder.ends_with(&id_of(claim)))
+    }
+
+    /// The holder's ttl. As in client-go, a holder without one has no lease.
+    pub(crate) fn ttl(&self) -> Duration {
+        Duration::from_secs(self.spec.lease_duration_seconds.and_then(|seconds| seconds.try_into().ok()).unwrap_or(0))
+    }
+
+    /// The holder's token, if the Lease tells it.
+    ///
+    /// The token of a new Lease is its first version, which only the next write can save. Until then it is the present
+    /// version, unless another program has written since.
+    fn token(&self) -> Option<FencingToken> {
+        self.claim()?;
+        let is_first_version = matches!(self.managed_fields(), [only] if only.manager.as_deref() == Some(MANAGER));
+        self.saved_token().or_else(|| token_from(self.version(), 0).filter(|_| is_first_version))
+    }
+
+    fn saved_token(&self) -> Option<FencingToken> {
+        self.claim().and(self.annotation(TOKEN)).and_then(|token| token_from(token, 0))
+    }
+
+    /// The token for a claim that holds or takes this Lease. None if the version is no suitable number.
+    ///
+    /// A write succeeds only on this version, and gets a greater one. So one more than this version is greater than
+    /// every earlier token, and less than every later one.
+    pub(crate) fn token_for(&self, claim: &Claim) -> Option<FencingToken> {
+        if self.is_held_by(claim) {
+            self.saved_token().or_else(|| token_from(self.version(), 0))
+        } else {
+            token_from(self.version(), 1)
+        }
+    }
+
+    /// Whether both show the same grant, which may have been renewed in between. After a forced release, a late request
+    /// can create the Lease again with the same holder.
+    pub(crate) fn has_grant_of(&self, earlier: &Self) -> bool {
+        self.uid() == earlier.uid()
+            && self.holder() == earlier.holder()
+            && self.spec.lease_transitions == earlier.spec.lease_transitions
+    }
+
+    /// Whether nobody has acquired, renewed or released the lock in between.
+    pub(crate) fn has_write_of(&self, earlier: &Self) -> bool {
+        self.uid() == earlier.uid() && self.spec == earlier.spec
+    }
+
+    /// How long the lease could still last when the server answered, by the server's own clock. None if it does not tell.
+    pub(crate) fn remaining_by_server(&self, margin: Duration) -> Option<Duration> {
+        // The server notes when each writer last changed a field, rounded down to a second. `renewTime` itself comes
+        // from the writer's clock.
+        let is_renewer = |entry: &&ManagedFieldsEntry| {
+            entry.fields_v1.as_ref().is_some_and(|fields| fields.0["f:spec"].get("f:renewTime").is_some())
+        };
+        self.managed_fields().iter().find(is_renewer)?;
+        let writers = self.managed_fields().iter();
+        let writers = writers.filter(|entry| entry.fields_v1.as_ref().is_some_and(|of| of.0.get("f:spec").is_some()));
+        let written_at = writers.map(|entry| Some(entry.time.as_ref()?.0)).collect::<Option<Vec<_>>>()?;
+        let age = self.answered_at?.duration_since(written_at.into_iter().max()?);
+        // client-go counts from the reply to its write, which may have taken almost a whole ttl.
+        let ttl = if self.claim().is_some() { self.ttl() } else { self.ttl() * 2 };
+        let life = (ttl + Duration::from_secs(1)).saturating_add(margin);
+        Some(life.saturating_sub(age.try_into().unwrap_or_default()))
+    }
+
+    /// Whether the lock is held, as far as one reading can tell.
+    pub(crate) fn is_held(&self, margin: Duration) -> bool {
+        self.holder().is_some() && self.remaining_by_server(margin) != Some(Duration::ZERO)
+    }
+
+    /// What `inspect` says about a held lock.
+    pub(crate) fn inspection(&self) -> Inspection {
+        let mut seen = Inspection::default();
+        seen.held = true;
+        seen.holder = self.holder().map(str::to_owned);
+        seen.label =
+            self.claim().and_then(|claim| self.holder()?.strip_suffix(claim)?.strip_suffix('_')).map(Into::into);
+        seen.fencing_token = self.token();
+        seen
+    }
+
+    /// Whether a release deletes the Lease. With a finalizer, it would stay with its holder.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(TEMPORARY))
+            && self.metadata.finalizers.as_ref().is_none_or(Vec::is_empty)
+    }
+
+    /// A new Lease that this claim holds.
+    pub(crate) fn created(claim: &Claim, ttl: Duration) -> Lease {
+        let name = name::of(&claim.key);
+        let metadata = ObjectMeta {
+            annotations: name::is_hashed(&name).then(|| [(KEY.to_owned(), claim.key.to_string())].into()),
+            labels: Some([(TEMPORARY.to_owned(), "true".to_owned())].into()),
+            name: Some(name),
+            // No Lease has this version, so the PUT can only create. Unlike a POST, a Role can limit it to a name.
+            resource_version: Some("1".to_owned()),
+            ..ObjectMeta::default()
+        };
+        held(Lease { metadata, spec: None }, claim, ttl, 0)
+    }
+
+    /// This Lease, taken over by a claim.
+    pub(crate) fn taken(&self, claim: &Claim, ttl: Duration, token: FencingToken) -> Lease {
+        let transitions = self.spec.lease_transitions.unwrap_or(0).checked_add(1).unwrap_or(0);
+        let mut lease = held(self.next(), claim, ttl, transitions);
+        annotations(&mut lease).insert(TOKEN.to_owned(), token.value().to_string());
+        lease
+    }
+
+    /// This Lease, renewed by its holder.
+    pub(crate) fn renewed(&self, ttl: Duration, token: FencingToken) -> Lease {
+        let mut lease = self.next();
+        annotations(&mut lease).insert(TOKEN.to_owned(), token.value().to_string());
+        // client-go notices a renewal only if this time has moved to another second.
+        let next_second = |time: &MicroTime| Timestamp::from_second(time.0.as_second() + 1).ok();
+        let earliest = self.spec.renew_time.as_ref().and_then(next_second);
+        let spec = lease.spec.get_or_insert_default();
+        spec.renew_time = Some(MicroTime(earliest.map_or_else(now, |earliest| earliest.max(now()))));
+        spec.lease_duration_seconds = Some(seconds(ttl));
+        lease
+    }
+
+    /// This Lease without a holder, as client-go releases it.
+    pub(crate) fn cleared(&self) -> Lease {
+        let mut lease = self.next();
+        annotations(&mut lease).retain(|name, _| name != CLAIM && name != TOKEN);
+        let spec = lease.spec.get_or_insert_default();
+        spec.holder_identity = Some(String::new());
+        spec.lease_duration_seconds = Some(1);
+        spec.renew_time = Some(MicroTime(now()));
+        lease
+    }
+
+    /// A copy for the next write. It has the version and the uid, so the server refuses it if anything has changed.
+    fn next(&self) -> Lease {
+        // The server keeps its entries if a write has none. But it notes no times on a Lease without entries, such as
+        // one that was created empty, until a write brings the first.
+        let first = || ManagedFieldsEntry {
+            api_version: Some("coordination.k8s.io/v1".to_owned()),
+            fields_type: Some("FieldsV1".to_owned()),
+            fields_v1: Some(FieldsV1(json!({ "f:spec": { "f:holderIdentity": {} } }))),
+            manager: Some(MANAGER.to_owned()),
+            operation: Some("Update".to_owned()),
+            ..ManagedFieldsEntry::default()
+        };
+        let managed_fields = self.managed_fields().is_empty().then(|| vec![first()]);
+        Lease { metadata: ObjectMeta { managed_fields, ..self.metadata.clone() }, spec: Some(self.spec.clone()) }
+    }
+
+    fn annotation(&self, name: &str) -> Option<&str> {
+        self.metadata.annotations.as_ref()?.get(name).map(String::as_str)
+    }
+
+    fn managed_fields(&self) -> &[ManagedFieldsEntry] {
+        self.metadata.managed_fields.as_deref().unwrap_or_default()
+    }
+}
+
+fn held(mut lease: Lease, claim: &Claim, ttl: Duration, transitions: i32) -> Lease {
+    let (id, now) = (id_of(claim), MicroTime(now()));
+    let spec = lease.spec.get_or_insert_default();
+    // `kubectl get leases` shows the holder, so it begins with the label.
+    spec.holder_identity = Some(claim.label.as_ref().map_or_else(|| id.clone(), |label| format!("{label}_{id}")));
+    spec.lease_duration_seconds = Some(seconds(ttl));
+    spec.lease_transitions = Some(transitions);
+    spec.acquire_time = Some(now.clone());
+    spec.renew_time = Some(now);
+    annotations(&mut lease).insert(CLAIM.to_owned(), id);
+    lease
+}
+
+fn annotations(lease: &mut Lease) -> &mut BTreeMap<String, String> {
+    lease.metadata.annotations.get_or_insert_default()
+}
+
+fn id_of(claim: &Claim) -> String {
+    format!("{:032x}", claim.id.bits())
+}
+
+/// The wall clock, for people and other programs. Hasp only notices that such a time has changed.
+fn now() -> Timestamp {
+    Timestamp::try_from(std::time::SystemTime::now()).unwrap_or(Timestamp::UNIX_EPOCH)
+}
+
+fn seconds(ttl: Duration) -> i32 {
+    ttl.as_secs().try_into().expect("a ttl is at most a year")
+}
+
+/// A number plus `offset`, if a double can hold the sum.
+fn token_from(number: &str, offset: u64) -> Option<FencingToken> {
+    number.parse::<u64>().ok()?.checked_add(offset).filter(|token| *token < 1 << 53).map(FencingToken::new)
+}

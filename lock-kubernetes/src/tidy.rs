@@ -1,0 +1,70 @@
+//! Deletes the Leases that nobody releases: those of crashed holders, and the records of jobs that run once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kube::core::params::ListParams;
+use lock_core::Moment;
+use lock_core::backend::timeout;
+use tokio::sync::Mutex;
+
+use crate::api::Api;
+use crate::problem::Problem;
+use crate::record::TEMPORARY;
+
+/// For how long a Lease stays after its end, and the shortest pause between two passes.
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// The pause grows by this for each Lease, so that a client never reads more than ten in a second on average.
+const PAUSE_PER_LEASE: Duration = Duration::from_millis(100);
+
+/// When the next pass is due; never, if the client lacks the rights. A pass keeps it locked.
+#[derive(Debug)]
+pub(crate) struct Tidy(Arc<Mutex<Option<Moment>>>);
+
+impl Tidy {
+    pub(crate) fn new() -> Self {
+        Self(Arc::new(Mutex::new(Some(Moment::now()))))
+    }
+
+    /// Starts a pass in the background, if one is due. Only clients that create Leases call this.
+    pub(crate) fn start(&self, api: &Arc<Api>, clock_margin: Duration) {
+        let Ok(mut due) = Arc::clone(&self.0).try_lock_owned() else { return };
+        if !due.is_some_and(|due| due.remaining().is_zero()) {
+            return;
+        }
+        let api = Arc::clone(api);
+        tokio::spawn(async move {
+            let pause = match pass(&api, clock_margin.saturating_add(MINUTE)).await {
+                Ok(kept) => Some(MINUTE.max(PAUSE_PER_LEASE.saturating_mul(kept))),
+                Err(problem) => {
+                    tracing::debug!(kind = %problem.kind, "Leases that have ended could not be deleted");
+                    (!problem.is_forbidden).then_some(MINUTE)
+                }
+            };
+            *due = pause.map(|pause| Moment::now().saturating_add(pause));
+        });
+    }
+
+    /// Gives a running pass some time to end, so that programs that live for one job tidy up too.
+    pub(crate) async fn finish(&self, limit: Duration) {
+        // The next client goes on where this one has stopped.
+        drop(timeout(limit, self.0.lock()).await);
+    }
+}
+
+/// Returns how many Leases are left.
+async fn pass(api: &Api, margin: Duration) -> Result<u32, Problem> {
+    let (selection, mut next, mut kept) = (ListParams::default().labels(TEMPORARY), None, 0_u32);
+    loop {
+        let page = api.list(&selection, next).await?;
+        for record in page.records {
+            let has_ended = record.is_temporary() && record.remaining_by_server(margin) == Some(Duration::ZERO);
+            if !(has_ended && api.delete(&record).await?) {
+                kept = kept.saturating_add(1);
+            }
+        }
+        let Some(more) = page.next else { return Ok(kept) };
+        next = Some(more);
+    }
+}

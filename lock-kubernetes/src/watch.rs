@@ -1,0 +1,108 @@
+//! Wakes a waiter when its Lease becomes free.
+//!
+//! The server's bookmarks are too rare to show that a watch is alive. So each watch lasts for a few seconds, and the
+//! next one begins at its last version, on the same connection.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use http_body_util::BodyExt;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::WatchEvent;
+use kube::client::Body;
+use kube::core::params::ListParams;
+use lock_core::Moment;
+use lock_core::backend::timeout;
+use lock_core::backend::wait::{FLOOR, PROOF_INTERVAL, Signal};
+use tokio::time::sleep;
+
+use crate::api::Api;
+use crate::observation::{Observation, observe};
+use crate::problem::Problem;
+use crate::record::Record;
+
+/// What one waiter knows about its Lease.
+#[derive(Debug, Default)]
+pub(crate) struct Watch {
+    pub(crate) signal: Signal,
+    observation: Mutex<Option<Observation>>,
+}
+
+impl Watch {
+    /// Notes a record that has just arrived.
+    pub(crate) fn observe(&self, record: Record) -> Observation {
+        observe(&mut self.observation(), record).clone()
+    }
+
+    /// Follows the Lease from its last record on. It returns only if a right is missing; the waiter then polls.
+    pub(crate) async fn follow(&self, api: &Api, name: &str) {
+        let mut version = self.observation().as_ref().map(|seen| seen.record.version().to_owned());
+        loop {
+            let (earliest_next, is_resumed) = (Moment::now().saturating_add(FLOOR), version.is_some());
+            match self.round(api, name, version.take()).await {
+                Ok(Some(last)) => version = Some(last),
+                // The server no longer has the changes since that version (410). The list shows what was missed.
+                Ok(None) if is_resumed => continue,
+                Err(problem) if problem.is_forbidden => return,
+                Ok(None) | Err(_) => self.signal.doubt(),
+            }
+            sleep(earliest_next.remaining()).await;
+        }
+    }
+
+    /// One watch. Returns the version at which the next one begins, or none if the server has ended it with an error.
+    async fn round(&self, api: &Api, name: &str, version: Option<String>) -> Result<Option<String>, Problem> {
+        let version = match version {
+            Some(version) => version,
+            None => {
+                let mut page = api.list(&ListParams::default().fields(&format!("metadata.name={name}")), None).await?;
+                self.changed(page.records.pop());
+                page.version
+            }
+        };
+        let sent_at = Moment::now();
+        let events = api.watch(name, &version, PROOF_INTERVAL).await?;
+        self.signal.prove(sent_at, api.request_limit);
+        let limit = PROOF_INTERVAL.saturating_add(api.request_limit);
+        let read = timeout(limit, self.read(api, events, version)).await;
+        read.map_err(|_| Problem::no_answer(api.server(), limit))?
+    }
+
+    async fn read(&self, api: &Api, mut events: Body, mut version: String) -> Result<Option<String>, Problem> {
+        let mut unread = Vec::new();
+        while let Some(frame) = events.frame().await {
+            let frame = frame.map_err(|_| Problem::unavailable("the watch has lost its connection"))?;
+            unread.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+            while let Some(end) = unread.iter().position(|byte| *byte == b'\n') {
+                let event = serde_json::from_slice(unread.drain(..=end).as_slice());
+                version = match event.map_err(|_| Problem::unexpected(api.server(), "sent an unknown event"))? {
+                    WatchEvent::Added(lease) | WatchEvent::Modified(lease) => self.event(lease, true),
+                    WatchEvent::Deleted(lease) => self.event(lease, false),
+                    WatchEvent::Bookmark { resource_version, .. } => resource_version,
+                    WatchEvent::ErrorStatus(_) | WatchEvent::ErrorOther(_) => return Ok(None),
+                };
+            }
+        }
+        Ok(Some(version))
+    }
+
+    fn event(&self, lease: Lease, exists: bool) -> String {
+        let record = Record::new(lease, None);
+        let version = record.version().to_owned();
+        self.changed(exists.then_some(record));
+        version
+    }
+
+    /// Wakes the waiter if the lock is free, or may end before the waiter's timer. A renewal needs no request.
+    fn changed(&self, record: Option<Record>) {
+        let mut observation = self.observation();
+        let before = observation.as_ref().map(|seen| seen.record.ttl());
+        let now = record.map(|record| &observe(&mut observation, record).record);
+        if now.is_none_or(|now| now.holder().is_none() || before.is_none_or(|before| now.ttl() < before)) {
+            self.signal.wake();
+        }
+    }
+
+    fn observation(&self) -> MutexGuard<'_, Option<Observation>> {
+        self.observation.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
