@@ -6,6 +6,8 @@ mod clock;
 #[cfg(feature = "etcd")]
 mod etcd;
 mod finding;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
 #[cfg(feature = "local")]
 mod local;
 mod lock;
@@ -102,5 +104,9 @@ async fn check_servers(
         Kind::Postgres(kind) => (postgres::check(&kind.url(), &kind.options).await, postgres::STRATEGIES),
         #[cfg(feature = "zookeeper")]
         Kind::ZooKeeper(kind) => (zookeeper::check(kind, store.limits.connect).await, zookeeper::STRATEGIES),
+        #[cfg(feature = "kubernetes")]
+        Kind::Kubernetes(kind) => {
+            (kubernetes::check(kind.connected.as_ref(), kind.options.clock_margin).await, kubernetes::STRATEGIES)
+        }
     }
 }

@@ -14,7 +14,7 @@ use nix::sys::signal::{SigSet, SigmaskHow};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
@@ -52,6 +52,8 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
     let core = if options.verbose { level } else { Level::ERROR };
     let targets = Targets::new()
         .with_targets([("hasp", level), ("lock_", level), ("lock_core", core)])
+        // It logs each failed request as an error, also one that is repeated.
+        .with_target("kube_client", LevelFilter::OFF)
         .with_default(level.min(Level::WARN));
     // The thread that writes gets no signals. They are for the threads that expect them.
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK).expect("the arguments are valid");

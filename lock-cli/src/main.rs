@@ -18,12 +18,15 @@
 #[cfg(not(any(
     doc,
     feature = "etcd",
+    feature = "kubernetes",
     feature = "local",
     feature = "postgres",
     feature = "redis",
     feature = "zookeeper"
 )))]
-compile_error!("hasp needs a store; add --features with at least one of: etcd, local, postgres, redis, zookeeper");
+compile_error!(
+    "hasp needs a store; add --features with one or more of: etcd, kubernetes, local, postgres, redis, zookeeper"
+);
 
 mod acquire;
 mod cli;

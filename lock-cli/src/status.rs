@@ -3,13 +3,15 @@
 mod lock_state;
 mod watch;
 
+use std::sync::Arc;
+
 use clap::Args;
-use lock_core::LockKey;
+use lock_core::{Follower, LockKey};
 
 use crate::failure::Failure;
 use crate::store::StoreOptions;
 use crate::{input, key, output, runtime};
-use lock_state::{LockState, Selection};
+use lock_state::LockState;
 
 const HELP: &str = "\
 Examples:
@@ -65,17 +67,17 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let mut store = options.store.read()?;
     options.keys.iter().for_each(key::check);
     input::warn_of_extras("the prefix", options.prefix.as_deref().unwrap_or_default());
-    let selection = match (&options.prefix, options.all) {
-        (Some(prefix), _) => Selection::Prefix(prefix.clone()),
-        (None, true) => Selection::Prefix(String::new()),
-        (None, false) => Selection::Keys(options.keys.clone()),
-    };
+    let prefix = options.prefix.as_deref().or(options.all.then_some(""));
     runtime::block_on(async {
         let backend = store.connect().await?;
+        let mut follower = match prefix {
+            Some(prefix) => Follower::of_prefix(Arc::clone(&backend), prefix),
+            None => Follower::new(Arc::clone(&backend), options.keys.clone()),
+        };
         if options.watch {
-            return watch::run(&backend, &selection, options.json).await;
+            return watch::run(follower, prefix.is_none(), options.json).await;
         }
-        let locks = selection.read(&backend).await?;
+        let locks: Vec<_> = lock_state::read(&mut follower).await?.into_iter().map(LockState::from).collect();
         runtime::close(&backend).await;
         output::print(&if options.json { LockState::json(&locks) } else { LockState::table(&locks) })?;
         let is_held = locks.iter().any(|lock| lock.found.held);

@@ -7,6 +7,8 @@ mod advice;
 mod arguments;
 #[cfg(feature = "etcd")]
 mod etcd;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
 #[cfg(feature = "local")]
 mod local;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
@@ -195,6 +197,8 @@ pub(crate) enum Kind {
     Postgres(postgres::Postgres),
     #[cfg(feature = "zookeeper")]
     ZooKeeper(zookeeper::ZooKeeper),
+    #[cfg(feature = "kubernetes")]
+    Kubernetes(kubernetes::Kubernetes),
 }
 
 impl Kind {
@@ -208,6 +212,7 @@ impl Kind {
             Scheme::Etcd => "etcd",
             Scheme::Postgres => "postgres",
             Scheme::ZooKeeper => "zookeeper",
+            Scheme::Kubernetes => "kubernetes",
         };
         match feature {
             #[cfg(feature = "local")]
@@ -222,6 +227,8 @@ impl Kind {
             "postgres" => postgres::Postgres::read(url, limits).map(Self::Postgres),
             #[cfg(feature = "zookeeper")]
             "zookeeper" => zookeeper::ZooKeeper::read(url, *limits).map(Self::ZooKeeper),
+            #[cfg(feature = "kubernetes")]
+            "kubernetes" => kubernetes::Kubernetes::read(url, *limits).map(Self::Kubernetes),
             _ => Err(Failure::usage(format!(
                 "this hasp was built without the feature `{feature}`, which the URL of the store needs; install it \
                  again, and add {feature} to --features"
@@ -244,6 +251,8 @@ impl Kind {
             Self::Postgres(postgres) => postgres.connect().await,
             #[cfg(feature = "zookeeper")]
             Self::ZooKeeper(zookeeper) => zookeeper.connect().await,
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(kubernetes) => kubernetes.connect().await,
         }
     }
 }

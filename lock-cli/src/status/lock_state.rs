@@ -1,49 +1,17 @@
 //! Reads the state of locks, and writes it for people and for programs.
 
-use std::sync::Arc;
-
 use comfy_table::{ContentArrangement, Table, presets};
-use futures_util::{StreamExt, TryStreamExt, stream};
-use lock_core::backend::{Backend, Inspection};
-use lock_core::{Error, ErrorKind, FencingToken, LockKey};
+use lock_core::backend::Inspection;
+use lock_core::{Error, ErrorKind, FencingToken, Follower, LockKey, Sighting};
 use serde::Serialize;
 
 use crate::duration;
 use crate::failure::Failure;
 use crate::holder::{label_of, printable};
 
-/// How many locks are read at once.
-const READ_AT_ONCE: usize = 64;
-
-/// Which locks to show.
-#[derive(Clone, Debug)]
-pub(super) enum Selection {
-    Keys(Vec<LockKey>),
-    /// The held locks whose names begin with this text.
-    Prefix(String),
-}
-
-impl Selection {
-    pub(super) async fn read(&self, backend: &Arc<dyn Backend>) -> Result<Vec<LockState>, Failure> {
-        let keys = match self {
-            Self::Keys(keys) => keys.clone(),
-            Self::Prefix(prefix) => {
-                let mut keys = backend.list(prefix).await.map_err(explain)?;
-                keys.sort();
-                keys
-            }
-        };
-        let read = stream::iter(keys).map(async |key| {
-            let found = backend.inspect(&key).await?;
-            Ok::<_, Failure>(LockState { key, found })
-        });
-        let mut locks: Vec<_> = read.buffered(READ_AT_ONCE).try_collect().await?;
-        if matches!(self, Self::Prefix(_)) {
-            // Released since the list was read.
-            locks.retain(|lock| lock.found.held);
-        }
-        Ok(locks)
-    }
+/// The next reading of the locks.
+pub(super) async fn read(follower: &mut Follower) -> Result<Vec<Sighting>, Failure> {
+    follower.read().await.map_err(explain)
 }
 
 /// Replaces advice for programmers.
@@ -62,6 +30,12 @@ fn explain(error: Error) -> Failure {
 pub(super) struct LockState {
     pub(super) key: LockKey,
     pub(super) found: Inspection,
+}
+
+impl From<Sighting> for LockState {
+    fn from(seen: Sighting) -> Self {
+        Self { key: seen.key, found: seen.state }
+    }
 }
 
 #[derive(Serialize)]

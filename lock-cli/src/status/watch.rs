@@ -1,37 +1,29 @@
 //! `hasp status --watch`.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{IsTerminal, stdout};
-use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 use humantime::format_rfc3339_seconds;
-use lock_core::backend::{Backend, Inspection};
+use lock_core::backend::Inspection;
+use lock_core::{Follower, Sighting};
 use nix::sys::signal::Signal;
 
-use super::lock_state::{LockState, Selection};
+use super::lock_state::{LockState, read};
 use crate::failure::Failure;
 use crate::signals::{self, Signals};
 use crate::{holder, output};
 
-/// The pause between two readings.
-const PAUSE: Duration = Duration::from_secs(1);
-/// A pause is at least this many times as long as the reading before it, so that a store with many locks is not kept
-/// busy.
-const PAUSE_PER_READING: u32 = 10;
-
-/// Shows the locks until a signal arrives.
-pub(super) async fn run(backend: &Arc<dyn Backend>, selection: &Selection, json: bool) -> Result<u8, Failure> {
+/// Shows the locks until a signal arrives. A table has the free ones only if they `are_named`.
+pub(super) async fn run(mut follower: Follower, are_named: bool, json: bool) -> Result<u8, Failure> {
     let mut signals = Signals::listen()?;
     let shown = async {
         // The first reading must succeed, because a wrong address or a missing right does not go away.
-        let first = selection.read(backend).await?;
-        let readings = Readings { backend, selection, next: Some(first) };
+        let first = read(&mut follower).await?;
         if !json && stdout().is_terminal() {
-            refresh_table(readings).await
+            refresh_table(follower, first, are_named).await
         } else {
-            print_changes(readings, json).await
+            print_changes(follower, first, json).await
         }
     };
     tokio::select! {
@@ -40,35 +32,22 @@ pub(super) async fn run(backend: &Arc<dyn Backend>, selection: &Selection, json:
     }
 }
 
-struct Readings<'a> {
-    backend: &'a Arc<dyn Backend>,
-    selection: &'a Selection,
-    next: Option<Vec<LockState>>,
-}
-
-impl Readings<'_> {
-    async fn next(&mut self) -> Result<Vec<LockState>, Failure> {
-        match self.next.take() {
-            Some(next) => Ok(next),
-            None => self.selection.read(self.backend).await,
-        }
-    }
-}
-
-async fn refresh_table(mut readings: Readings<'_>) -> Result<Infallible, Failure> {
+async fn refresh_table(mut follower: Follower, first: Vec<Sighting>, are_named: bool) -> Result<Infallible, Failure> {
     const CLEAR: &str = "\x1b[2J";
     const GO_TO_THE_TOP: &str = "\x1b[H";
     const CLEAR_REST_OF_LINE: &str = "\x1b[K";
     const CLEAR_BELOW: &str = "\x1b[J";
 
     output::print(CLEAR)?;
+    let mut reading: Result<_, Failure> = Ok(first);
     loop {
-        let began = Instant::now();
-        let text = match readings.next().await {
-            Ok(locks) => LockState::table(&locks),
+        let text = match reading {
+            Ok(locks) => {
+                let shown = locks.into_iter().filter(|seen| are_named || seen.state.held);
+                LockState::table(&Vec::from_iter(shown.map(LockState::from)))
+            }
             Err(failure) => format!("{failure}\n"),
         };
-        let took = began.elapsed();
         let mut lines: Vec<_> = text.lines().map(ToOwned::to_owned).collect();
         // More lines would move the top of the table out of the terminal.
         let most = terminal_size::terminal_size().map_or(usize::MAX, |(_, height)| usize::from(height.0).max(3) - 2);
@@ -79,18 +58,17 @@ async fn refresh_table(mut readings: Readings<'_>) -> Result<Infallible, Failure
         }
         let lines: String = lines.iter().map(|line| format!("{line}{CLEAR_REST_OF_LINE}\n")).collect();
         output::print(&format!("{GO_TO_THE_TOP}{lines}{CLEAR_BELOW}"))?;
-        tokio::time::sleep(PAUSE.max(took * PAUSE_PER_READING)).await;
+        reading = read(&mut follower).await;
     }
 }
 
-async fn print_changes(mut readings: Readings<'_>, json: bool) -> Result<Infallible, Failure> {
-    let mut known = BTreeMap::new();
-    let mut failed = None;
+async fn print_changes(mut follower: Follower, first: Vec<Sighting>, json: bool) -> Result<Infallible, Failure> {
+    let (mut reading, mut failed) = (Ok::<_, Failure>(first), None);
     loop {
-        let began = Instant::now();
-        match readings.next().await {
+        match reading {
             Ok(locks) => {
-                let changed = update(&mut known, locks);
+                let is_new = |seen: &Sighting| has_changed(seen.before.as_ref(), &seen.state);
+                let changed: Vec<_> = locks.into_iter().filter(is_new).map(LockState::from).collect();
                 let printed = if json { LockState::json(&changed) } else { changed.iter().map(line).collect() };
                 output::print(&printed)?;
                 failed = None;
@@ -102,25 +80,16 @@ async fn print_changes(mut readings: Readings<'_>, json: bool) -> Result<Infalli
                 failed = Some(failure.message);
             }
         }
-        tokio::time::sleep(PAUSE.max(began.elapsed() * PAUSE_PER_READING)).await;
+        reading = read(&mut follower).await;
     }
 }
 
-/// Replaces the known states, and returns the locks that have changed. A lock that is no longer listed is free.
-fn update(known: &mut BTreeMap<lock_core::LockKey, Inspection>, locks: Vec<LockState>) -> Vec<LockState> {
-    let mut before = std::mem::take(known);
-    let mut changed = Vec::new();
-    for lock in locks {
-        let mut state = lock.found.clone();
-        // It changes all the time.
-        state.remaining = None;
-        if before.remove(&lock.key).as_ref() != Some(&state) {
-            changed.push(lock.clone());
-        }
-        known.insert(lock.key, state);
-    }
-    changed.extend(before.into_keys().map(|key| LockState { key, found: Inspection::default() }));
-    changed
+/// Whether anything differs but the remaining time, which changes all the time.
+fn has_changed(before: Option<&Inspection>, now: &Inspection) -> bool {
+    before.cloned().is_none_or(|mut before| {
+        before.remaining = now.remaining;
+        before != *now
+    })
 }
 
 fn line(LockState { key, found }: &LockState) -> String {
@@ -139,24 +108,25 @@ fn line(LockState { key, found }: &LockState) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
-    fn lock(key: &str, holder: &str, remaining: u64) -> LockState {
+    fn lock(holder: &str, remaining: u64, waiters: u64) -> Inspection {
         let mut found = Inspection::default();
         found.held = true;
         found.holder = Some(holder.to_owned());
         found.remaining = Some(Duration::from_secs(remaining));
-        LockState { key: key.parse().unwrap(), found }
+        found.waiters = Some(waiters);
+        found
     }
 
     #[test]
     fn only_changes_are_printed() {
-        let mut known = BTreeMap::new();
-        let (a, b) = (lock("a", "1", 30), lock("b", "1", 30));
-        assert_eq!(update(&mut known, vec![a.clone(), b.clone()]), [a.clone(), b.clone()]);
-        assert_eq!(update(&mut known, vec![lock("a", "1", 20), b]), [], "a renewal is not a change");
-        let freed = LockState { key: "b".parse().unwrap(), found: Inspection::default() };
-        assert_eq!(update(&mut known, vec![lock("a", "2", 30)]), [lock("a", "2", 30), freed]);
-        assert_eq!(update(&mut known, vec![lock("a", "2", 20)]), [], "a lock is reported once as free");
+        let before = lock("1", 30, 0);
+        assert!(has_changed(None, &before));
+        assert!(!has_changed(Some(&before), &lock("1", 20, 0)), "a renewal is not a change");
+        assert!(has_changed(Some(&before), &lock("2", 30, 0)));
+        assert!(has_changed(Some(&before), &lock("1", 30, 1)));
     }
 }

@@ -5,7 +5,7 @@ use std::env;
 use lock_core::{Error, ErrorKind};
 
 use super::Store;
-use super::url::Url;
+use super::url::{Scheme, Url};
 use crate::failure::Failure;
 
 /// `hasp run` sets this variable for its command.
@@ -51,6 +51,10 @@ pub(super) fn explain(store: &Store, error: Error) -> Failure {
 }
 
 fn advice(store: &Store, error: &Error) -> Option<String> {
+    // Its login and its certificates are in the kubeconfig, as the library's advice says.
+    if store.urls[0].scheme == Scheme::Kubernetes {
+        return None;
+    }
     let message = error.to_string();
     let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
     let lacks_password = store.urls.iter().any(Url::lacks_password);

@@ -28,6 +28,7 @@ The URL of the store that keeps the locks:
   etcd://HOST,HOST                an etcd cluster
   zookeeper://HOST,HOST/PATH      a ZooKeeper ensemble, with an optional chroot
   postgres://HOST/DATABASE        a PostgreSQL server, also 'host=HOST dbname=DATABASE'
+  kubernetes:NAMESPACE            Leases, if hasp has the feature kubernetes
 
 Example: --store 'redis://app:PASSWORD@10.0.0.1/0?prefix=jobs:'
 
@@ -45,6 +46,9 @@ and ?sslcert=FILE&sslkey=FILE the certificate of the client. Regular files are r
 
 In PostgreSQL, locks are rows of a table, which hasp creates on its first use. ?prefix=jobs changes its name to \
 jobs_lease, and ?schema=NAME its schema. Add ?pooler=true if PgBouncer is in front of the server.
+
+Kubernetes is reached as kubectl does it, or with the pod's service account. ?kubeconfig=FILE and ?context=NAME choose \
+the cluster, and ?clock-margin=5s is how far the clocks of its API servers may differ.
 
 Redis, PostgreSQL and the local store remember each name for a day after its lock. With many names, shorten this: \
 ?retention=1h.";

@@ -26,7 +26,8 @@ const ENCODE: &str = "percent-encode special characters in the password (`%23` f
 
 const FORMS: &str = "write redis://HOST, redis+unix:///PATH, redis-cluster://HOST,HOST, \
                      redis-sentinel://HOST,HOST/MASTER, redlock:URL,URL,URL, etcd://HOST,HOST, \
-                     zookeeper://HOST,HOST/PATH, postgres://HOST/DATABASE, local or local:FOLDER";
+                     zookeeper://HOST,HOST/PATH, postgres://HOST/DATABASE, kubernetes:NAMESPACE, local or \
+                     local:FOLDER";
 
 /// The parameters for user and password in the URL of a socket, which has no place for them before the host.
 const USER: &str = "user";
@@ -53,7 +54,7 @@ pub(crate) struct Url {
     pub(super) password_file: Option<PasswordFile>,
     /// Host and port of each server; none for a socket of Redis and for a folder.
     pub(crate) hosts: Vec<String>,
-    /// With the slash at its beginning, if there is a path. It is not decoded.
+    /// With the slash at its beginning, if there is a path. It is not decoded. For Kubernetes, the namespace.
     pub(crate) path: String,
     parameters: Vec<(String, String)>,
     /// The names of the parameters that follow one with a password. They may be the rest of that password.
@@ -107,6 +108,10 @@ impl Url {
         let mut url = Self::new(scheme, is_tls, &name);
         if scheme == Scheme::Local {
             url.path = folder(input::clean(address))?;
+            return url.read_query(query).map(|()| url);
+        }
+        if scheme == Scheme::Kubernetes {
+            url.path = namespace(input::clean(address))?;
             return url.read_query(query).map(|()| url);
         }
         let address = match address.strip_prefix("://") {
@@ -266,7 +271,7 @@ impl Url {
 
     /// Whether the store may need a password that the URL does not have.
     pub(super) fn lacks_password(&self) -> bool {
-        self.password.is_empty() && self.scheme != Scheme::Local
+        self.password.is_empty() && !matches!(self.scheme, Scheme::Local | Scheme::Kubernetes)
     }
 
     /// Whether it is `redis://WORD@HOST`. redis-cli takes that word for the password, and our client ignores it.
@@ -330,7 +335,7 @@ impl Url {
         let files = url
             .parameters
             .iter_mut()
-            .filter(|(name, _)| ["sslrootcert", "sslcert", "sslkey", "passfile"].contains(&&**name));
+            .filter(|(name, _)| ["sslrootcert", "sslcert", "sslkey", "passfile", "kubeconfig"].contains(&&**name));
         for (_, file) in files.filter(|(_, file)| file != "system") {
             if let Ok(absolute) = path::absolute(&*file) {
                 *file = absolute.to_string_lossy().into_owned();
@@ -353,7 +358,7 @@ impl Url {
         let parameters = self.parameters.iter().map(|(name, value)| (&**name, value)).chain(socket_login);
         let separator = match self.scheme {
             Scheme::Local if self.path.is_empty() => "",
-            Scheme::Local => ":",
+            Scheme::Local | Scheme::Kubernetes => ":",
             _ => "://",
         };
         let mut text = format!("{}{separator}{login}{}{}", self.name, self.hosts.join(","), self.path);
@@ -408,6 +413,17 @@ fn folder(address: &str) -> Result<String, Failure> {
     match path::absolute(OsString::from_vec(percent_decode_str(folder).collect())) {
         Ok(folder) => Ok(percent_encode(folder.as_os_str().as_bytes(), PARAMETER).to_string()),
         Err(error) => refuse(&format!("has a folder that cannot be found ({error}); write local:/PATH")),
+    }
+}
+
+/// What follows `kubernetes`. There is no default, because machines with different contexts would use different locks.
+fn namespace(address: &str) -> Result<String, Failure> {
+    match address.strip_prefix(':').map(input::clean).unwrap_or_default() {
+        "" => refuse("names no namespace; write kubernetes:NAMESPACE"),
+        other if other.contains(['/', '@', ':']) => {
+            refuse("has more than a namespace; write kubernetes:NAMESPACE, and name the cluster with ?kubeconfig=FILE")
+        }
+        namespace => Ok(namespace.to_owned()),
     }
 }
 

@@ -62,7 +62,7 @@ fn is_for_programmers(message: &str) -> bool {
 
 #[test]
 fn no_message_of_a_library_names_what_a_user_of_hasp_cannot_set() {
-    let libraries = ["core", "etcd", "local", "postgres", "redis", "redlock", "zookeeper"];
+    let libraries = ["core", "etcd", "kubernetes", "local", "postgres", "redis", "redlock", "zookeeper"];
     let folders = libraries.map(|name| Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../lock-{name}/src")));
     let mut messages: Vec<_> =
         folders.iter().flat_map(|folder| literals(folder)).map(|text| for_users(&text)).collect();

@@ -9,6 +9,7 @@ pub(crate) enum Scheme {
     Etcd,
     ZooKeeper,
     Postgres,
+    Kubernetes,
 }
 
 impl Scheme {
@@ -27,6 +28,7 @@ impl Scheme {
             "etcds" => (Self::Etcd, true),
             "zookeeper" | "zk" => (Self::ZooKeeper, false),
             "zookeepers" => (Self::ZooKeeper, true),
+            "kubernetes" => (Self::Kubernetes, false),
             // The parameter `sslmode` asks for TLS.
             "postgres" | "postgresql" => (Self::Postgres, false),
             // SQLAlchemy adds the name of its driver.
@@ -37,7 +39,7 @@ impl Scheme {
 
     pub(super) const fn default_port(self) -> u16 {
         match self {
-            Self::Local | Self::RedisSocket => 0,
+            Self::Local | Self::RedisSocket | Self::Kubernetes => 0,
             Self::Redis | Self::RedisCluster => 6379,
             Self::RedisSentinel => 26379,
             Self::Etcd => 2379,

@@ -1,0 +1,42 @@
+//! Locks that are Leases of Kubernetes.
+
+use std::sync::Arc;
+
+use lock_core::Result;
+use lock_core::backend::Backend;
+use lock_kubernetes::KubernetesOptions;
+
+use crate::failure::Failure;
+use crate::store::Limits;
+use crate::store::url::Url;
+
+/// A namespace, and how to find its cluster.
+#[derive(Clone)]
+pub(crate) struct Kubernetes {
+    namespace: String,
+    pub(crate) options: KubernetesOptions,
+    /// For `hasp doctor`.
+    pub(crate) connected: Option<lock_kubernetes::Kubernetes>,
+}
+
+impl Kubernetes {
+    pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, Failure> {
+        url.take_strategy(&["kubernetes"], "")?;
+        let mut options = KubernetesOptions::new();
+        options.request_limit = limits.request.unwrap_or(options.request_limit);
+        options.context = url.take("context");
+        if let Some(kubeconfig) = url.take("kubeconfig") {
+            options = options.with_kubeconfig(kubeconfig);
+        }
+        if let Some(margin) = url.take_duration("clock-margin")? {
+            options = options.with_clock_margin(margin);
+        }
+        url.check_parameters(&[], "kubeconfig, context, clock-margin")?;
+        Ok(Self { namespace: url.path, options, connected: None })
+    }
+
+    pub(super) async fn connect(&mut self) -> Result<Arc<dyn Backend>> {
+        let backend = lock_kubernetes::Kubernetes::connect_with(&self.namespace, self.options.clone()).await?;
+        Ok(Arc::new(self.connected.insert(backend).clone()))
+    }
+}

@@ -1,0 +1,1 @@
+//! `hasp` on a real API server of Kubernetes.
