@@ -18,6 +18,7 @@ source scripts/comparison.sh
 source scripts/dependencies.sh
 source scripts/install.sh
 source scripts/interop.sh
+source scripts/kubernetes.sh
 source scripts/platforms.sh
 source scripts/programs.sh
 source scripts/setup.sh

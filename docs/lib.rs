@@ -72,6 +72,10 @@ mod zookeeper {}
 #[doc = include_str!("strategies/postgres.md")]
 mod postgres {}
 
+#[cfg(feature = "kubernetes")]
+#[doc = include_str!("strategies/kubernetes.md")]
+mod kubernetes {}
+
 #[doc = include_str!("postgres-connections.md")]
 mod postgres_connections {}
 
@@ -83,6 +87,10 @@ mod lock_core {}
 
 #[doc = include_str!("../lock-etcd/README.md")]
 mod lock_etcd {}
+
+#[cfg(feature = "kubernetes")]
+#[doc = include_str!("../lock-kubernetes/README.md")]
+mod lock_kubernetes {}
 
 #[doc = include_str!("../lock-local/README.md")]
 mod lock_local {}

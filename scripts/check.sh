@@ -58,14 +58,14 @@ each_library_by_itself() {
 programs_for_redis() {
     local programs=(-p lock-bench -p lock-cli --no-default-features --features lock-cli/redis) crates
     crates=$(cargo tree "${programs[@]}" --edges normal,build --prefix none) || return 1
-    if grep -E '^(etcd-client|rslock|sqlx|zookeeper-client) ' <<<"$crates"; then return 1; fi
+    if grep -E '^(etcd-client|kube|rslock|sqlx|zookeeper-client) ' <<<"$crates"; then return 1; fi
     cargo clippy --quiet "${programs[@]}" -- -D warnings
 }
 
 # A `hasp` for Redis must name the feature which the URL of another store needs.
 names_missing_features() {
     local url said
-    for url in etcd://host postgres://host/database zookeeper://host; do
+    for url in etcd://host postgres://host/database zookeeper://host kubernetes:shop; do
         said=$(cargo run --quiet -p lock-cli --no-default-features --features redis -- status key --store "$url" 2>&1)
         [[ $? = 64 && $said == *"without the feature \`${url%%:*}\`"* ]] || { echo "$url: $said" && return 1; }
     done

@@ -47,6 +47,8 @@ check_options() {
 prepare_stores() {
     local chosen own stores store needs problem
     chosen=$(chosen_stores "$@")
+    # The table of the manual has a column for every store.
+    if [ "$1" = faults ] && [ -n "$(values_of --docs "$@")" ]; then chosen+=$'\n'kubernetes; fi
     own=$(values_of --servers "$@" | sed -nE 's/^(etcd|zookeeper|postgres)=.*/\1/p')
     # Costs are relative to the raw commands of Redis, and some faults guard a counter there.
     stores=$(printf '%s\n' redis "$chosen" "$own" | sort -u)

@@ -1,19 +1,26 @@
 # shellcheck shell=bash
 # Builds and runs test programs, shows their progress, and adds up their results in the folder $LOGS.
 
-# Tests the crates in the list of options $1, with the targets in the list $2. A test that fills the cores would starve
-# one with a short lease, so the tests run in groups by what they need.
-run_programs() {
-    local crates targets programs crate folder kind name program computing=() waiting=() suites=() alone=()
-    read -ra crates <<<"$1 --all-features"
-    read -ra targets <<<"$2"
-    programs=$(cargo test "${crates[@]}" "${targets[@]}" --no-run --message-format=json-render-diagnostics |
+# Builds tests with these options of cargo. Prints four lines for each program: its folder, kind, name and file.
+build_programs_of() {
+    local programs
+    programs=$(cargo test "$@" --no-run --message-format=json-render-diagnostics |
         jq --slurp --raw-output 'map(select(.profile.test and .executable))
             # Those of Redis take longest. If they started late, they would end alone.
             | sort_by((.manifest_path | endswith("/lock-redis/Cargo.toml") | not), .manifest_path, .target.name)[]
             | (.manifest_path | rtrimstr("/Cargo.toml")), .target.kind[0], .target.name, .executable') ||
         fail "the tests do not compile"
     [ -n "$programs" ] || fail "cargo has built no test program"
+    echo "$programs"
+}
+
+# Tests the crates and features in the list of options $1, with the targets in the list $2. A test that fills the cores
+# would starve one with a short lease, so the tests run in groups by what they need.
+run_programs() {
+    local crates targets programs crate folder kind name program computing=() waiting=() suites=() alone=()
+    read -ra crates <<<"$1"
+    read -ra targets <<<"$2"
+    programs=$(build_programs_of "${crates[@]}" "${targets[@]}")
     # Otherwise a server's first sync would wait until the whole build is on the disk.
     sync --file-system .
 
@@ -58,6 +65,7 @@ run_group() {
     # shellcheck disable=SC2016 # the inner shell expands them
     printf '%s\0' "${@:2}" | xargs --null -n 4 -P "$1" bash -c '
         [ -n "${HASP_FULL:-}" ] || set -- "$@" --skip=full::
+        [ -z "${SKIPPED:-}" ] || set -- "$@" "--skip=$SKIPPED"
         run_program "$1" "$2" "$3" ${4:+"$4"} "${@:5}"' run_program
 }
 

@@ -15,6 +15,7 @@ setup() {
 try_setup() {
     local packages=() programs=()
     find_cargo
+    if is_among kubernetes "$@"; then setup_kubernetes; fi
     find_missing linker "$@"
     [ ${#packages[@]} -gt 0 ] || return 0
     echo "Missing on this machine:"
@@ -44,7 +45,7 @@ find_missing() {
             setpriv) has setpriv || lacks setpriv util-linux ;;
             memory | local) ;;
             redis) is_named HASP_REDIS_SERVER || has redis-server || lacks redis-server redis-server ;;
-            etcd) is_named HASP_ETCD || has etcd || lacks etcd etcd-server ;;
+            etcd | kubernetes) is_named HASP_ETCD || has etcd || lacks etcd etcd-server ;;
             protoc) has_protoc || lacks "protoc with its include files" protobuf-compiler libprotobuf-dev ;;
             etcdctl) has etcdctl || lacks etcdctl etcd-client ;;
             zookeeper)

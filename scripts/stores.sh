@@ -1,15 +1,17 @@
 # shellcheck shell=bash
 # Which stores a command line uses, and what each of them needs.
 
+# Those that a command uses unless it names others. It may also name kubernetes.
 readonly STORES=(memory local redis etcd zookeeper postgres)
 
-# Prints the stores of the options --strategy or --stores among these arguments; all stores if there are none.
+# Prints the stores of the options --strategy or --stores among these arguments; STORES if there are none.
 chosen_stores() {
     local stores strategies name store used=()
     mapfile -t stores < <(values_of --stores "$@")
     mapfile -t strategies < <(values_of --strategy "$@")
     for name in "${stores[@]}"; do
-        is_among "$name" "${STORES[@]}" || misuse "there is no store \`$name\`; choose from: ${STORES[*]}"
+        is_among "$name" "${STORES[@]}" kubernetes ||
+            misuse "there is no store \`$name\`; choose from: ${STORES[*]} kubernetes"
     done
     for name in "${strategies[@]}"; do
         store=$(store_of "$name") || misuse "there is no strategy \`$name\`; ./x list names all of them"
@@ -33,7 +35,7 @@ values_of() {
 # The store of a strategy or a mutant. A test checks this for each of them.
 store_of() {
     case $1 in
-        memory | local) echo "$1" ;;
+        memory | local | kubernetes) echo "$1" ;;
         etcd | mutant-etcd-*) echo etcd ;;
         zookeeper | mutant-zookeeper-*) echo zookeeper ;;
         postgres-* | mutant-lease-*) echo postgres ;;
@@ -46,7 +48,7 @@ store_of() {
 sound_strategies_of() {
     case $1 in
         redis) printf '%s\n' redis-token redis-token-watch redis-reentrant redis-fair redlock redlock-fenced ;;
-        etcd | zookeeper) echo "$1" ;;
+        etcd | zookeeper | kubernetes) echo "$1" ;;
         postgres) echo postgres-lease ;;
     esac
 }

@@ -36,39 +36,55 @@ setup_tests() {
     # These two are also tested with the address of another kind of server.
     if [[ $stores =~ etcd|zookeeper ]]; then others+=(redis); fi
     if [[ $stores == *zookeeper* ]]; then others+=(etcd); fi
+    # The tests of `hasp` are one program with the clients of all stores, and the lab guards its counters in Redis.
+    if [[ $stores == *kubernetes* ]]; then others+=(protoc redis); fi
     if $is_whole && { [ "$tier" != libraries ] || [ ${#arguments[@]} -gt 0 ]; }; then others+=(browser prometheus); fi
     setup_stores "$stores" jq "${others[@]}"
 }
 
 test_with_cargo() {
-    local crates=(--workspace)
-    $is_whole || mapfile -t crates < <(packages_of "$stores")
-    if [[ " $*" =~ \ (-p|--package|--workspace|--manifest-path) ]]; then crates=(); fi
-    is_among --all-features "$@" || crates+=(--all-features)
+    local crates=(--workspace --exclude=lock-kubernetes "$(features_without_kubernetes)")
+    if [[ " $*" =~ \ (-p|--package|--workspace|--manifest-path) ]]; then
+        crates=(--all-features)
+        if [[ " $*" =~ lock-(cli|kubernetes|lab)|--workspace ]]; then setup kubernetes; fi
+    elif ! $is_whole; then
+        mapfile -t crates < <(packages_of "$stores" && echo --all-features)
+    fi
+    if is_among --all-features "$@"; then mapfile -t crates < <(printf '%s\n' "${crates[@]}" | grep -v -- -features); fi
     RUST_TEST_THREADS=$(waiting_threads) cargo test "${crates[@]}" "$@" | tee "$LOGS/cargo.log" ||
         record_failure "cargo test" "$LOGS/cargo.log"
 }
 
 test_libraries() {
-    local crates
+    local crates others
+    others=$(grep -vx kubernetes <<<"$stores" || true)
     if $is_whole; then
         test_part true
-    else
-        mapfile -t crates < <(packages_of "$stores")
-        run_programs "${crates[*]}" ""
+    elif [ -n "$others" ]; then
+        mapfile -t crates < <(packages_of "$others")
+        run_programs "${crates[*]} --all-features" ""
     fi
+    if [ "$others" != "$stores" ]; then test_kubernetes; fi
 }
 
-test_tools() { test_part false; }
+test_tools() { SKIPPED=on_kubernetes:: test_part false; }
 
-# Tests the published crates if $1 is true, and the others if it is false. Cargo chooses the features of dependencies by
-# the selected crates, so this keeps all of them selected that it can, and names the targets. Then the two parts and
-# `./x check` share one build.
+# Tests the published crates if $1 is true, and the others if it is false; but nothing on Kubernetes. Cargo chooses the
+# features of dependencies by the selected crates, so this keeps all of them selected that it can, and names the
+# targets. Then the two parts and `./x check` share one build.
 test_part() {
     local options
     options=$(cargo metadata --no-deps --format-version 1 | jq --raw-output --argjson published "$1" '
-        def is_tested: (.publish != []) == $published;
-        [.packages[] | select((is_tested | not) and any(.targets[]; .kind == ["lib"])) | "--exclude=\(.name)"],
+        def is_tested: (.publish != []) == $published and .name != "lock-kubernetes";
+        def is_excluded: (is_tested | not) and any(.targets[]; .kind == ["lib"]);
+        # The feature of lock-bench counts for the dependencies, although nothing of lock-bench is built here.
+        def features: .name as $crate | .features | keys[]
+            | select(. != "kubernetes" or $crate == "lock-bench") | "\($crate)/\(.)";
+        [
+            (.packages[] | select(is_excluded) | "--exclude=\(.name)"),
+            if $published then "--features=\([.packages[] | select(is_excluded | not) | features] | join(","))"
+            else "--all-features" end
+        ],
         [.packages[] | select(is_tested).targets[] | select(.test and .kind != ["lib"]) | "--\(.kind[0])=\(.name)"]
         | unique | join(" ")')
     run_programs "--workspace ${options%$'\n'*}" "--lib ${options#*$'\n'}"
@@ -78,7 +94,9 @@ test_full() {
     local strategies strategy list=${stores//$'\n'/,}
     test_libraries
     if $is_whole; then test_tools; else run_command ./x faults --stores "$list"; fi
-    run_command ./x compat --stores "$list"
+    if $is_whole; then run_command ./x test --full --stores kubernetes; fi
+    # No release has Kubernetes yet.
+    [ "$list" = kubernetes ] || run_command ./x compat --stores "$list"
     strategies=$(for store in $stores; do sound_strategies_of "$store"; done)
     [ -n "$strategies" ] || return 0
     run_command ./x sweep --strategy "${strategies//$'\n'/,}"

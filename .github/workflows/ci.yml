@@ -31,6 +31,8 @@ jobs:
         with:
           go-version: stable
           cache: false
+      # It installs the API server for `./x test --stores kubernetes`.
+      - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
       - if: github.event_name == 'push' || github.event_name == 'pull_request'

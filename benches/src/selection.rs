@@ -7,8 +7,8 @@ use clap::builder::PossibleValuesParser;
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
 use lock_lab::named;
-use lock_lab::strategy::Strategy;
 use lock_lab::strategy::kind::Store;
+use lock_lab::strategy::{Strategy, ours};
 
 use crate::exit::Misuse;
 
@@ -16,7 +16,7 @@ use crate::exit::Misuse;
 #[derive(Debug, Args)]
 pub(crate) struct StoreOptions {
     /// Install, build and use only these stores, separated by commas. `redis` includes Redlock [default: those of
-    /// --strategy].
+    /// --strategy, or all except kubernetes].
     #[arg(long, value_delimiter = ',', value_name = "NAMES", value_parser = PossibleValuesParser::new(names()))]
     stores: Vec<String>,
 }
@@ -27,7 +27,8 @@ impl StoreOptions {
         let is_chosen = |strategy: &Strategy| {
             self.stores.is_empty() || self.stores.iter().any(|name| name == name_of(strategy.kind().store()))
         };
-        let (chosen, others): (Vec<_>, _) = named::all(names)?.into_iter().partition(is_chosen);
+        let all = if names.is_empty() && !self.stores.is_empty() { ours::known() } else { named::all(names)? };
+        let (chosen, others): (Vec<_>, _) = all.into_iter().partition(is_chosen);
         match others.first() {
             Some(other) if !names.is_empty() => {
                 Err(Misuse(format!("{} is on none of the --stores; leave out one of the options", other.name())).into())

@@ -180,7 +180,7 @@ fn the_list_and_the_report_install_nothing_and_print_only_results() {
 
 #[test]
 fn x_knows_the_store_of_each_strategy_and_mutant() {
-    for strategy in ours::all().into_iter().chain(catalogue::all().map(|mutant| mutant.strategy())) {
+    for strategy in ours::known().into_iter().chain(catalogue::all().map(|mutant| mutant.strategy())) {
         let mut bash = Command::new("bash");
         bash.current_dir(ROOT).args(["-c", "source scripts/stores.sh; store_of $0", strategy.name()]);
         let store = match strategy.kind().store() {

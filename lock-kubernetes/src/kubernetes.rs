@@ -10,10 +10,8 @@
 //! 4. **Release.** Delete a Lease that Hasp has created. In any other, clear the holder.
 
 use std::collections::HashMap;
-use std::future::pending;
 use std::ptr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -55,7 +53,7 @@ struct Inner {
     /// Renewals never wait behind other calls.
     renewals: Turns,
     tidy: Tidy,
-    may_watch: AtomicBool,
+    watch_warning: Once,
 }
 
 /// The state of a grant: its Lease as this client last saw it.
@@ -127,7 +125,7 @@ impl Kubernetes {
             calls: Turns::new(options.request_limit),
             renewals: Turns::new(options.request_limit),
             tidy: Tidy::new(),
-            may_watch: AtomicBool::new(true),
+            watch_warning: Once::new(),
         })))
     }
 
@@ -288,18 +286,12 @@ impl Backend for Kubernetes {
         };
         let follow = async {
             is_busy.notified().await;
-            if self.0.may_watch.load(Ordering::Relaxed) {
-                watch.follow(&self.0.api, &name::of(&claim.key)).await;
-                if self.0.may_watch.swap(false, Ordering::Relaxed) {
-                    tracing::warn!("the right `watch` or `list` on Leases is missing, so waiters poll");
-                }
-            }
-            pending().await
+            watch.follow(&self.0.api, &name::of(&claim.key), &self.0.watch_warning).await
         };
         tokio::select! {
             biased;
             grant = wait::subscribed(stop, || attempt(), &watch.signal) => grant,
-            never = follow => never,
+            never = follow => match never {},
         }
     }
 

@@ -3,7 +3,9 @@
 //! The server's bookmarks are too rare to show that a watch is alive. So each watch lasts for a few seconds, and the
 //! next one begins at its last version, on the same connection.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::convert::Infallible;
+use std::sync::{Mutex, MutexGuard, Once, PoisonError};
+use std::time::Duration;
 
 use http_body_util::BodyExt;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -33,8 +35,11 @@ impl Watch {
         observe(&mut self.observation(), record).clone()
     }
 
-    /// Follows the Lease from its last record on. It returns only if a right is missing; the waiter then polls.
-    pub(crate) async fn follow(&self, api: &Api, name: &str) {
+    /// Follows the Lease from its last record on. While it cannot, the waiter polls.
+    pub(crate) async fn follow(&self, api: &Api, name: &str, refused: &Once) -> Infallible {
+        /// The pause after the server has said that a right is missing.
+        const AFTER_REFUSAL: Duration = Duration::from_secs(60);
+
         let mut version = self.observation().as_ref().map(|seen| seen.record.version().to_owned());
         loop {
             let (earliest_next, is_resumed) = (Moment::now().saturating_add(FLOOR), version.is_some());
@@ -42,7 +47,11 @@ impl Watch {
                 Ok(Some(last)) => version = Some(last),
                 // The server no longer has the changes since that version (410). The list shows what was missed.
                 Ok(None) if is_resumed => continue,
-                Err(problem) if problem.is_forbidden => return,
+                // A server that is starting refuses a watch too, which the list finds out.
+                Err(problem) if problem.is_forbidden && !is_resumed => {
+                    refused.call_once(|| tracing::warn!("the right `watch` or `list` is missing, so waiters poll"));
+                    sleep(AFTER_REFUSAL).await;
+                }
                 Ok(None) | Err(_) => self.signal.doubt(),
             }
             sleep(earliest_next.remaining()).await;

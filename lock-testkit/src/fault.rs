@@ -98,7 +98,8 @@ impl Proxy {
     ///
     /// A held message delays only its own stream; other calls on the connection continue. Losing a message or cutting
     /// the connection ends all calls. The proxy changes two things without changing their meaning: it writes header
-    /// blocks without HPACK compression, and it sends each message in its own frames.
+    /// blocks without HPACK compression, and it sends each message in its own frames. It also leaves out a call's
+    /// `grpc-timeout`, so that the server applies a held request however late it is.
     ///
     /// A client that does not speak plain HTTP/2 loses its connection. That is the case for TLS and for etcd's JSON
     /// gateway. The proxy forwards messages that are compressed by gRPC, but cannot see their keys.

@@ -7,12 +7,13 @@ use lock_lab::failure::Failure;
 use lock_lab::faults_page;
 use lock_lab::progress::Progress;
 use lock_lab::scenario::{Observed, catalogue};
+use lock_lab::strategy::ours;
 
 use crate::comparison::data::{Comparison, Effect, Profile};
 use crate::comparison::{self, Plan};
 use crate::report::text;
 use crate::results::Output;
-use crate::selection::StoreOptions;
+use crate::selection::{StoreOptions, built};
 use crate::servers::ServerOptions;
 
 /// Play faults with the strategies, and check that each strategy breaks or holds as documented.
@@ -48,7 +49,8 @@ impl Faults {
     }
 
     async fn play(&self, existing: ExistingServers) -> Result<u8, Failure> {
-        let strategies = self.stores.strategies(&self.strategy)?;
+        let strategies =
+            if self.docs.is_some() { built(ours::known()) } else { self.stores.strategies(&self.strategy) }?;
         let scenarios = match &self.ids[..] {
             [] => catalogue::all().collect(),
             ids => ids.iter().map(|id| catalogue::find(id)).collect::<Result<Vec<_>, _>>()?,

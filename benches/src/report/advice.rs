@@ -26,7 +26,7 @@ pub(crate) enum Piece {
 }
 
 /// When to use each strategy.
-const USE_WHEN: [(&str, &str); 15] = [
+const USE_WHEN: [(&str, &str); 16] = [
     ("redis-token", "several processes share one Redis; the usual choice"),
     ("redis-token-watch", "the server forbids scripts for a release"),
     ("redis-reentrant", "an owner acquires a lock that it holds, or Java programs use Redisson's RLock"),
@@ -35,6 +35,7 @@ const USE_WHEN: [(&str, &str); 15] = [
     ("redlock-fenced", "as redlock, and the resource checks fencing tokens"),
     ("etcd", "the lock must survive the loss of a server, and its tokens must never go back"),
     ("zookeeper", "as etcd, or Curator and kazoo use the same locks"),
+    ("kubernetes", "a program in a cluster needs a leader or a job, and there is no other store"),
     ("postgres-lease", "the data is in PostgreSQL, and a paused holder must not write to it"),
     ("postgres-advisory", "there may be no table for locks, and two holders at once only waste work"),
     ("local", "all holders are on one Linux machine, and there is no server"),
@@ -96,7 +97,7 @@ mod tests {
 
     #[test]
     fn there_is_advice_for_every_strategy() {
-        let mut strategies: Vec<_> = ours::all().iter().map(|strategy| strategy.name().to_owned()).collect();
+        let mut strategies: Vec<_> = ours::known().iter().map(|strategy| strategy.name().to_owned()).collect();
         let mut advised: Vec<_> = USE_WHEN.iter().map(|(name, _)| *name).collect();
         strategies.sort_unstable();
         advised.sort_unstable();

@@ -17,6 +17,7 @@ const STRATEGIES: &[(&str, Guarantees)] = &[
     ("zookeeper::ZooKeeper", lock_zookeeper::ZooKeeper::GUARANTEES),
     ("postgres::Lease", lock_postgres::Lease::GUARANTEES),
     ("postgres::Advisory", lock_postgres::Advisory::GUARANTEES),
+    ("kubernetes::Kubernetes", lock_kubernetes::Kubernetes::GUARANTEES),
 ];
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/choosing.md");
@@ -37,7 +38,8 @@ fn the_table_shows_the_guarantees_of_each_strategy() {
     if env::var_os("HASP_UPDATE_DOCS").is_some() {
         fs::write(PAGE, &renewed).unwrap();
     }
-    let advice = "the table is stale; run HASP_UPDATE_DOCS=1 cargo test -p lock-docs --test manual guarantees";
+    let advice =
+        "the table is stale; run HASP_UPDATE_DOCS=1 cargo test -p lock-docs --all-features --test manual guarantees";
     assert!(fs::read_to_string(PAGE).unwrap() == renewed, "{advice}");
 }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod code_blocks;
+#[cfg(feature = "kubernetes")]
 mod guarantees;
 mod links;
 mod repository;

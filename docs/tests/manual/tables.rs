@@ -27,6 +27,12 @@ fn each_page_has_all_options_of_its_strategy_with_their_defaults() {
         &lock_zookeeper::ZooKeeperOptions::new(),
     );
     check_options("strategies/postgres.md", "lock_postgres::LeaseOptions", &lock_postgres::LeaseOptions::new());
+    #[cfg(feature = "kubernetes")]
+    check_options(
+        "strategies/kubernetes.md",
+        "lock_kubernetes::KubernetesOptions",
+        &lock_kubernetes::KubernetesOptions::new(),
+    );
 }
 
 #[test]

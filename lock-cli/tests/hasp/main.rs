@@ -24,6 +24,8 @@ mod loss;
 mod messages;
 mod modes;
 mod nested;
+#[cfg(feature = "kubernetes")]
+mod on_kubernetes;
 mod once;
 mod postgres;
 mod program;

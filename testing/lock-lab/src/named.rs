@@ -4,7 +4,7 @@ use crate::failure::{Failure, Unknown};
 use crate::mutant::{catalogue, swept};
 use crate::strategy::{Strategy, ours};
 
-/// The strategies and mutants with these names, in this order; all strategies, but no mutant, if the list is empty.
+/// The strategies and mutants with these names, in this order; [the usual strategies](ours::all) if the list is empty.
 /// Their stores need not be built.
 ///
 /// # Errors
@@ -27,8 +27,8 @@ pub fn one(name: &str) -> Result<Strategy, Failure> {
 
 fn find(name: &str) -> Result<Strategy, Unknown> {
     let mutants = catalogue::all().chain(swept::all().map(|(mutant, _)| mutant)).map(|mutant| mutant.strategy());
-    let found = ours::all().into_iter().chain(mutants).find(|strategy| strategy.name() == name);
-    found.ok_or_else(|| Unknown::new("strategy", name, ours::all().iter().map(Strategy::name)))
+    let found = ours::known().into_iter().chain(mutants).find(|strategy| strategy.name() == name);
+    found.ok_or_else(|| Unknown::new("strategy", name, ours::known().iter().map(Strategy::name)))
 }
 
 #[cfg(test)]

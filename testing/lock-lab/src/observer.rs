@@ -223,6 +223,10 @@ async fn read_cluster(urls: Vec<String>, kind: Kind, key: String, wake_up: Arc<N
         if let Ok(found) = backend.inspect(&key).await {
             answers.add(if found.held { Entry::Of(found.holder.unwrap_or_default()) } else { Entry::None });
         }
+        if Kind::KUBERNETES(kind) {
+            // A read costs its server milliseconds.
+            tokio::time::sleep(PAUSE * 4).await;
+        }
         next_read(&wake_up).await;
     }
 }

@@ -238,6 +238,8 @@ impl Scenario {
 
         // All stores write letters, digits and dashes unchanged, so this key also finds the messages about the lock.
         let id: String = self.id.chars().filter(char::is_ascii_alphanumeric).collect();
+        // Kubernetes would hash a name with capitals.
+        let id = if Kind::KUBERNETES(strategy.kind()) { id.to_ascii_lowercase() } else { id };
         let key = lab.existing().key(&format!("{id}-{}-{:x}", strategy.name(), fastrand::u64(..)));
         let transcript = Transcript::start(lab.now(), strategy.kind(), &key);
         let case = Case::new(lab, *strategy, key, History::with_clock(lab.now()), Some(transcript.clone()));

@@ -1,6 +1,7 @@
 //! Runs [the sweep](lock_testkit::sweep) with our strategies, for each way to connect to their stores.
 
 mod consensus;
+mod kubernetes;
 mod postgres;
 mod redis;
 mod support;
@@ -47,6 +48,7 @@ impl Subject {
             (_, Store::Nodes) => &[("direct", redis::nodes)],
             (_, Store::Etcd) => &[("direct", consensus::Etcd::start)],
             (_, Store::ZooKeeper) => &[("direct", consensus::ZooKeeper::start)],
+            (_, Store::Kubernetes) => &[("direct", kubernetes::Kubernetes::start)],
             (Kind::PostgresLease, _) => postgres::WAYS,
             (_, Store::Postgres) => &postgres::WAYS[..1],
         };

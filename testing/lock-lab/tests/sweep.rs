@@ -24,9 +24,21 @@ static ALONE: Mutex<()> = Mutex::const_new(());
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_sound_strategy_has_a_violation() {
+    has_no_violation(Subject::all()).await;
+}
+
+#[cfg(feature = "kubernetes")]
+mod on_kubernetes {
+    #[tokio::test(flavor = "multi_thread")]
+    async fn there_is_no_violation() {
+        super::has_no_violation(super::Subject::of(super::named::one("kubernetes").unwrap())).await;
+    }
+}
+
+async fn has_no_violation(subjects: Vec<Subject>) {
     let _alone = ALONE.lock().await;
-    let mut reports = sweep::run(Subject::all(), sweep::quick());
-    while let Some((subject, report)) = reports.try_next().await.unwrap() {
+    let mut reports = sweep::run(subjects, sweep::quick());
+    while let Some((subject, report)) = reports.try_next().await.expect("the servers start") {
         if let Some(failure) = report.failures.first() {
             panic!("{failure}To repeat it: {}", subject.command(&failure.case));
         }

@@ -2,6 +2,7 @@
 //! workloads do this through its [`Adapter`]. It needs no client library, so every build has all adapters.
 
 pub(crate) mod etcd;
+pub(crate) mod kubernetes;
 pub(crate) mod local;
 pub(crate) mod postgres;
 pub mod redis;
@@ -14,6 +15,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 use std::{fmt, io};
 
+use lock_testkit::EtcdCluster;
 use lock_testkit::fault::Proxy;
 
 use crate::deployment::Deployment;
@@ -69,6 +71,8 @@ pub struct Network {
 pub struct Settings<'a> {
     /// Three members that elect a leader, instead of one.
     pub has_members: bool,
+    /// A second API server of Kubernetes, on the same etcd.
+    pub has_spare: bool,
     /// Syncs each write if the store does so in production. The testkit turns that off for speed.
     pub is_durable: bool,
     /// Makes [`Running::requests`] work.
@@ -116,6 +120,11 @@ pub trait Running: Any + Send + Sync {
     /// If the server does not tell it.
     fn wall_clock(&self) -> io::Result<Duration> {
         Err(io::Error::other("this store does not tell its time"))
+    }
+
+    /// The etcd that has its data.
+    fn etcd(&self) -> Option<&EtcdCluster> {
+        None
     }
 
     /// What the servers have received since their start. None if they do not tell.

@@ -65,6 +65,22 @@ pub trait Client: Sync {
     fn database(&self) -> Result<&dyn Database, Failure> {
         Err("this store has no transactions".into())
     }
+
+    /// What only Kubernetes can do.
+    fn control_plane(&self) -> Result<&dyn ControlPlane, Failure> {
+        Err("this store has no Leases".into())
+    }
+}
+
+/// A store in which each lock is a Lease.
+#[async_trait]
+pub trait ControlPlane: Sync {
+    /// Writes another holder into the Lease of a lock.
+    async fn set_holder(&self, url: &str, lock: &str, holder: &str) -> Result<(), Failure>;
+
+    /// Adds to the times that the server has recorded for a Lease. To a client, that looks as if the server's clock had
+    /// jumped the other way.
+    async fn move_times(&self, url: &str, lock: &str, seconds: i64) -> Result<(), Failure>;
 }
 
 /// A store in which the holder and each waiter of a lock have an entry.

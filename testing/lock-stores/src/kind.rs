@@ -3,7 +3,7 @@
 
 use lock_core::backend::{Exclusion, Fencing, Guarantees, OwnerCheck, WakeUp};
 
-use crate::adapter::{Adapter, Feature, etcd, local, postgres, redis, zookeeper};
+use crate::adapter::{Adapter, Feature, etcd, kubernetes, local, postgres, redis, zookeeper};
 
 /// The algorithm of a strategy. A mutant has the kind of the correct strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -39,6 +39,8 @@ pub enum Kind {
     PostgresAdvisory,
     /// A row of a table in PostgreSQL.
     PostgresLease,
+    /// A Lease of Kubernetes.
+    Kubernetes,
 }
 
 /// A group of kinds: a function that returns whether a kind belongs to the group.
@@ -63,7 +65,9 @@ impl Kind {
     pub const ETCD: Group = |kind| kind.store() == Store::Etcd;
     /// On ZooKeeper.
     pub const ZOOKEEPER: Group = |kind| kind.store() == Store::ZooKeeper;
-    /// On a consensus store.
+    /// On Kubernetes.
+    pub const KUBERNETES: Group = |kind| kind.store() == Store::Kubernetes;
+    /// On a consensus store with sessions and a queue.
     pub const CONSENSUS: Group = |kind| Self::ETCD(kind) || Self::ZOOKEEPER(kind);
     /// In PostgreSQL.
     pub const POSTGRES: Group = |kind| kind.store() == Store::Postgres;
@@ -101,6 +105,7 @@ impl Kind {
             Self::Etcd => Store::Etcd,
             Self::ZooKeeper => Store::ZooKeeper,
             Self::PostgresAdvisory | Self::PostgresLease => Store::Postgres,
+            Self::Kubernetes => Store::Kubernetes,
         }
     }
 
@@ -133,12 +138,22 @@ pub enum Store {
     ZooKeeper,
     /// In PostgreSQL.
     Postgres,
+    /// In the Leases of Kubernetes.
+    Kubernetes,
 }
 
 impl Store {
     /// Every store.
-    pub const ALL: [Self; 7] =
-        [Self::Process, Self::Folder, Self::Redis, Self::Nodes, Self::Etcd, Self::ZooKeeper, Self::Postgres];
+    pub const ALL: [Self; 8] = [
+        Self::Process,
+        Self::Folder,
+        Self::Redis,
+        Self::Nodes,
+        Self::Etcd,
+        Self::ZooKeeper,
+        Self::Postgres,
+        Self::Kubernetes,
+    ];
 
     /// What it has, and how to start it.
     #[must_use]
@@ -151,6 +166,7 @@ impl Store {
             Self::Etcd => &etcd::ADAPTER,
             Self::ZooKeeper => &zookeeper::ADAPTER,
             Self::Postgres => &postgres::ADAPTER,
+            Self::Kubernetes => &kubernetes::ADAPTER,
         }
     }
 

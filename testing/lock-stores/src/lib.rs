@@ -1,6 +1,6 @@
 //! What the fault lab and the benchmarks know of each store: its [`adapter`], which starts and disturbs its servers,
 //! and its [`Client`], which connects its strategies, sends its raw commands, and acts as its administrator. The
-//! clients of etcd, ZooKeeper and PostgreSQL are behind features, so a comparison builds only those that it uses.
+//! clients of all servers but Redis are behind features, so a comparison builds only those that it uses.
 //!
 //! An async function is compiled in the crate that awaits it, and so are the tasks that it spawns. So everything that
 //! is measured connects here, where the code is optimised, and not in `lock-lab`, where it is not.
@@ -19,6 +19,8 @@ pub mod yardstick;
 
 #[cfg(feature = "etcd")]
 mod etcd;
+#[cfg(feature = "kubernetes")]
+mod kubernetes;
 mod local;
 mod memory;
 #[cfg(feature = "postgres")]
@@ -46,6 +48,8 @@ const CLIENTS: &[(Store, &dyn Client)] = &[
     (Store::ZooKeeper, &zookeeper::ZooKeeperClient),
     #[cfg(feature = "postgres")]
     (Store::Postgres, &postgres::PostgresClient),
+    #[cfg(feature = "kubernetes")]
+    (Store::Kubernetes, &kubernetes::KubernetesClient),
 ];
 
 /// The client of a store.

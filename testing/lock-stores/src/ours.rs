@@ -45,11 +45,19 @@ const ALL: &[(Kind, &str, &str, &str)] = &[
         "PostgreSQL's session lock: pg_try_advisory_lock, with a new login for each lock"),
     (Kind::PostgresLease, "postgres-lease", "hasp-Lease",
         "a row in a table, with a fencing token; a release wakes the first waiter"),
+    (Kind::Kubernetes, "kubernetes", "hasp-Kubernetes",
+        "a Lease, written only if it has not changed; clients end it when they see no renewal"),
 ];
 
-/// All strategies, from the simplest to the strongest, also those whose store is not built.
+/// The strategies that run unless a command names others: all except Kubernetes, whose server Debian does not have.
 #[must_use]
 pub fn all() -> Vec<Strategy> {
+    known().into_iter().filter(|strategy| !Kind::KUBERNETES(strategy.kind())).collect()
+}
+
+/// Every strategy, also those whose store is not built.
+#[must_use]
+pub fn known() -> Vec<Strategy> {
     ALL.iter().map(|&(kind, name, peer, summary)| Strategy::new(name, peer, summary, kind)).collect()
 }
 

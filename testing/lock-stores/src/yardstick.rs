@@ -24,7 +24,7 @@ pub trait Floor: Send + Sync {
 
     /// Renews all of these keys once: on Redis by a script for each key, which checks the owner, in one pipeline; on
     /// etcd by a keep-alive of their lease; on ZooKeeper by a request, which keeps their session alive; on PostgreSQL
-    /// by one statement.
+    /// by one statement; on Kubernetes by one request for each.
     async fn renew(&self, names: &[String]) -> Result<(), Failure>;
 }
 

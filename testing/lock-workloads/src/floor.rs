@@ -24,6 +24,8 @@ pub(crate) enum FloorKind {
     ZooKeeperNodes,
     /// The statements of `lock_postgres::Lease`, prepared on as many connections as it has.
     PostgresRows,
+    /// The read, the creation and the deletion of a Lease, by the typed calls of `kube`.
+    KubernetesLeases,
 }
 
 impl FloorKind {
@@ -49,6 +51,7 @@ impl FloorKind {
             Store::Etcd => &[Self::EtcdTxns, Self::SetNx],
             Store::ZooKeeper => &[Self::ZooKeeperNodes, Self::SetNx],
             Store::Postgres => &[Self::PostgresRows, Self::SetNx],
+            Store::Kubernetes => &[Self::KubernetesLeases, Self::SetNx],
         }
     }
 
@@ -61,6 +64,7 @@ impl FloorKind {
             Self::EtcdTxns => Store::Etcd,
             Self::ZooKeeperNodes => Store::ZooKeeper,
             Self::PostgresRows => Store::Postgres,
+            Self::KubernetesLeases => Store::Kubernetes,
         }
     }
 
@@ -74,6 +78,7 @@ impl FloorKind {
             Self::EtcdTxns => "raw-etcd-txns",
             Self::ZooKeeperNodes => "raw-zookeeper-nodes",
             Self::PostgresRows => "raw-postgres-rows",
+            Self::KubernetesLeases => "raw-kubernetes-leases",
         }
     }
 
@@ -88,6 +93,7 @@ impl FloorKind {
             Self::EtcdTxns => "raw-etcd-txn",
             Self::ZooKeeperNodes => "raw-zookeeper-exists",
             Self::PostgresRows => "raw-postgres-notify",
+            Self::KubernetesLeases => "raw-kubernetes-get",
         }
     }
 
@@ -100,6 +106,7 @@ impl FloorKind {
             Self::EtcdTxns => "raw-etcd-keep-alive",
             Self::ZooKeeperNodes => "raw-zookeeper-exists",
             Self::PostgresRows => "raw-postgres-update",
+            Self::KubernetesLeases => "raw-kubernetes-put",
         }
     }
 

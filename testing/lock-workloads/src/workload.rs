@@ -157,6 +157,8 @@ impl Workload {
         let applies = |strategy: &&Strategy| match self {
             // A session lock has no ttl in the store, and needs a connection for each lock.
             Self::Loss | Self::Renewal if matches!(strategy.kind(), Kind::PostgresAdvisory) => false,
+            // The server does not end a Lease, so there is no end to measure from.
+            Self::Loss | Self::Takeover if Kind::KUBERNETES(strategy.kind()) => false,
             // With thousands of tasks, the other stores do not answer within the request limit.
             Self::Throughput if at > Some(256) => matches!(strategy.kind().store(), Store::Process | Store::Redis),
             // All strategies use the same keeper, so one of each server is enough.
@@ -164,6 +166,8 @@ impl Workload {
                 "lock-core" | "redis-token" | "etcd" | "postgres-lease" => true,
                 // A private server needs minutes to create 100,000 paths and nodes.
                 "zookeeper" => at <= Some(10_000),
+                // Each renewal is a write.
+                "kubernetes" => at <= Some(1_000),
                 _ => false,
             },
             // `local` renews on threads for blocking calls, whose processor time the workload does not see.

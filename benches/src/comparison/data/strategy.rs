@@ -119,7 +119,7 @@ impl StrategyGroup {
             Store::Folder => Self::Local,
             Store::Redis => Self::Redis,
             Store::Nodes => Self::Redlock,
-            Store::Etcd | Store::ZooKeeper => Self::Consensus,
+            Store::Etcd | Store::ZooKeeper | Store::Kubernetes => Self::Consensus,
             Store::Postgres => Self::Postgres,
         }
     }

@@ -145,7 +145,9 @@ impl Http2 {
             self.block = Some(block);
             return Ok(());
         }
-        let fields = self.hpack.decode(&block.bytes).map_err(|error| invalid(format!("HPACK: {error:?}")))?;
+        let mut fields = self.hpack.decode(&block.bytes).map_err(|error| invalid(format!("HPACK: {error:?}")))?;
+        // The server would count this limit while a request is held, and then refuse it.
+        fields.retain(|(name, _)| name != b"grpc-timeout");
         let has_ended = block.flags & END_STREAM != 0;
         let bytes = headers(block.stream, has_ended, &fields);
         if has_ended {

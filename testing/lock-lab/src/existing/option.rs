@@ -57,7 +57,8 @@ fn named(part: &str) -> Result<Option<(Store, &str)>, ParseError> {
     let Some((before, url)) = part.split_once('=') else { return Ok(None) };
     let store = Store::with_servers().find(|store| store.name() == before);
     if store.is_none() && !before.is_empty() && before.bytes().all(|byte| byte.is_ascii_lowercase()) {
-        let known = Vec::from_iter(Store::with_servers().map(Store::name)).join(", ");
+        let known = Store::with_servers().filter(|store| *store != Store::Kubernetes);
+        let known = Vec::from_iter(known.map(Store::name)).join(", ");
         return Err(ParseError(format!(
             "--servers names an unknown store; choose one of {known}, and write commas in a password as `%2C`"
         )));
@@ -114,6 +115,9 @@ fn check(store: Store, urls: &[String]) -> Result<(), ParseError> {
                  commas in it as `%2C`"
                     .to_owned(),
             );
+        }
+        Store::Kubernetes => {
+            return refuse("--servers cannot name a cluster of Kubernetes; --stores kubernetes starts one".to_owned());
         }
         _ => {}
     }

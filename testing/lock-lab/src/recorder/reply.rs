@@ -11,6 +11,7 @@ pub(super) fn describe(store: Store, key: &str, command: &str, reply: &Bytes) ->
         Store::Etcd => etcd(command, reply),
         Store::ZooKeeper => zookeeper(command, reply.clone()),
         Store::Postgres => postgres(key, reply.clone()),
+        Store::Kubernetes => kubernetes(key, reply),
     };
     text.unwrap_or_else(|| format!("{} bytes", reply.len()))
 }
@@ -49,6 +50,17 @@ fn without_ids(text: &str) -> String {
         rest = &after[other..];
     }
     short
+}
+
+/// The status code of an API server, and the holder if the reply is a Lease.
+fn kubernetes(key: &str, reply: &Bytes) -> Option<String> {
+    let (status, body) = str::from_utf8(reply).ok()?.split_once(' ')?;
+    let body: serde_json::Value = serde_json::from_str(body).unwrap_or_default();
+    Some(match (body["spec"]["holderIdentity"].as_str(), body["reason"].as_str()) {
+        (Some(holder), _) => format!("{status}, holder \"{}\"", short(key, holder.as_bytes())?),
+        (None, Some(reason)) => format!("{status} {reason}"),
+        (None, None) => status.to_owned(),
+    })
 }
 
 /// A reply in RESP.

@@ -51,7 +51,12 @@ mod tests {
 
     use super::*;
     use crate::scenario::Expected;
-    use crate::strategy::ours;
+    use crate::strategy::{Strategy, ours};
+
+    /// Those whose guarantees this build knows.
+    fn strategies() -> Vec<Strategy> {
+        if cfg!(feature = "kubernetes") { ours::known() } else { ours::all() }
+    }
 
     type GuaranteeCheck = (fn(&Guarantees) -> bool, &'static [&'static str]);
 
@@ -79,16 +84,17 @@ mod tests {
             let words = scenario.name.split(' ').count();
             assert!((2..=5).contains(&words) && scenario.name.len() <= 40, "{} is no short name", scenario.name);
             assert!(scenario.steps.len() > 1 && !scenario.breaks_by.is_empty(), "{}", scenario.id);
-            for strategy in ours::all() {
+            for strategy in strategies() {
                 assert!(!scenario.expect(strategy.kind()).reason().is_empty(), "{}, {strategy:?}", scenario.id);
             }
         }
     }
 
     #[test]
+    #[cfg(feature = "kubernetes")]
     fn no_row_is_hidden_by_a_need_or_by_an_earlier_row() {
         for scenario in all() {
-            let kinds = ours::all().into_iter().map(|strategy| strategy.kind());
+            let kinds = strategies().into_iter().map(|strategy| strategy.kind());
             let applying = kinds.filter(|kind| scenario.needs.iter().all(|need| (need.is_met_by)(*kind)));
             let row_of = |kind| scenario.expected.iter().position(|(group, _)| group(kind));
             let used: HashSet<_> = applying.filter_map(row_of).collect();
@@ -98,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_scenario_breaks_only_strategies_that_do_not_promise_to_survive_it() {
-        for strategy in ours::all() {
+        for strategy in strategies() {
             let guarantees = strategy.kind().guarantees();
             for (promises, ids) in GUARANTEE_CHECKS {
                 for id in *ids {

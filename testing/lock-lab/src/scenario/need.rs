@@ -43,6 +43,8 @@ pub(super) const WALL_CLOCK: Need = Need::new(
     |kind| kind.store().has(Feature::WallClock),
     "this store ends leases by its monotonic clock; S16 shows this for ZooKeeper",
 );
+pub(super) const CLOCK_JUMPS: Need =
+    Need::new(|kind| (WALL_CLOCK.is_met_by)(kind) || Kind::KUBERNETES(kind), WALL_CLOCK.reason);
 pub(super) const WATCHES: Need = Need::new(
     |kind| kind.store().has(Feature::Watches),
     "this strategy's waiters watch no entry; S50 and S51 are about messages",

@@ -10,6 +10,9 @@ use crate::strategy::kind::Kind;
 /// The request that takes the lock: the first one that writes the lock's name. In a queue, it creates the queue entry.
 /// A request of PostgreSQL has the name that a comment in its SQL gives it.
 pub(super) fn takes_the_lock(case: &Case<'_>) -> Request {
+    if Kind::KUBERNETES(case.kind()) {
+        return Request::matching(|words| words[0] == "create" || words[0] == "update").with_part(&case.key);
+    }
     Request::matching(|arguments| {
         let is = |name: &[u8]| arguments.first().is_some_and(|first| first.eq_ignore_ascii_case(name));
         [&b"SETNX"[..], b"SET", b"EVALSHA", b"EVAL", b"Txn", b"create2", b"hasp acquire"].into_iter().any(is)

@@ -135,7 +135,7 @@ pub(super) fn faults(kind: Kind) -> Vec<FaultKind> {
         Store::Redis => (COMMON, &[KillClients, FlushScripts, PassTime, JumpWall, JumpWall]),
         Store::Nodes => (COMMON, &[KillClients, FlushScripts, PassTime, JumpWall, Partition, Partition, Partition]),
         // The lab cannot set the clocks of these servers.
-        Store::Etcd | Store::ZooKeeper => (COMMON, &[JumpWall]),
+        Store::Etcd | Store::ZooKeeper | Store::Kubernetes => (COMMON, &[JumpWall]),
         Store::Postgres => (COMMON, &[KillClients, PassTime, JumpWall]),
     };
     [common, of_this_store].concat()
@@ -185,6 +185,9 @@ pub(super) const fn commands(kind: Kind) -> &'static [(&'static str, Step)] {
         (_, Store::Postgres) => {
             &[("hasp acquire", Acquires), ("hasp acquire", Acquires), ("hasp renew", Holds), ("hasp release", Releases)]
         }
+        (_, Store::Kubernetes) => {
+            &[("get", Acquires), ("create", Acquires), ("create", Acquires), ("update", Holds), ("delete", Releases)]
+        }
         (_, Store::ZooKeeper) => &[
             ("create2", Acquires),
             ("create2", Acquires),
@@ -204,7 +207,7 @@ mod tests {
 
     #[test]
     fn every_strategy_that_is_soaked_has_faults_and_commands() {
-        for strategy in ours::all() {
+        for strategy in ours::known() {
             let is_soaked = !matches!(expectation(&strategy), Expectation::NotSoakable(_));
             assert_eq!(is_soaked, !faults(strategy.kind()).is_empty(), "{strategy:?}");
             assert_eq!(is_soaked, !commands(strategy.kind()).is_empty(), "{strategy:?}");

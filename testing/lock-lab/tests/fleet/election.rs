@@ -1,9 +1,11 @@
-//! Five candidates, each behind its own proxy, whose leader is killed, stopped or cut off again and again.
+//! Five candidates, each behind its own proxy, whose leader is killed, stopped or cut off again and again. Their
+//! wall clocks are an hour apart.
 
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs, thread};
 
+use lock_clock::{Clocks, Slot};
 use lock_core::{ErrorKind, Lazy, Lease, Locks, Options};
 use lock_stores::Failure;
 use lock_testkit::fault::Proxy;
@@ -21,6 +23,7 @@ pub(crate) const ROLE: &str = "--stand";
 
 const CANDIDATES: usize = 5;
 const KEY: &str = "leader";
+const HOUR: Duration = Duration::from_secs(3_600);
 const TTL: Duration = Duration::from_secs(2);
 const REQUEST_LIMIT: Duration = Duration::from_millis(500);
 const UNAVAILABLE_AFTER: Duration = Duration::from_secs(1);
@@ -56,6 +59,7 @@ struct Election {
     setups: Vec<Setup>,
     processes: Vec<Process>,
     proxies: Vec<Proxy>,
+    slots: Vec<Slot>,
 }
 
 /// `HASP_ROUNDS` sets how often each fault is played.
@@ -63,13 +67,18 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
     let rounds = env::var("HASP_ROUNDS").map_or_else(|_| Ok(quick_or_full(1, 2)), |rounds| rounds.parse())?;
     let folder = TempFolder::new("hasp-fleet-")?;
     let resign = folder.path().join("resign");
-    let mut election = Election { fleet: Fleet::new(ROLE)?, setups: vec![], processes: vec![], proxies: vec![] };
+    let (clocks, fleet) = (Clocks::start()?, Fleet::new(ROLE)?);
+    let mut election = Election { fleet, setups: vec![], processes: vec![], proxies: vec![], slots: vec![] };
     for candidate in 0..CANDIDATES {
         let proxies = servers.deployment.proxies()?;
         let client =
             Client { urls: servers.deployment.urls_through(&proxies), limit: REQUEST_LIMIT, ..servers.client() };
         let setup = Setup { client, candidate, resign: resign.clone() };
-        election.processes.push(election.fleet.start(&setup, None)?);
+        let slot = clocks.slot()?;
+        slot.step_wall_back(HOUR * 2)?;
+        slot.step_wall_forward(HOUR * u32::try_from(candidate)?)?;
+        election.processes.push(election.fleet.start(&setup, Some(&slot))?);
+        election.slots.push(slot);
         election.setups.push(setup);
         election.proxies.extend(proxies);
     }
@@ -115,7 +124,7 @@ impl Election {
         match fault {
             Fault::Kill => {
                 self.processes[leader].kill()?;
-                self.processes[leader] = self.fleet.start(&self.setups[leader], None)?;
+                self.processes[leader] = self.fleet.start(&self.setups[leader], Some(&self.slots[leader]))?;
             }
             Fault::Stop => self.processes[leader].stop()?,
             Fault::CutOffLeader(cut) => cut.begin(&self.proxies[leader]),

@@ -66,7 +66,14 @@ fn trials() -> Vec<Trial> {
         Trial::test(format!("{name}::{}", store::strategy(kind).name()), move || Ok(test(&Servers::start(kind)?)?))
     };
     let trials = tests.into_iter().flat_map(|(name, kinds, test)| kinds.iter().map(move |at| trial(name, *at, test)));
-    trials.chain(modes::trials()).collect()
+    // A server takes seconds to start, so these share one.
+    let on_kubernetes = cfg!(feature = "kubernetes").then(|| {
+        Trial::test("on_kubernetes::five_candidates_never_lead_together_and_a_job_runs_once", || {
+            let servers = Servers::start(Kind::Kubernetes)?;
+            Ok([election::test, records::race, blocking::last_handle].iter().try_for_each(|test| test(&servers))?)
+        })
+    });
+    trials.chain(modes::trials()).chain(on_kubernetes).collect()
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {

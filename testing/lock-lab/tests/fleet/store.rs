@@ -155,7 +155,7 @@ pub(crate) fn patient() -> Options {
 }
 
 pub(crate) fn strategy(kind: Kind) -> Strategy {
-    ours::all().into_iter().find(|strategy| strategy.kind() == kind).expect("each kind has a strategy")
+    ours::known().into_iter().find(|strategy| strategy.kind() == kind).expect("each kind has a strategy")
 }
 
 /// A play must not meet the lock of another one on the same servers, nor that of its own last try.

@@ -45,6 +45,10 @@ impl Running for EtcdCluster {
         status.is_ok_and(|status| status["leader"] == status["header"]["member_id"])
     }
 
+    fn etcd(&self) -> Option<&EtcdCluster> {
+        Some(self)
+    }
+
     fn requests(&self) -> Option<Requests> {
         Some(Requests { total: self.member(0).metric("grpc_server_msg_received_total").ok()? as u64, of_reading: 0 })
     }

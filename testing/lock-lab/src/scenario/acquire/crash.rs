@@ -25,6 +25,7 @@ pub(super) const CRASH: Scenario = Scenario {
     tolerated: &[],
     needs: &[need::PROCESSES],
     expected: &[
+        (Kind::KUBERNETES, Holds("one write sets both the holder and its ttl, and the next client counts the ttl")),
         (Kind::LOCAL, Holds("one rename sets both the holder and the end of its lease")),
         (Kind::STUCK_BY_A_CRASH, Breaks("only the second command sets a ttl, and the dead client never sends it")),
         (|kind| kind == Kind::GetSet, Holds("the entry contains its expiry time, and the next client reads it")),

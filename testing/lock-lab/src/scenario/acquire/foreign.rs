@@ -83,6 +83,10 @@ pub(super) const FOREIGN_VALUE: Scenario = Scenario {
     needs: &[need::SERVER.or("the lock has no value that another program could overwrite")],
     expected: &[
         (
+            Kind::KUBERNETES,
+            Breaks("an unknown holder counts as another one, but an empty one means free, as it does for client-go"),
+        ),
+        (
             Kind::REDIS,
             Holds("a key of another type gives an error that names the key; an unknown text counts as another holder"),
         ),
@@ -115,6 +119,10 @@ async fn overwrite(case: &Case<'_>, value: &str) -> Result<(), Failure> {
         Store::Postgres => {
             let name = format!("UPDATE hasp_lease SET claim = '{value}' WHERE name = '{}' RETURNING name", case.key);
             case.lab.postgres()?.query(&name)?.len()
+        }
+        Store::Kubernetes => {
+            let url = case.servers()?.deployment().urls().concat();
+            return lock_stores::client(case.store())?.control_plane()?.set_holder(&url, &case.key, value).await;
         }
         _ => case.consensus()?.overwrite(&case.servers()?.deployment().urls(), &case.key, value).await?,
     };

@@ -23,6 +23,8 @@ use crate::transcript::log_action_on_store;
 /// Longer than the scenario, so that the holder sends no request in between.
 const LEASE: Lease = Lease::fixed(Duration::from_secs(60));
 
+const MOVED_TIMES: &str = "(Kubernetes: the lab cannot set this clock, so it moves the times in the Lease instead.)";
+
 /// redis/redis#416 and valkey-io/valkey#2651: keys expire by the wall clock.
 pub(super) const FORWARD: Scenario = Scenario {
     id: "S13",
@@ -31,13 +33,15 @@ pub(super) const FORWARD: Scenario = Scenario {
     steps: &[
         "A acquires the lock with a lease of one minute.",
         "The server's wall clock jumps forward by two minutes. (Redlock: on one of five servers.)",
+        MOVED_TIMES,
         "B tries to acquire the lock, which A still holds.",
         "A checks its guard, and acts if the guard says \"held\".",
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
-    needs: &[need::SERVER, need::WALL_CLOCK],
+    needs: &[need::SERVER, need::CLOCK_JUMPS],
     expected: &[
+        (Kind::KUBERNETES, Breaks("a new client goes by the server's time, and the jump exceeds its margin")),
         (
             |kind| kind == Kind::GetSet,
             Holds("the key has no ttl, and clients compare its expiry time with their own clocks"),
@@ -51,6 +55,13 @@ pub(super) const FORWARD: Scenario = Scenario {
 };
 
 async fn forward(case: &Case<'_>) -> Result<(), Failure> {
+    if Kind::KUBERNETES(case.kind()) {
+        let (a, b) = (case.contender("a").await?, case.contender("b").await?);
+        let held = a.acquire(LEASE).await?;
+        move_times(case, -120).await?;
+        b.try_acquire(case.long()).await?;
+        return held.is_held().await.map(drop);
+    }
     let OwnStore { clock, deployment, redis, .. } = &OwnStore::start(case)?;
     let a = case.contender_at("a", deployment, Setup::lenient()).await?;
     let b = case.contender_at("b", deployment, Setup::lenient()).await?;
@@ -74,12 +85,17 @@ pub(super) const BACK: Scenario = Scenario {
     steps: &[
         "A acquires the lock with a short lease. A is killed.",
         "The server's wall clock jumps back by four minutes. (Redlock: on one of five servers.)",
+        MOVED_TIMES,
         "A minute later, long after every lease should have ended, a new client tries to acquire the lock.",
     ],
     breaks_by: &[Anomaly::Stuck],
     tolerated: &[],
-    needs: &[need::SERVER, need::WALL_CLOCK],
+    needs: &[need::SERVER, need::CLOCK_JUMPS],
     expected: &[
+        (
+            Kind::KUBERNETES,
+            Holds("a waiter sees no renewal for a whole ttl; only a single try would find the lock held"),
+        ),
         (
             |kind| kind == Kind::GetSet,
             Holds("the key has no ttl, and clients compare its expiry time with their own clocks"),
@@ -95,6 +111,13 @@ pub(super) const BACK: Scenario = Scenario {
 };
 
 async fn back(case: &Case<'_>) -> Result<(), Failure> {
+    if Kind::KUBERNETES(case.kind()) {
+        let a = case.contender("a").await?;
+        a.acquire(case.short()).await?;
+        a.kill()?;
+        move_times(case, 240).await?;
+        return case.probe_long_after().await;
+    }
     let OwnStore { clock, deployment, .. } = &OwnStore::start(case)?;
     let a = case.contender_at("a", deployment, Setup::lenient()).await?;
     a.acquire(case.short()).await?;
@@ -102,6 +125,12 @@ async fn back(case: &Case<'_>) -> Result<(), Failure> {
     log_action_on_store("the first server's wall clock is set four minutes back");
     clock.step_wall_back(Duration::from_secs(240))?;
     case.probe_long_after_at(deployment).await
+}
+
+async fn move_times(case: &Case<'_>, seconds: i64) -> Result<(), Failure> {
+    let url = case.servers()?.deployment().urls().concat();
+    log_action_on_store("the times in the Lease are moved, as if the server's clock had jumped");
+    lock_stores::client(case.store())?.control_plane()?.move_times(&url, &case.key, seconds).await
 }
 
 /// The strategy's own servers for one scenario. The clock of the first one can be set.

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use futures_util::FutureExt;
-use lock_stores::adapter::Running;
+use lock_stores::adapter::{Running, Settings};
 use lock_testkit::fault::Request;
 use lock_testkit::history::Anomaly;
-use lock_testkit::{EtcdCluster, PostgresServer, RedisServer};
+use lock_testkit::{PostgresServer, RedisServer};
 use redis::RedisResult;
 
 use crate::contender::Contender;
@@ -38,6 +38,7 @@ pub(super) const FULL: Scenario = Scenario {
     tolerated: &[],
     needs: &[need::SERVER, need::QUOTA],
     expected: &[
+        (Kind::KUBERNETES, Holds("the release deletes the Lease, which a full etcd accepts")),
         (Kind::NAIVE, Holds("GET and DEL need no memory, so the server accepts them")),
         (
             |kind| kind == Kind::Reentrant,
@@ -52,13 +53,14 @@ pub(super) const FULL: Scenario = Scenario {
 };
 
 async fn full(case: &Case<'_>) -> Result<(), Failure> {
-    if case.store() == Store::Etcd {
-        let etcd = EtcdCluster::start()?;
+    if matches!(case.store(), Store::Etcd | Store::Kubernetes) {
+        let servers = (case.store().adapter().start)(&Settings::default())?;
+        let etcd = servers.etcd().ok_or("the store has no etcd")?;
         let alarm = |action: &str| {
             let alarm = serde_json::json!({ "action": action, "alarm": "NOSPACE", "memberID": 0 });
-            etcd.call("/v3/maintenance/alarm", &alarm).map(drop)
+            Ok(etcd.call("/v3/maintenance/alarm", &alarm).map(drop)?)
         };
-        return release_while(case, &etcd.deployment(), || Ok(alarm("ACTIVATE")?), || Ok(alarm("DEACTIVATE")?)).await;
+        return release_while(case, &servers.deployment(), || alarm("ACTIVATE"), || alarm("DEACTIVATE")).await;
     }
     let servers = PrivateServers::start(case, &[])?;
     let limit = |bytes| servers.each(|server| Ok(server.command(&["CONFIG", "SET", "maxmemory", bytes])?));
@@ -106,6 +108,7 @@ pub(super) const CANNOT_SAVE: Scenario = Scenario {
     tolerated: &[],
     needs: &[need::SERVER],
     expected: &[
+        (Kind::KUBERNETES, CannotApply("etcd exits if it cannot write its log; S42 is about a silent server")),
         (Kind::REDIS, Holds(LOSS_REPORTED)),
         (
             Kind::CONSENSUS,

@@ -40,6 +40,10 @@ pub(super) const RENEWS: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     needs: &[need::LEADER.or("this strategy's servers elect no leader; S35 is about an old master")],
     expected: &[
+        (
+            Kind::KUBERNETES,
+            CannotApply("a Lease uses no lease of etcd, and each renewal is a write that needs a majority"),
+        ),
         (Kind::ETCD, Holds("a keep-alive counts only if a later transaction was answered in the same term")),
         (
             Kind::ZOOKEEPER,
@@ -124,6 +128,10 @@ pub(super) const REVOKES: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap, Anomaly::InLeaseOverlap, Anomaly::Stolen],
     needs: &[need::LEADER.or("this strategy's servers elect no leader; S40 is about deleted entries")],
     expected: &[
+        (
+            Kind::KUBERNETES,
+            CannotApply("a Lease uses no lease of etcd, and each renewal is a write that needs a majority"),
+        ),
         (Kind::ETCD, Holds("A watches its lease, so it notices within milliseconds that the lease was revoked")),
         (
             Kind::ZOOKEEPER,

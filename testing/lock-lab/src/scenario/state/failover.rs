@@ -36,13 +36,14 @@ pub(super) const FAILOVER: Scenario = Scenario {
     steps: &[
         "Replication from the master to its replica is blocked. (Redlock: one of three servers has such a replica.)",
         "A acquires the lock with a long lease.",
-        "The master is killed, and the replica is promoted. (etcd and ZooKeeper: the leader of three is killed.)",
+        "The master is killed, and the replica is promoted. (With consensus: the leader of three is killed.)",
         "B tries to acquire the lock, which A still holds.",
     ],
     breaks_by: &[Anomaly::InLeaseOverlap],
     tolerated: &[Anomaly::RawOverlap],
     needs: &[need::SERVER],
     expected: &[
+        (Kind::KUBERNETES, Holds("A got its answer when a majority of the cluster's etcd had the Lease")),
         (Kind::ONE_REDIS, Breaks("the master answers before its replica has the lock")),
         (Kind::ADVISORY, Breaks("session locks are not replicated at all")),
         (Kind::POSTGRES, Breaks("the replica is asynchronous, so the server answers before its replica has the lock")),
@@ -176,7 +177,7 @@ pub(super) const SPLIT_BRAIN: Scenario = Scenario {
     title: "an old master goes on beside the new one",
     steps: &[
         "A is connected to the master. (Redlock: one of three servers is a master with a replica.)",
-        "The master is paused, and the replica is promoted. (etcd and ZooKeeper: the leader of three is paused.)",
+        "The master is paused, and the replica is promoted. (With consensus: the leader of three is paused.)",
         "B acquires the lock with a long lease at the new master.",
         "The old master resumes. A knows no other server, and tries to acquire the lock there.",
     ],
@@ -184,6 +185,7 @@ pub(super) const SPLIT_BRAIN: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     needs: &[need::SERVER],
     expected: &[
+        (Kind::KUBERNETES, Holds("each read and write of a Lease needs a majority of the cluster's etcd")),
         (
             |kind| Kind::ONE_REDIS(kind) || Kind::POSTGRES(kind),
             Breaks("until it is reconfigured, the old master still acts as the master, and grants the lock to A"),
@@ -213,7 +215,7 @@ pub(super) const SPLIT_BRAIN_FENCED: Scenario = Scenario {
         ),
         (Kind::REDLOCKS, Holds("A gets neither the lock nor a token, as in S35")),
         (
-            Kind::CONSENSUS,
+            |kind| Kind::CONSENSUS(kind) || Kind::KUBERNETES(kind),
             CannotApply("this strategy holds in S35, so there are no two holders whose tokens could be compared"),
         ),
     ],

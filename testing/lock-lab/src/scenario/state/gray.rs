@@ -72,6 +72,7 @@ pub(super) const SILENT: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     needs: &[need::SERVER],
     expected: &[
+        (Kind::KUBERNETES, Holds("A's deadline needs no answer, and every call has a limit")),
         (Kind::ONE_REDIS, Holds("A's deadline needs no answer, every call has a limit, and the ttl runs on in Redis")),
         (Kind::REDLOCKS, Holds("as with one Redis, A's deadline needs no answer, and every call has a limit")),
         (Kind::ADVISORY, Holds("A's renewals get no answer, and its deadline needs none")),

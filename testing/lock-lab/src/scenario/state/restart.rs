@@ -28,6 +28,7 @@ pub(super) const RESTART: Scenario = Scenario {
     tolerated: &[Anomaly::RawOverlap],
     needs: &[need::SERVER],
     expected: &[
+        (Kind::KUBERNETES, Holds("the API server keeps nothing itself, and the Lease is in its etcd")),
         (Kind::ONE_REDIS, Breaks("Redis wrote nothing to the disk, so the server no longer knows A's lock")),
         (
             Kind::REDLOCKS,

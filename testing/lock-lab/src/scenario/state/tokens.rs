@@ -32,6 +32,10 @@ pub(super) const DATA_LOST: Scenario = Scenario {
     needs: &[need::SERVER, need::FENCING_TOKEN],
     expected: &[
         (
+            Kind::KUBERNETES,
+            Breaks("the versions of a new cluster start again, so the counter refuses B and later holders"),
+        ),
+        (
             |kind| Kind::REDIS(kind) || Kind::POSTGRES(kind),
             Holds("a token is never less than the server's time, so it grows even if the last token is lost"),
         ),
@@ -127,10 +131,11 @@ async fn both_reset(case: &Case<'_>) -> Result<(), Failure> {
 /// A, which holds the lock after several earlier acquisitions. Each of them has increased the counter of a store that
 /// counts.
 async fn holder(case: &Case<'_>, stores: &Stores) -> Result<(Contender, RemoteHold), Failure> {
-    const TIMES: usize = 5;
+    // An API server writes a few times by itself.
+    let times = if Kind::KUBERNETES(case.kind()) { 30 } else { 5 };
 
     let a = case.contender_at("a", &stores.before, Setup::lenient()).await?;
-    for _ in 1..TIMES {
+    for _ in 1..times {
         a.acquire(case.long()).await?.release().await?;
     }
     let held = a.acquire(case.long()).await?;

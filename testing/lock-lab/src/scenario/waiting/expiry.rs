@@ -30,6 +30,7 @@ pub(super) const NO_MESSAGE: Scenario = Scenario {
     tolerated: &[],
     needs: &[need::PROCESSES],
     expected: &[
+        (Kind::KUBERNETES, Holds("the waiter has seen the last renewal, and tries again a ttl later")),
         (Kind::LOCAL, Holds("the waiter relies on no message: it tries again twenty times a second")),
         (Kind::POLLING, Holds("the waiter relies on no message: it tries again ten times a second")),
         (Kind::CONSENSUS, Holds("the store ends the entry itself, and notifies the waiter as after a release")),

@@ -32,6 +32,7 @@ pub(super) const BEFORE_SUBSCRIBE: Scenario = Scenario {
     tolerated: &[],
     needs: &[need::SERVER],
     expected: &[
+        (Kind::KUBERNETES, Holds("the watch begins at the version that the waiter has read, so it gets the release")),
         (Kind::POLLING, Holds("the waiter relies on no message: it tries again ten times a second")),
         (Kind::ETCD, Holds("a watch that starts after a change makes the waiter check the queue again")),
         (
@@ -166,6 +167,7 @@ pub(super) const WATCH_LOST: Scenario = Scenario {
     tolerated: &[],
     needs: &[need::WATCHES],
     expected: &[
+        (Kind::KUBERNETES, Holds("when a watch breaks, the waiter reads the Lease again")),
         (Kind::ETCD, Holds("when a watch ends, for whatever reason, the waiter checks the queue again")),
         (Kind::ZOOKEEPER, Holds("the client sets its watches again, and the server reports the events that it missed")),
     ],
@@ -202,6 +204,10 @@ pub(super) const COMPACTED: Scenario = Scenario {
     tolerated: &[],
     needs: &[need::WATCHES],
     expected: &[
+        (
+            Kind::KUBERNETES,
+            CannotApply("the API server serves watches from its own memory, which a compaction leaves as it is"),
+        ),
         (Kind::ETCD, Holds("a watch that starts after a change makes the waiter check the queue again")),
         (
             Kind::ZOOKEEPER,

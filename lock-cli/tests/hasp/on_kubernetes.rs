@@ -1,0 +1,84 @@
+//! `hasp` on a real API server. Each command names its kubeconfig.
+
+use std::fs;
+use std::sync::LazyLock;
+
+use lock_testkit::{KubernetesCluster, TempFolder};
+use nix::sys::signal::Signal;
+use serde_json::{Value, json};
+
+use crate::program::{Outcome, Running, hasp, outcome, run, status};
+
+static CLUSTER: LazyLock<KubernetesCluster> = LazyLock::new(|| KubernetesCluster::start().unwrap());
+
+fn store(namespace: &str) -> String {
+    format!("kubernetes:{namespace}?kubeconfig={}", CLUSTER.kubeconfig().display())
+}
+
+#[test]
+fn a_command_runs_under_the_lock_with_its_token_and_once_for_each_id() {
+    let store = store(&CLUSTER.new_namespace().unwrap());
+    let script = r#"echo "$HASP_TOKEN"; "$0" status --json a/b"#;
+    let ran = outcome(hasp(&store, "run a/b -- sh -c").args([script, crate::program::HASP]));
+    assert_eq!((ran.code, &*ran.messages), (0, ""));
+    let (token, seen) = ran.output.split_once('\n').unwrap();
+    assert_eq!(seen.parse::<Value>().unwrap()["fencing_token"].to_string(), token);
+    assert_eq!(status(&store, "a/b")["held"], false);
+
+    let outputs = ["1", "1", "2"].map(|id| run(&store, &format!("run --once {id} --keep 1h job -- echo ran")).output);
+    assert_eq!(outputs, ["ran\n", "", "ran\n"]);
+}
+
+#[test]
+fn a_watch_shows_each_holder_and_unlock_ends_one() {
+    let store = store(&CLUSTER.new_namespace().unwrap());
+    let mut watch = Running::start(&mut hasp(&store, "status --watch leader"));
+    assert!(watch.line().ends_with("leader: free"));
+    let (holder, _input) = Running::hold(&store, "--ttl 9s --label web-1 leader");
+    let (line, token) = (watch.line(), &status(&store, "leader")["fencing_token"]);
+    assert!(line.contains("leader: held by web-1") && line.ends_with(&format!(", token {token}")), "{line}");
+    assert_eq!(run(&store, "unlock --force leader").code, 0);
+    assert!(watch.line().ends_with("leader: free"));
+    assert_eq!(holder.end().code, 76);
+    watch.signal(Signal::SIGINT);
+    assert_eq!(watch.end().code, 0);
+}
+
+#[test]
+fn the_doctor_names_each_missing_verb_and_the_role() {
+    let (namespace, folder) = (CLUSTER.new_namespace().unwrap(), TempFolder::new("hasp-kubeconfig-").unwrap());
+    let findings = |verbs: &[&str]| {
+        let rules = json!([{ "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs }]);
+        let token = CLUSTER.new_account(&namespace, &verbs.join("-"), &rules).unwrap();
+        let kubeconfig = folder.path().join("kubeconfig");
+        fs::write(&kubeconfig, CLUSTER.kubeconfig_text(&CLUSTER.servers()[0].url(), &json!({ "token": token })))
+            .unwrap();
+        let checked = outcome(hasp(&format!("kubernetes:{namespace}"), "doctor --json").env("KUBECONFIG", kubeconfig));
+        let mut findings = checked.output.parse::<Value>().expect(&checked.messages)["findings"].take();
+        findings.as_array_mut().unwrap().retain(|finding| finding["check"] == "rights");
+        (checked.code, findings)
+    };
+    let (code, all) = findings(&["get", "create", "update", "delete", "list", "watch"]);
+    assert_eq!((code, &all[0]["level"], all.get(1)), (0, &json!("ok"), None));
+    let (code, some) = findings(&["get", "update", "delete", "list"]);
+    let found = [0, 1].map(|at| format!("{} {}", some[at]["level"], some[at]["found"]));
+    assert_eq!(found, [r#""danger" "no `create` on all Leases""#, r#""note" "no `watch` on all Leases""#]);
+    assert!(code == 1 && some[1]["fix"].as_str().unwrap().contains("kind: Role"), "{some}");
+}
+
+#[test]
+fn a_mistake_gets_one_line_and_its_exit_code() {
+    for (store, code, part) in [
+        (store("missing"), 69, "the namespace `missing` does not exist"),
+        (store("Shop"), 64, "is no namespace"),
+        (store(""), 64, "names no namespace"),
+        (store("//user:hunter2@host"), 64, "has more than a namespace"),
+        (store("default") + "&context=other", 64, "has no context `other`"),
+        (store("default") + "&prefix=a", 64, "unknown parameter `prefix`"),
+        ("kubernetes:default?kubeconfig=/dev/null/config".to_owned(), 64, "cannot read the kubeconfig"),
+    ] {
+        let Outcome { code: ended, messages, .. } = run(&store, "status a");
+        assert!(ended == code && messages.contains(part) && messages.lines().count() == 1, "{store}: {messages}");
+        assert!(!messages.contains("hunter2"), "{messages}");
+    }
+}

@@ -1,1 +1,0 @@
-//! `hasp` on a real API server of Kubernetes.

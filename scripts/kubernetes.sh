@@ -1,0 +1,54 @@
+# shellcheck shell=bash
+# Kubernetes, which a command uses only if it is named. Debian does not have its server, and its client needs a newer
+# Rust and a long build.
+
+readonly KUBERNETES_VERSION=1.34
+
+# Whether the tests find an API server. Uses the one that an earlier command has installed, if there is no other.
+has_kube_apiserver() {
+    local installed
+    if is_named HASP_KUBE_APISERVER || has kube-apiserver; then return 0; fi
+    installed=$(realpath --canonicalize-missing "$TARGET/kubernetes/bin/kube-apiserver")
+    [ -x "$installed" ] && export HASP_KUBE_APISERVER=$installed
+}
+
+# Installs the API server into cargo's folder if it is missing, or fails. Its programs need no other package.
+setup_kubernetes() {
+    ! has_kube_apiserver || return 0
+    has micromamba || fail "this machine lacks kube-apiserver; put it and kube-scheduler on PATH, set" \
+        "HASP_KUBE_APISERVER, or install micromamba, with which ./x gets both from conda-forge"
+    step "install Kubernetes $KUBERNETES_VERSION" micromamba create --yes --no-deps --override-channels \
+        --prefix "$(realpath --canonicalize-missing "$TARGET/kubernetes")" --channel conda-forge \
+        "kubernetes-server=$KUBERNETES_VERSION"
+    has_kube_apiserver || fail "the package kubernetes-server has no kube-apiserver"
+}
+
+# Cargo's option for all features of the workspace, except those that build the client of Kubernetes.
+features_without_kubernetes() {
+    cargo metadata --no-deps --format-version 1 | jq --raw-output '[.packages[] | .name as $crate
+        | .features | keys[] | "\($crate)/\(.)" | select(contains("kubernetes") | not)] | "--features=\(join(","))"'
+}
+
+# Tests lock-kubernetes, and what other crates have in a module `on_kubernetes`. All crates stay selected that can be,
+# so that this shares the build of `./x check`.
+test_kubernetes() {
+    local others programs folder name program waiting=() alone=()
+    others=$(cargo metadata --no-deps --format-version 1 | jq --raw-output '[.packages[]
+        | select(.name != "lock-kubernetes" and any(.targets[]; .kind == ["lib"])) | "--exclude=\(.name)"] | join(" ")')
+    run_programs "--workspace --all-features $others" "--lib --test=conformance --test=kubernetes"
+    cargo build --quiet --workspace --all-features --example lead_an_operator
+    PROGRAMS=$((PROGRAMS + 1))
+    run_program "example lead_an_operator" . "$TARGET/debug/examples/lead_an_operator"
+
+    programs=$(build_programs_of --workspace --all-features --test=hasp --test=fleet --test=faults --test=sweep)
+    while read -r folder && read -r _ && read -r name && read -r program; do
+        if is_among "$name" hasp fleet; then
+            waiting+=("${folder##*/} $name on Kubernetes" "$folder" "$program" on_kubernetes::)
+        else
+            alone+=("${folder##*/} $name on Kubernetes" "$folder" "$program" on_kubernetes::)
+        fi
+    done <<<"$programs"
+    PROGRAMS=$((PROGRAMS + (${#waiting[@]} + ${#alone[@]}) / 4))
+    RUST_TEST_THREADS=$(waiting_threads) run_group 2 "${waiting[@]}"
+    run_group 1 "${alone[@]}"
+}
