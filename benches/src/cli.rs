@@ -29,7 +29,8 @@ use crate::servers::runtime;
 ///
 /// The commands start private servers on free ports, and stop them at the end. They use a server
 /// that is already running only if you name it with --servers. To use other programs than the installed ones, set
-/// HASP_REDIS_SERVER, HASP_ETCD or HASP_ZOOKEEPER_CLASSPATH.
+/// HASP_REDIS_SERVER, HASP_ETCD, HASP_ZOOKEEPER_CLASSPATH or HASP_KUBE_APISERVER. Kubernetes takes part only if
+/// --stores or --strategy names it.
 #[derive(Debug, Parser)]
 #[command(name = "lock-bench", bin_name = "./x", version, after_help = EXIT_CODES, term_width = 100)]
 #[command(disable_help_flag = true)]

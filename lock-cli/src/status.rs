@@ -25,8 +25,8 @@ Examples:
   # The holder's fencing token
   hasp status --json deploy | jq .fencing_token
 
-The answer is a snapshot: the lock may change hands at any time. To run a
-command only if the lock is free, use `hasp run --no-wait`.
+The answer is a hint, and never a lock: it may change hands at any time. To run
+a command only if the lock is free, use `hasp run --no-wait`.
 
 Exit codes:
   0   the store has answered (with --exit-code: a lock is held)
@@ -67,7 +67,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let mut store = options.store.read()?;
     options.keys.iter().for_each(key::check);
     input::warn_of_extras("the prefix", options.prefix.as_deref().unwrap_or_default());
-    let prefix = options.prefix.as_deref().or(options.all.then_some(""));
+    let prefix = options.prefix.as_deref().or_else(|| options.all.then_some(""));
     runtime::block_on(async {
         let backend = store.connect().await?;
         let mut follower = match prefix {

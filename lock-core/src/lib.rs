@@ -40,6 +40,7 @@
 //! | [`Locks::semaphore`] | at most a given number of holders |
 //! | [`Locks::all`] | several keys without a deadlock, with one guard and one limit |
 //! | [`Lock::elect`] | a leader that stands again after a loss or an outage |
+//! | [`Lock::follow`] | who holds a lock, as a hint for a program that is no candidate |
 //! | [`Lock::once`] | one run of a scheduled job, although every machine starts it |
 //! | `lock_core::blocking` | locks for programs without async; needs the feature `blocking` |
 //!
@@ -53,6 +54,7 @@
 //! | `lock-postgres` | a table in PostgreSQL | the data that the lock protects is in PostgreSQL, too |
 //! | `lock-redlock` | a majority of independent Redis servers | the locks must survive the loss of one Redis server |
 //! | `lock-etcd`, `lock-zookeeper` | a consensus store | the locks must survive the failure of any server |
+//! | `lock-kubernetes` | the Leases of Kubernetes | a program in a cluster needs a leader, and has no other store |
 //!
 //! Only the constructor names the store: `Locks::new(Token::connect(url).await?)`. It fails if the store cannot be
 //! reached. If a program must start even then, use [`Lazy`], which connects on first use.

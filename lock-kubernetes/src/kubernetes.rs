@@ -290,7 +290,7 @@ impl Backend for Kubernetes {
         };
         tokio::select! {
             biased;
-            grant = wait::subscribed(stop, || attempt(), &watch.signal) => grant,
+            grant = wait::subscribed(stop, attempt, &watch.signal) => grant,
             never = follow => match never {},
         }
     }

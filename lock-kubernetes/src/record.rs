@@ -86,7 +86,8 @@ impl Record {
     }
 
     fn saved_token(&self) -> Option<FencingToken> {
-        self.claim().and(self.annotation(TOKEN)).and_then(|token| token_from(token, 0))
+        self.claim()?;
+        token_from(self.annotation(TOKEN)?, 0)
     }
 
     /// The token for a claim that holds or takes this Lease. None if the version is no suitable number.

@@ -18,14 +18,15 @@ fn store(namespace: &str) -> String {
 #[test]
 fn a_command_runs_under_the_lock_with_its_token_and_once_for_each_id() {
     let store = store(&CLUSTER.new_namespace().unwrap());
-    let script = r#"echo "$HASP_TOKEN"; "$0" status --json a/b"#;
+    let script = r#"echo "$HASP_FENCING_TOKEN"; "$0" status --json a/b"#;
     let ran = outcome(hasp(&store, "run a/b -- sh -c").args([script, crate::program::HASP]));
     assert_eq!((ran.code, &*ran.messages), (0, ""));
     let (token, seen) = ran.output.split_once('\n').unwrap();
     assert_eq!(seen.parse::<Value>().unwrap()["fencing_token"].to_string(), token);
     assert_eq!(status(&store, "a/b")["held"], false);
 
-    let outputs = ["1", "1", "2"].map(|id| run(&store, &format!("run --once {id} --keep 1h job -- echo ran")).output);
+    let outputs =
+        ["1", "1", "2"].map(|id| run(&store, &format!("run --at-most-once {id} --keep 1h job -- echo ran")).output);
     assert_eq!(outputs, ["ran\n", "", "ran\n"]);
 }
 
@@ -37,7 +38,7 @@ fn a_watch_shows_each_holder_and_unlock_ends_one() {
     let (holder, _input) = Running::hold(&store, "--ttl 9s --label web-1 leader");
     let (line, token) = (watch.line(), &status(&store, "leader")["fencing_token"]);
     assert!(line.contains("leader: held by web-1") && line.ends_with(&format!(", token {token}")), "{line}");
-    assert_eq!(run(&store, "unlock --force leader").code, 0);
+    assert_eq!(run(&store, "unlock --force --yes leader").code, 0);
     assert!(watch.line().ends_with("leader: free"));
     assert_eq!(holder.end().code, 76);
     watch.signal(Signal::SIGINT);

@@ -114,6 +114,8 @@ fn results(hasp: impl Fn() -> Command) -> Result<Vec<String>> {
 /// `hasp` exits with 64 if it does not know a form, and with 69 after it has tried to connect for some seconds.
 fn urls(hasp: impl Fn() -> Command) -> Result<Vec<String>> {
     let (closed, folder) = (WrongAddress::closed()?, TempFolder::new("hasp-urls-")?);
+    let cluster = format!("clusters: [{{name: a, cluster: {{server: 'http://{closed}'}}}}]");
+    std::fs::write(folder.path().join("kubeconfig"), cluster + "\ncontexts: [{name: a, context: {cluster: a}}]")?;
     let mut running = Vec::new();
     for form in URLS.lines() {
         let url = form.replace("HOST", &closed.to_string()).replace("/PATH", &folder.path().to_string_lossy());

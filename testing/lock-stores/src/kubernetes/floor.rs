@@ -62,7 +62,9 @@ impl Floor for RawLeases {
     }
 
     async fn hold(&self, names: &[String]) -> Result<(), Failure> {
-        let names = names.iter().map(|name| name_of(name)).collect::<Result<Vec<_>, _>>()?;
+        // The Leases of an earlier round are still there.
+        let round = fastrand::u32(..);
+        let names = names.iter().map(|name| name_of(&format!("{name}-{round}"))).collect::<Result<Vec<_>, _>>()?;
         let created = stream::iter(names).map(|name| self.create(name, "raw"));
         *self.held.lock().await = created.buffer_unordered(AT_ONCE).try_collect().await?;
         Ok(())

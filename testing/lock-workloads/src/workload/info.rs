@@ -58,7 +58,8 @@ impl Texts {
                 method: "One task acquires and releases a lock that no other client wants. The floor is the same pair \
                          of raw commands: SET NX PX, and a script that compares and deletes; on five Redis servers \
                          until a majority has answered; two transactions on etcd; a node that is created and deleted \
-                         on ZooKeeper; the two statements of postgres-lease on PostgreSQL.",
+                         on ZooKeeper; the two statements of postgres-lease on PostgreSQL; a Lease that is read, created and \
+                         deleted on Kubernetes.",
                 parameter: None,
                 figures: PAIRS,
             },
@@ -107,8 +108,8 @@ impl Texts {
                 title: "Hand-over",
                 method: "A holds the lock, and B waits for it. A releases it after a random pause of 20 to 120 ms. \
                          Measured from the start of the release until B has the lock. The floor is one raw request \
-                         after the same pause: a PING, a transaction on etcd, or a read on ZooKeeper. `raw-pubsub` is \
-                         a whole hand-over by raw commands: the scripts of `Token`, and a subscription.",
+                         after the same pause: a PING, a transaction on etcd, or a read on ZooKeeper or Kubernetes. \
+                         `raw-pubsub` is a whole hand-over by raw commands: the scripts of `Token`, and a subscription.",
                 parameter: None,
                 figures: &[P50, P95, P99, OPS],
             },
@@ -140,7 +141,7 @@ impl Texts {
                          time in whole periods, divided by the renewals that the store confirmed in them. \
                          The floor renews as many keys with raw commands: a script \
                          for each key, all in one pipeline. One keep-alive renews all leases of an etcd client, and \
-                         one request all those of a ZooKeeper session.",
+                         one request all those of a ZooKeeper session. Kubernetes needs a write for each.",
                 parameter: Some("leases"),
                 figures: &[
                     ("cpu_us", "the client's processor time to renew a lease once", "us"),
