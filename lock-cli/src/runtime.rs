@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::Backend;
 use tokio::runtime::{Builder, Runtime};
@@ -19,7 +20,14 @@ pub(crate) fn new() -> io::Result<Runtime> {
 pub(crate) fn block_on<T>(body: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = new()
         .map_err(|error| Failure::new(UNAVAILABLE, format!("cannot start: {error}; raise the limit of open files")))?;
-    runtime.block_on(body)
+    finish(runtime, body)
+}
+
+/// Runs `body`, and then ends the runtime. A login plug-in that hangs must not keep the program from ending.
+pub(crate) fn finish<T>(runtime: Runtime, body: impl Future<Output = T>) -> T {
+    let output = runtime.block_on(body);
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    output
 }
 
 /// Ends the connection of a command that has taken no lock, so that its session does not stay in the store.

@@ -38,10 +38,12 @@ fn rights(Diagnosis { missing_verbs, role, .. }: &Diagnosis) -> Vec<Finding> {
             None => Finding::danger("rights", found, "this user cannot lock, except names that a Role lists"),
         }
     };
-    let mut findings: Vec<_> = missing_verbs.iter().map(missing).collect();
-    let last = findings.pop().map(|last| last.fix(format!("bind this Role to the user: {role}")));
-    findings.push(last.unwrap_or_else(|| Finding::ok("rights", "all", "this user has every right that locks use")));
-    findings
+    let mut others = missing_verbs.iter().map(missing);
+    let first = match others.next() {
+        Some(first) => first.fix(format!("bind this Role to the user: {role}")),
+        None => Finding::ok("rights", "all", "this user has every right that locks use"),
+    };
+    [first].into_iter().chain(others).collect()
 }
 
 /// This machine's clock decides nothing, but a difference suggests that the server's is not synchronised.

@@ -6,15 +6,15 @@ use std::fs;
 use std::path::Path;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getpgid, getpid};
+use nix::unistd::{Pid, getpgid, getpid, gettid};
 
 use crate::signals::is_ignored_by;
 
-/// The processes below this one. A look at all processes of a busy machine can take longer than the rest of the lease,
-/// so it is only the fallback for a kernel without `CONFIG_PROC_CHILDREN`.
+/// The processes below this thread; other threads start only login plug-ins. A look at all processes of a busy machine
+/// can take longer than the rest of the lease, so it is only the fallback for a kernel without `CONFIG_PROC_CHILDREN`.
 fn descendants() -> Vec<Pid> {
     if Path::new("/proc/thread-self/children").exists() {
-        return below(getpid(), listed_children);
+        return below(getpid(), |process| listed_children(process, (process == getpid()).then(gettid)));
     }
     let mut children = children_of_all();
     below(getpid(), |parent| children.remove(&parent).unwrap_or_default())
@@ -31,10 +31,11 @@ fn below(root: Pid, mut children_of: impl FnMut(Pid) -> BTreeSet<Pid>) -> Vec<Pi
     found
 }
 
-/// The running children of all threads of a process, from the kernel's lists.
-fn listed_children(process: Pid) -> BTreeSet<Pid> {
+/// The running children of one thread of a process or of all its threads, from the kernel's lists.
+fn listed_children(process: Pid, only: Option<Pid>) -> BTreeSet<Pid> {
     let mut children = BTreeSet::new();
-    for thread in fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten() {
+    let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    for thread in threads.filter(|thread| only.is_none_or(|only| thread.file_name() == *only.to_string())) {
         // Twice, because the list may omit a child if another one ends while it is read (proc(5)).
         for list in (0..2).flat_map(|_| fs::read_to_string(thread.path().join("children"))) {
             children.extend(list.split_whitespace().flat_map(str::parse).map(Pid::from_raw));

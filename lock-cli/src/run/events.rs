@@ -2,13 +2,14 @@
 
 use std::fs::File;
 use std::io::{self, Read};
+use std::sync::Arc;
 use std::thread;
 
 use nix::errno::Errno;
-use nix::sys::signal::Signal;
+use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use crate::signals::exit_code;
 
@@ -43,10 +44,15 @@ impl Exit {
     }
 }
 
-/// The receiver of the events, and what is needed to watch more children.
+/// The events. Use it only on the main thread, which starts the command and adopts its orphans. The children of other
+/// threads are login plug-ins, for which the store's client waits itself.
 pub(super) struct Events {
-    sender: mpsc::Sender<Event>,
+    /// Keeps the channel open.
+    _sender: mpsc::Sender<Event>,
     receiver: mpsc::Receiver<Event>,
+    /// Notified at each SIGCHLD, from the first command on.
+    child_signal: Option<Arc<Notify>>,
+    has_children: bool,
 }
 
 impl Events {
@@ -65,33 +71,61 @@ impl Events {
             // Without a receiver, this process is about to end.
             let _ = events.blocking_send(Event::LauncherDied);
         })?;
-        Ok(Self { sender, receiver })
+        Ok(Self { _sender: sender, receiver, child_signal: None, has_children: false })
     }
 
-    /// Reports what happens to the children of this process until the last one has ended.
-    pub(super) fn watch_children(&self) -> io::Result<()> {
-        let events = self.sender.clone();
-        thread::Builder::new().spawn(move || {
-            loop {
-                let event = match waitpid(None, Some(WaitPidFlag::WUNTRACED)) {
-                    Ok(WaitStatus::Exited(pid, code)) => {
-                        Event::Ended(pid, Exit::Code(u8::try_from(code).unwrap_or(u8::MAX)))
-                    }
-                    Ok(WaitStatus::Signaled(pid, signal, _)) => Event::Ended(pid, Exit::Signal(signal)),
-                    Ok(WaitStatus::Stopped(pid, signal)) => Event::Stopped(pid, signal),
-                    Err(Errno::ECHILD) => Event::AllEnded,
-                    _ => continue,
-                };
-                if events.blocking_send(event).is_err() || matches!(event, Event::AllEnded) {
-                    return;
+    /// Reports what happens to the children of this thread until the last one has ended.
+    pub(super) fn watch_children(&mut self) -> io::Result<()> {
+        if self.child_signal.is_none() {
+            let signal = Arc::clone(self.child_signal.insert(Arc::default()));
+            // Every thread has inherited a mask that blocks it.
+            thread::Builder::new().spawn(move || {
+                while SigSet::from(Signal::SIGCHLD).wait().is_ok() {
+                    signal.notify_one();
                 }
-            }
-        })?;
+            })?;
+        }
+        self.has_children = true;
         Ok(())
     }
 
-    /// Waits for the next event.
+    /// Waits for the next event. Cancel safe.
     pub(super) async fn next(&mut self) -> Event {
-        self.receiver.recv().await.expect("`sender` keeps the channel open")
+        loop {
+            // A flood of orphans must not keep renewals and timers from running.
+            tokio::task::consume_budget().await;
+            if let Some(event) = self.receiver.try_recv().ok().or_else(|| self.of_children()) {
+                return event;
+            }
+            let child_signal = async {
+                match &self.child_signal {
+                    Some(signal) => signal.notified().await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                event = self.receiver.recv() => return event.expect("the channel stays open"),
+                () = child_signal => {}
+            }
+        }
+    }
+
+    fn of_children(&mut self) -> Option<Event> {
+        while self.has_children {
+            match waitpid(None, Some(WaitPidFlag::WUNTRACED | WaitPidFlag::WNOHANG | WaitPidFlag::__WNOTHREAD)) {
+                Ok(WaitStatus::Exited(pid, code)) => {
+                    return Some(Event::Ended(pid, Exit::Code(u8::try_from(code).unwrap_or(u8::MAX))));
+                }
+                Ok(WaitStatus::Signaled(pid, signal, _)) => return Some(Event::Ended(pid, Exit::Signal(signal))),
+                Ok(WaitStatus::Stopped(pid, signal)) => return Some(Event::Stopped(pid, signal)),
+                Ok(WaitStatus::StillAlive) => break,
+                Err(Errno::ECHILD) => {
+                    self.has_children = false;
+                    return Some(Event::AllEnded);
+                }
+                _ => {}
+            }
+        }
+        None
     }
 }

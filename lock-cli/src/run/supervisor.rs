@@ -71,7 +71,7 @@ pub(super) fn run(options: Options, store: Store, launcher: &str) -> Result<u8, 
         end_requested: None,
         progress: Progress::default(),
     };
-    runtime.block_on(supervisor.run())
+    runtime::finish(runtime, supervisor.run())
 }
 
 /// Returns the pipe from which this process reads signals, and the process id of the launcher.

@@ -64,7 +64,26 @@ fn the_doctor_names_each_missing_verb_and_the_role() {
     let (code, some) = findings(&["get", "update", "delete", "list"]);
     let found = [0, 1].map(|at| format!("{} {}", some[at]["level"], some[at]["found"]));
     assert_eq!(found, [r#""danger" "no `create` on all Leases""#, r#""note" "no `watch` on all Leases""#]);
-    assert!(code == 1 && some[1]["fix"].as_str().unwrap().contains("kind: Role"), "{some}");
+    assert!(code == 1 && some[0]["fix"].as_str().unwrap().contains(r#""kind": "Role""#), "{some}");
+}
+
+/// The token has no life left, so the plug-in runs for each request. It ends long before it closes its output, and so
+/// before its client waits for it.
+#[test]
+fn the_supervisor_leaves_a_login_plug_in_to_its_client() {
+    let (namespace, folder) = (CLUSTER.new_namespace().unwrap(), TempFolder::new("hasp-kubeconfig-").unwrap());
+    let [kubeconfig, logins] = ["kubeconfig", "logins"].map(|name| folder.path().join(name));
+    let credential = json!({ "status": { "token": CLUSTER.token(), "expirationTimestamp": "2001-01-01T00:00:00Z" } });
+    let script = format!("echo '{credential}'; echo >>'{}'; sleep 0.05 &", logins.display());
+    let exec = json!({ "apiVersion": "client.authentication.k8s.io/v1", "command": "sh", "args": ["-c", script] });
+    fs::write(&kubeconfig, CLUSTER.kubeconfig_text(&CLUSTER.servers()[0].url(), &json!({ "exec": exec }))).unwrap();
+    // A file that does not exist is left out, as kubectl does.
+    let paths = format!("{}/none:{}", folder.path().display(), kubeconfig.display());
+
+    let until_renewed = r#": >"$0"; until [ "$(wc -l <"$0")" -ge 2 ]; do sleep 0.1; done"#;
+    let mut command = hasp(&format!("kubernetes:{namespace}"), "run --verbose --ttl 9s a -- sh -c");
+    let ran = outcome(command.arg(until_renewed).arg(logins).env("KUBECONFIG", paths));
+    assert!(ran.code == 0 && !ran.messages.contains("login"), "{ran:?}");
 }
 
 #[test]
