@@ -72,11 +72,7 @@ impl Api {
     /// Checks the address, the login and the namespace, by a write that the server does not store. A read would not
     /// tell a missing namespace from a free lock.
     pub(crate) async fn check(&self) -> Result<(), Problem> {
-        /// A plug-in may ask its own servers.
-        const LOGIN_LIMIT: Duration = Duration::from_secs(60);
-
-        let login = timeout(LOGIN_LIMIT, self.connection.client()).await;
-        login.map_err(|_| Problem::unavailable("the login plug-in of the kubeconfig did not end within 60 s"))??;
+        self.connection.client().await?;
         let lease = json!({ "metadata": { "name": "hasp.test", "resourceVersion": "1" } });
         let path = format!("{}/hasp.test?dryRun=All", self.leases());
         let answer = self.send(Method::PUT, &path, lease.to_string().into()).await;
@@ -216,13 +212,13 @@ impl Api {
         F: Future<Output = Result<T, Problem>> + Send,
     {
         let next: NextClient = self.connection.client();
-        let no_answer = |_| Problem::no_answer(self.server(), self.request_limit);
+        let limit = self.request_limit;
         // A slow login goes on for the next request.
-        let outcome = match timeout(self.request_limit, next.clone()).await.map_err(no_answer)? {
-            Ok(client) => timeout(self.request_limit, request(client)).await,
+        let outcome = match timeout(limit, next.clone()).await.map_err(|_| Problem::slow_login(limit))? {
+            Ok(client) => timeout(limit, request(client)).await,
             Err(problem) => Ok(Err(problem)),
         };
-        let outcome = outcome.unwrap_or_else(|elapsed| Err(no_answer(elapsed).with_effect(effect)));
+        let outcome = outcome.unwrap_or_else(|_| Err(Problem::no_answer(self.server(), limit).with_effect(effect)));
         outcome.inspect_err(|_| self.connection.replace(&next))
     }
 
@@ -259,7 +255,26 @@ impl Answer {
         self.code == StatusCode::NOT_FOUND && kind_in(&self.body).as_deref() == Some("leases")
     }
 
+    /// A quota answers 409 too, if its own counter has changed.
     fn is_conflict(&self) -> bool {
-        self.code == StatusCode::CONFLICT
+        let group = status_in(&self.body).and_then(|status| status.details?.group);
+        self.code == StatusCode::CONFLICT && group.as_deref() == Some("coordination.k8s.io")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A real quota conflicts too rarely for a test.
+    #[test]
+    fn only_a_conflict_about_the_lease_means_that_another_client_was_quicker() {
+        let is_conflict = |details| {
+            let body = json!({ "kind": "Status", "code": 409, "details": details }).to_string().into();
+            let (code, sent_at) = (StatusCode::CONFLICT, Moment::now());
+            Answer { code, date: None, body, sent_at, effect: Effect::Unknown }.is_conflict()
+        };
+        assert!(is_conflict(json!({ "group": "coordination.k8s.io", "kind": "leases" })));
+        assert!(!is_conflict(json!({ "kind": "resourcequotas" })));
     }
 }

@@ -1,14 +1,18 @@
 //! Finds the cluster, and keeps a client of kube for it.
 
+use std::io::{self, IsTerminal};
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::{env, fmt};
+use std::time::Duration;
+use std::{env, fmt, fs};
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{AuthInfo, ExecInteractiveMode, KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
 use lock_core::ErrorKind;
+use lock_core::backend::timeout;
 use tokio::task::spawn_blocking;
 
 use crate::options::{KubernetesOptions, Source};
@@ -62,26 +66,48 @@ impl fmt::Debug for Connection {
     }
 }
 
-fn next_client(config: Config) -> NextClient {
+fn next_client(mut config: Config) -> NextClient {
+    /// A plug-in may ask its own servers, and kube runs it three times.
+    const LOGIN_LIMIT: Duration = Duration::from_secs(30);
+
     // It reads the files of the login, and may run its plug-in.
     let make = move || {
         // kube panics if the program enables two providers of rustls and chooses none. An error means it has chosen.
         drop(rustls::crypto::ring::default_provider().install_default());
+        as_kubectl(&mut config.auth_info);
         Client::try_from(config).map_err(|error| Problem::of_configuration(&error))
     };
-    let ended = |error| Problem::unavailable(format!("the client could not be made: {error}"));
-    async move { spawn_blocking(make).await.map_err(ended)? }.boxed().shared()
+    let client = async move {
+        let made = timeout(LOGIN_LIMIT, spawn_blocking(make)).await.map_err(|_| Problem::slow_login(LOGIN_LIMIT))?;
+        made.map_err(|error| Problem::unavailable(format!("the client could not be made: {error}")))?
+    };
+    client.boxed().shared()
+}
+
+/// Corrects where kube reads a login differently.
+fn as_kubectl(login: &mut AuthInfo) {
+    // The file wins over a token beside it. kube would send its line break too, so such a token is read again only
+    // when the server refuses it.
+    if let Some(text) = login.token_file.as_ref().and_then(|file| fs::read_to_string(file).ok()) {
+        login.token = (text.trim() != text).then(|| text.trim().into());
+    }
+    // Otherwise the plug-in could read the input of this program.
+    if let Some(exec) = login.exec.as_mut().filter(|_| !io::stdin().is_terminal()) {
+        exec.interactive_mode = Some(ExecInteractiveMode::Never);
+    }
 }
 
 /// Follows kubectl: the named kubeconfig, those in `KUBECONFIG`, `~/.kube/config`, or else the pod's service account.
 /// `Config::infer` would also go on to the service account if a kubeconfig is broken, and so to another cluster.
 async fn configuration(options: &KubernetesOptions) -> Result<Config, Problem> {
-    let is_named = env::var_os("KUBECONFIG").is_some_and(|paths| !paths.is_empty());
+    let named = env::var_os("KUBECONFIG").unwrap_or_default();
+    let named: Vec<_> = env::split_paths(&named).filter(|path| !path.as_os_str().is_empty()).collect();
     let is_at_home = env::home_dir().is_some_and(|home| home.join(".kube/config").exists());
     let kubeconfig = match &options.kubeconfig {
         Some(Source::File(path)) => Kubeconfig::read_from(path),
         Some(Source::Text(text)) => Kubeconfig::from_yaml(text),
-        None if is_named || is_at_home || options.context.is_some() => Kubeconfig::read(),
+        None if !named.is_empty() => merged(&named),
+        None if is_at_home || options.context.is_some() => Kubeconfig::read(),
         None => {
             return Config::incluster().map_err(|error| {
                 invalid(format!("there is no kubeconfig, and no service account of a pod ({error}); set KUBECONFIG"))
@@ -97,6 +123,13 @@ async fn configuration(options: &KubernetesOptions) -> Result<Config, Problem> {
         config.proxy_url = None;
     }
     Ok(config)
+}
+
+/// Files that do not exist are left out, unless that leaves none.
+fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
+    let has_one = paths.iter().any(|path| path.exists());
+    let mut paths = paths.iter().filter(|path| !has_one || path.try_exists().unwrap_or(true));
+    paths.try_fold(Kubeconfig::default(), |all, path| all.merge(Kubeconfig::read_from(path)?))
 }
 
 fn is_loopback(host: &str) -> bool {

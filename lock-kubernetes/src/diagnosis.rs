@@ -23,7 +23,7 @@ pub struct Diagnosis {
     pub time: Option<SystemTime>,
     /// The verbs that Hasp uses, and that the client may not use on every Lease of the namespace.
     pub missing_verbs: Vec<&'static str>,
-    /// A Role that grants all of these verbs, as one line of YAML.
+    /// A Role that grants all of these verbs, as one line of JSON for `kubectl apply`.
     pub role: String,
 }
 
@@ -49,11 +49,9 @@ impl Diagnosis {
     }
 }
 
-/// The Role for all locks of a namespace. It has one line, so that it fits into a log.
+/// The Role for all locks of a namespace. It is JSON, so that it fits into one line of a log.
 pub(crate) fn role(namespace: &str) -> String {
-    format!(
-        "{{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {{name: hasp, namespace: '{namespace}'}}, \
-         rules: [{{apiGroups: [coordination.k8s.io], resources: [leases], verbs: [{}]}}]}}",
-        VERBS.join(", ")
-    )
+    let metadata = format!(r#""metadata": {{"name": "hasp", "namespace": "{namespace}"}}"#);
+    let rule = format!(r#"{{"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": {VERBS:?}}}"#);
+    format!(r#"{{"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "Role", {metadata}, "rules": [{rule}]}}"#)
 }

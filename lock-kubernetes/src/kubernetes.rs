@@ -174,6 +174,11 @@ impl Kubernetes {
                         record.renewed(ttl, token_for(&record, claim)?)
                     }
                     Some(seen) => match seen.wait(*clock_margin) {
+                        // It would vanish under its holder.
+                        Duration::ZERO if seen.record.is_being_deleted() => {
+                            let message = "the Lease is being deleted; wait, or remove its finalizers";
+                            return Err(Problem::new(ErrorKind::Rejected, message).temporary());
+                        }
                         Duration::ZERO => seen.record.taken(claim, ttl, token_for(&seen.record, claim)?),
                         remaining => return Ok(Attempt::Busy { remaining: Some(remaining) }),
                     },

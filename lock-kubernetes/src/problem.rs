@@ -22,6 +22,7 @@ pub(crate) struct Problem {
     pub(crate) effect: Effect,
     /// Whether the server has said that the user lacks a right.
     pub(crate) is_forbidden: bool,
+    /// Whether the cause can end without a change to the client, provided that it has connected before.
     is_temporary: bool,
     message: String,
     source: Option<Arc<kube::Error>>,
@@ -43,8 +44,7 @@ impl Problem {
         self
     }
 
-    /// A refusal that can end without a change to the client.
-    const fn temporary(mut self) -> Self {
+    pub(crate) const fn temporary(mut self) -> Self {
         self.is_temporary = true;
         self
     }
@@ -53,11 +53,17 @@ impl Problem {
         Self::unavailable(format!("{server} did not answer within {limit:?}; check the API server and the network"))
     }
 
+    pub(crate) fn slow_login(limit: Duration) -> Self {
+        Self::unavailable(format!("the login of the kubeconfig took more than {limit:?}; check its plug-in"))
+    }
+
+    /// After the first connection, this is usually a proxy that has lost its route.
     pub(crate) fn unexpected(server: &str, what: &str) -> Self {
         Self::new(
             ErrorKind::Backend,
             format!("{server} {what}; check that it is the address of a Kubernetes API server"),
         )
+        .temporary()
     }
 
     /// A request got no reply. `if_sent` is its effect if it may have left this process.
@@ -71,7 +77,7 @@ impl Problem {
         let cause = causes(&error).last().map(ToString::to_string).unwrap_or_default();
         let problem = if is_unsent && causes(&error).any(<dyn StdError>::is::<rustls::Error>) {
             let remedy = "check `server` and `certificate-authority` in the kubeconfig";
-            Self::new(ErrorKind::Rejected, format!("TLS with {server} failed ({cause}); {remedy}"))
+            Self::new(ErrorKind::Rejected, format!("TLS with {server} failed ({cause}); {remedy}")).temporary()
         } else if is_unsent {
             Self::unavailable(format!("cannot connect to {server} ({cause}); check the API server and the network"))
         } else {
@@ -113,7 +119,7 @@ impl Problem {
         match code.as_u16() {
             // A rotated token may be on its way, and a server that cannot check a token refuses it too.
             401 => rejected(format!("{server} does not accept the login; check or renew the credentials")).temporary(),
-            403 if said.contains("exceeded quota") => rejected(format!("{said}; raise the quota")).temporary(),
+            403 if said.contains(" quota: ") => rejected(format!("{said}; check the ResourceQuota")).temporary(),
             403 if said.contains("\"system:anonymous\"") => {
                 rejected(format!("{server} got no login; check the user of the kubeconfig's context"))
             }
@@ -125,6 +131,7 @@ impl Problem {
             404 if kind_in(body).as_deref() == Some("namespaces") => {
                 rejected(format!("the namespace `{namespace}` does not exist; create it, or name another"))
             }
+            409 => Self::unavailable(format!("{server} answered 409 ({said})")),
             429 => Self::unavailable(format!(
                 "{server} throttles this client (429); use a longer ttl or fewer locks, or give it a FlowSchema"
             )),
@@ -147,7 +154,8 @@ impl Problem {
         if let Some(source) = self.source {
             error = error.with_source(source);
         }
-        if self.is_temporary { error.temporary() } else { error }
+        // At the start, the same answers mean a wrong address or login, for which no candidate should wait.
+        if self.is_temporary && operation != "connect" { error.temporary() } else { error }
     }
 }
 

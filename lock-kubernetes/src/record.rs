@@ -155,6 +155,11 @@ impl Record {
             && self.metadata.finalizers.as_ref().is_none_or(Vec::is_empty)
     }
 
+    /// Whether it has been deleted, and stays only until a finalizer is removed.
+    pub(crate) const fn is_being_deleted(&self) -> bool {
+        self.metadata.deletion_timestamp.is_some()
+    }
+
     /// A new Lease that this claim holds.
     pub(crate) fn created(claim: &Claim, ttl: Duration) -> Lease {
         let name = name::of(&claim.key);

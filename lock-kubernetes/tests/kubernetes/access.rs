@@ -30,7 +30,8 @@ async fn a_missing_right_names_its_verb_and_a_role_that_grants_it() {
         assert!(error.to_string().ends_with(&diagnosis.role));
 
         let roles = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{}/roles", namespace.name);
-        let role = namespace.cluster.apply(&format!("{roles}/hasp"), &diagnosis.role).unwrap();
+        let role =
+            namespace.cluster.call("PUT", &format!("{roles}/hasp"), Some(&diagnosis.role.parse().unwrap())).unwrap();
         assert!(role["rules"][0]["verbs"].as_array().unwrap().contains(&json!(missing)));
     }
 }
@@ -57,9 +58,10 @@ async fn with_three_rights_a_waiter_polls_and_a_free_lease_stays() {
 async fn a_rotated_token_is_read_at_once() {
     let (namespace, folder) = (Namespace::new(), TempFolder::new("hasp-token-").unwrap());
     let file = folder.path().join("token");
-    let rotate = |verbs| fs::write(&file, namespace.account(verbs)["token"].as_str().unwrap()).unwrap();
-    rotate(&["get", "create", "update"]);
-    let options = namespace.options(&json!({ "tokenFile": file }));
+    let rotate =
+        |verbs, end| fs::write(&file, [namespace.account(verbs)["token"].as_str().unwrap(), end].concat()).unwrap();
+    rotate(&["get", "create", "update"], "");
+    let options = namespace.options(&json!({ "token": "outdated", "tokenFile": file }));
     let backend = namespace.connect_with(options).await;
     let grant = acquire(&backend, &fixed_claim("a", LONG)).await;
 
@@ -71,7 +73,7 @@ async fn a_rotated_token_is_read_at_once() {
     assert_says(&error, ErrorKind::Rejected, "does not accept the login");
     assert!(error.is_temporary());
 
-    rotate(&["get", "update"]);
+    rotate(&["get", "update"], "\n");
     renew(&backend, &grant).await.unwrap();
 }
 
@@ -119,7 +121,9 @@ async fn each_mistake_in_the_configuration_has_its_error() {
         (name, namespace.options_at(&namespace.cluster.etcd().urls()[0], &admin), ErrorKind::Backend, "answered 404"),
     ] {
         assert!(!format!("{options:?}").contains("hunter2"));
-        assert_says(&Kubernetes::connect_with(name, options).await.unwrap_err(), kind, part);
+        let error = Kubernetes::connect_with(name, options).await.unwrap_err();
+        assert_says(&error, kind, part);
+        assert_eq!(error.is_temporary(), kind == Unavailable, "{error:?}");
     }
 }
 
@@ -130,7 +134,7 @@ async fn a_404_of_another_server_is_no_free_lock() {
     let grant = acquire(&backend, &fixed_claim("a", LONG)).await;
     proxy.set_server(namespace.cluster.etcd().member(0).addr());
     proxy.cut_connections();
-    let is_unknown = |error: Error| error.kind() == ErrorKind::Backend;
+    let is_unknown = |error: Error| error.kind() == ErrorKind::Backend && error.is_temporary();
     eventually("the client connects again", async || backend.inspect(&grant.claim.key).await.is_err_and(is_unknown))
         .await;
     assert!(backend.release(&grant).await.is_err_and(is_unknown));

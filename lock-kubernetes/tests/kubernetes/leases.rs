@@ -68,6 +68,12 @@ async fn a_new_label_changes_neither_the_lock_nor_its_token() {
     // A finalizer would keep a deleted Lease with its holder.
     namespace.patch("a", &json!({ "metadata": { "finalizers": ["example.com/keep"] } }));
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
+    assert!(!backend.inspect(&grant.claim.key).await.unwrap().held);
+
+    // A Lease that is being deleted would vanish under its holder.
+    namespace.delete("a");
+    assert!(backend.try_acquire(&fixed_claim("a", LONG)).await.unwrap_err().is_temporary());
+    namespace.patch("a", &json!({ "metadata": { "finalizers": null } }));
     acquire(&backend, &fixed_claim("a", LONG)).await;
 }
 
