@@ -5,7 +5,7 @@ use std::time::Duration;
 use lock_core::backend::{Backend, Renew};
 use lock_kubernetes::Kubernetes;
 use lock_testkit::fault::Request;
-use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim};
+use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim, soon};
 use serde_json::json;
 
 use crate::fixture::{LONG, Namespace, renew};
@@ -126,7 +126,7 @@ async fn a_client_that_creates_a_lease_deletes_those_of_hasp_that_have_ended() {
     let (backend, proxy) = namespace.through_proxy(&namespace.admin()).await;
     let deletion = proxy.when(Request::command("delete").with_argument("renewed-meanwhile")).hold_request();
     acquire(&backend, &fixed_claim("new", LONG)).await;
-    deletion.seen().await;
+    soon(deletion.seen()).await;
     acquire(&earlier, &fixed_claim("renewed-meanwhile", LONG)).await;
     deletion.release();
     backend.close().await.unwrap();

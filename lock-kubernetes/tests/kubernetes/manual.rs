@@ -2,7 +2,7 @@
 
 use lock_core::backend::Backend;
 use lock_core::{ErrorKind, Release};
-use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim};
+use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim, soon};
 use serde_json::json;
 
 use crate::fixture::{LONG, Namespace, SHARED, renew};
@@ -34,7 +34,7 @@ async fn the_server_takes_the_manifests_and_their_role_suffices_for_one_name_onl
     let waiter = Waiter::start(backend.clone(), fixed_claim("my-operator", LONG)).await;
     let event = proxy.when_pushed(lock_testkit::fault::Request::any().with_part("MODIFIED")).discard();
     renew(&backend, &grant).await.unwrap();
-    event.seen().await;
+    soon(event.seen()).await;
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     assert_eq!(backend.release(&waiter.granted().await).await.unwrap(), Release::Released);
     assert_eq!(namespace.names(), [""; 0]);
