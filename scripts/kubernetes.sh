@@ -32,23 +32,23 @@ features_without_kubernetes() {
 # Tests lock-kubernetes, and what other crates have in a module `on_kubernetes`. All crates stay selected that can be,
 # so that this shares the build of `./x check`.
 test_kubernetes() {
-    local others programs folder name program waiting=() alone=()
-    others=$(cargo metadata --no-deps --format-version 1 | jq --raw-output '[.packages[]
-        | select(.name != "lock-kubernetes" and any(.targets[]; .kind == ["lib"])) | "--exclude=\(.name)"] | join(" ")')
-    run_programs "--workspace --all-features $others" "--lib --test=conformance --test=kubernetes"
-    cargo build --quiet --workspace --all-features --example lead_an_operator
-    PROGRAMS=$((PROGRAMS + 1))
-    run_program "example lead_an_operator" . "$TARGET/debug/examples/lead_an_operator"
+    local all=(--workspace --all-features) own programs folder name program waiting=() alone=()
+    mapfile -t own < <(cargo metadata --no-deps --format-version 1 | jq --raw-output '.packages[]
+        | select(.name != "lock-kubernetes" and any(.targets[]; .kind == ["lib"])) | "--exclude=\(.name)"')
+    programs=$(build_programs_of "${all[@]}" --test=fleet --test=hasp --test=faults --test=sweep)$'\n'
+    programs+=$(build_programs_of "${all[@]}" "${own[@]}" --lib --test=conformance --test=kubernetes)
+    cargo build --quiet "${all[@]}" --example lead_an_operator
 
-    programs=$(build_programs_of --workspace --all-features --test=hasp --test=fleet --test=faults --test=sweep)
     while read -r folder && read -r _ && read -r name && read -r program; do
-        if is_among "$name" hasp fleet; then
-            waiting+=("${folder##*/} $name on Kubernetes" "$folder" "$program" on_kubernetes::)
-        else
-            alone+=("${folder##*/} $name on Kubernetes" "$folder" "$program" on_kubernetes::)
-        fi
+        case ${folder##*/}/$name in
+            lock-kubernetes/*) waiting+=("lock-kubernetes $name" "$folder" "$program" "") ;;
+            lock-lab/faults | lock-lab/sweep) alone+=("lock-lab $name" "$folder" "$program" on_kubernetes::) ;;
+            *) waiting+=("${folder##*/} $name" "$folder" "$program" on_kubernetes::) ;;
+        esac
     done <<<"$programs"
-    PROGRAMS=$((PROGRAMS + (${#waiting[@]} + ${#alone[@]}) / 4))
+    begin_programs $(((${#waiting[@]} + ${#alone[@]}) / 4 + 2))
+    run_program "examples in the docs" . cargo test "${all[@]}" "${own[@]}" --doc
+    run_program "example lead_an_operator" . "$TARGET/debug/examples/lead_an_operator"
     RUST_TEST_THREADS=$(waiting_threads) run_group 2 "${waiting[@]}"
     run_group 1 "${alone[@]}"
 }

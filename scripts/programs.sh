@@ -21,8 +21,6 @@ run_programs() {
     read -ra crates <<<"$1"
     read -ra targets <<<"$2"
     programs=$(build_programs_of "${crates[@]}" "${targets[@]}")
-    # Otherwise a server's first sync would wait until the whole build is on the disk.
-    sync --file-system .
 
     while read -r folder && read -r kind && read -r name && read -r program; do
         crate=${folder##*/}
@@ -45,14 +43,21 @@ run_programs() {
     done <<<"$programs"
 
     # Each program is four words, and the examples in the docs count as one more.
-    export LOGS PROGRAMS=$(((${#computing[@]} + ${#waiting[@]} + ${#suites[@]} + ${#alone[@]}) / 4 + 1))
-    : >"$LOGS/ended"
-    echo "Running $PROGRAMS test programs"
+    begin_programs $(((${#computing[@]} + ${#waiting[@]} + ${#suites[@]} + ${#alone[@]}) / 4 + 1))
     run_group 2 "${computing[@]}"
     run_program "examples in the docs" . cargo test "${crates[@]}" --doc --no-fail-fast
     RUST_TEST_THREADS=$(waiting_threads) run_group 3 "${waiting[@]}"
     run_group 2 "${suites[@]}"
     RUST_TEST_THREADS=$(waiting_threads) run_group 1 "${alone[@]}"
+}
+
+# Starts to count $1 programs.
+begin_programs() {
+    # Otherwise a server's first sync would wait until the whole build is on the disk.
+    sync --file-system .
+    export LOGS PROGRAMS=$1
+    : >"$LOGS/ended"
+    echo "Running $PROGRAMS test programs"
 }
 
 # Tests that mostly wait for their servers need more threads than there are cores. But each of them may start servers.

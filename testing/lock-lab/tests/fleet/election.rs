@@ -2,17 +2,16 @@
 //! wall clocks are an hour apart.
 
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use std::{env, fs, thread};
 
-use lock_clock::{Clocks, Slot};
+use lock_clock::{Clock, Clocks, Slot};
 use lock_core::{ErrorKind, Lazy, Lease, Locks, Options};
 use lock_stores::Failure;
 use lock_testkit::fault::Proxy;
 use lock_testkit::history::{Anomaly, Event, History, Hold, Op, Phase};
 use lock_testkit::tier::quick_or_full;
 use lock_testkit::{Process, TempFolder};
-use nix::time::ClockId;
 use serde::{Deserialize, Serialize};
 
 use crate::pace::judged;
@@ -50,6 +49,8 @@ enum Cut {
 pub(crate) struct Setup {
     client: Client,
     candidate: usize,
+    /// What its wall clock shows at the start of the test.
+    wall: Duration,
     /// Each leader resigns once this file exists.
     resign: PathBuf,
 }
@@ -73,10 +74,10 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
         let proxies = servers.deployment.proxies()?;
         let client =
             Client { urls: servers.deployment.urls_through(&proxies), limit: REQUEST_LIMIT, ..servers.client() };
-        let setup = Setup { client, candidate, resign: resign.clone() };
         let slot = clocks.slot()?;
         slot.step_wall_back(HOUR * 2)?;
         slot.step_wall_forward(HOUR * u32::try_from(candidate)?)?;
+        let setup = Setup { client, candidate, wall: slot.now(Clock::Wall)?, resign: resign.clone() };
         election.processes.push(election.fleet.start(&setup, Some(&slot))?);
         election.slots.push(slot);
         election.setups.push(setup);
@@ -109,17 +110,22 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
 }
 
 impl Election {
+    /// The time by the clock of the histories.
+    fn now(&self) -> Result<u64, Failure> {
+        Ok(self.slots[0].now(Clock::Boottime)?.as_nanos().try_into()?)
+    }
+
     /// Returns how long it took until the next term began. After an outage of all, that counts from its end.
     fn play(&mut self, fault: Fault) -> Result<Duration, Failure> {
         // The worst moment is just after a renewal, when the whole ttl is left.
-        let since = now();
+        let since = self.now()?;
         let term = self.fleet.wait_for("the leader renews its lease", |events| {
             let term = last_term(events)?;
             let mut renewals = events.iter().rev().take_while(|event| event.t_ns > since);
             renewals.any(|event| event.op == Op::Affirm && event.hold == term.hold).then(|| term.clone())
         })?;
         let leader: usize = term.actor.parse()?;
-        let mut since = now();
+        let mut since = self.now()?;
         let mut token = term.token;
         match fault {
             Fault::Kill => {
@@ -131,7 +137,7 @@ impl Election {
             Fault::CutOffAll(cut) => {
                 self.proxies.iter().for_each(|proxy| cut.begin(proxy));
                 thread::sleep(OUTAGE);
-                (since, token) = (now(), last_term(self.fleet.reports()).and_then(|term| term.token));
+                (since, token) = (self.now()?, last_term(self.fleet.reports()).and_then(|term| term.token));
                 self.proxies.iter().try_for_each(|proxy| cut.end(proxy))?;
             }
         }
@@ -177,7 +183,8 @@ impl Cut {
 }
 
 /// The program of a candidate. If `elect` ends before the leader resigns, the test fails.
-pub(crate) async fn stand(Setup { client, candidate, resign }: Setup) -> Result<(), Failure> {
+pub(crate) async fn stand(Setup { client, candidate, wall, resign }: Setup) -> Result<(), Failure> {
+    assert!(UNIX_EPOCH.elapsed()?.abs_diff(wall) < HOUR / 2, "the candidate does not read the clock of its slot");
     let history = History::new();
     history.on_event(report);
     let actor = history.actor(candidate.to_string());
@@ -225,10 +232,4 @@ fn last_term(events: &[Event]) -> Option<&Event> {
 
 fn begins_term(event: &Event) -> bool {
     (event.op, event.phase) == (Op::Acquire, Phase::Ok)
-}
-
-/// The time by the clock of the histories.
-fn now() -> u64 {
-    let uptime = Duration::from(ClockId::CLOCK_BOOTTIME.now().expect("Linux has this clock"));
-    u64::try_from(uptime.as_nanos()).expect("a machine runs for less than 584 years")
 }

@@ -70,7 +70,7 @@ fn trials() -> Vec<Trial> {
     let on_kubernetes = cfg!(feature = "kubernetes").then(|| {
         Trial::test("on_kubernetes::five_candidates_never_lead_together_and_a_job_runs_once", || {
             let servers = Servers::start(Kind::Kubernetes)?;
-            Ok([election::test, records::race, blocking::last_handle].iter().try_for_each(|test| test(&servers))?)
+            Ok([election::test, records::race, sets::large].iter().try_for_each(|test| test(&servers))?)
         })
     });
     trials.chain(modes::trials()).chain(on_kubernetes).collect()
