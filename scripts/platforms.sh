@@ -11,7 +11,8 @@ platforms() {
     [ $# = 0 ] || misuse "./x platforms takes no arguments"
     setup protoc
     has_targets rustc || use_conda_rust
-    for crate in $(published_libraries); do crates+=(-p "$crate"); done
+    # A dependency of kube has assembly code, whose build cannot be left out.
+    for crate in $(published_libraries | grep -vx lock-kubernetes); do crates+=(-p "$crate"); done
     for platform in "${PLATFORMS[@]}"; do
         echo "$platform"
         step "  libraries and examples" type_check "$platform" "${crates[@]}" --all-features --lib --examples

@@ -31,7 +31,8 @@ const PAUSE_PER_READING: u32 = 10;
 /// # async fn main() -> lock_core::Result<()> {
 /// # use lock_core::{Locks, Options};
 /// # let store = lock_memory::Memory::new();
-/// # let (locks, candidate) = (Locks::new(store.clone()), Locks::with_options(store, Options::new().with_label("web-1")));
+/// # let locks = Locks::new(store.clone());
+/// # let candidate = Locks::with_options(store, Options::new().with_label("web-1"));
 /// let mut follower = locks.lock("billing-leader")?.follow();
 /// assert!(!follower.changed().await?.state.held);
 ///

@@ -31,7 +31,9 @@ impl Diagnosis {
     pub(crate) async fn read(api: &Api) -> Result<Self, Problem> {
         let mut missing_verbs = Vec::new();
         for verb in VERBS {
-            let attributes = json!({ "group": "coordination.k8s.io", "resource": "leases", "namespace": api.namespace, "verb": verb });
+            let attributes = json!({
+                "group": "coordination.k8s.io", "resource": "leases", "namespace": api.namespace, "verb": verb,
+            });
             let review = json!({ "spec": { "resourceAttributes": attributes } }).to_string();
             let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
             if api.read::<Value>(&api.send(Method::POST, path, review.into()).await?)?["status"]["allowed"] != true {

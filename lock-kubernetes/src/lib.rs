@@ -23,7 +23,8 @@
 //! # What it does not
 //!
 //! - It has no shared locks and no semaphores, and a ttl counts in whole seconds.
-//! - Each grant, renewal and release is a write to the cluster's etcd. Use it for leaders and jobs, not for each request.
+//! - Each grant, renewal and release is a write to the cluster's etcd. Use it for leaders and jobs, not for each
+//!   request.
 //! - A holder that is paused past its deadline can still write, as with every lease. Let the resource check the fencing
 //!   token.
 //!

@@ -24,6 +24,8 @@ pub(crate) struct Problem {
     pub(crate) is_forbidden: bool,
     /// Whether the cause can end without a change to the client, provided that it has connected before.
     is_temporary: bool,
+    /// Whether the login has failed. Once it has worked, that counts as an outage.
+    is_login: bool,
     message: String,
     source: Option<Arc<kube::Error>>,
 }
@@ -32,7 +34,7 @@ impl Problem {
     /// A problem with a request that was not applied.
     pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let (effect, message) = (Effect::None, message.into());
-        Self { kind, effect, is_forbidden: false, is_temporary: false, message, source: None }
+        Self { kind, effect, is_forbidden: false, is_temporary: false, is_login: false, message, source: None }
     }
 
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
@@ -107,7 +109,11 @@ impl Problem {
             AuthError::AuthExecParse(_) => "its plug-in printed no ExecCredential".to_owned(),
             _ => error.to_string(),
         };
-        Self::new(ErrorKind::Rejected, format!("the login of the kubeconfig failed: {cause}")).temporary()
+        Self::login(format!("the login of the kubeconfig failed: {cause}"))
+    }
+
+    fn login(message: String) -> Self {
+        Self { is_login: true, ..Self::new(ErrorKind::Rejected, message) }
     }
 
     /// The server has answered a request with an error. `if_sent` is its effect if it may have been applied.
@@ -118,7 +124,7 @@ impl Problem {
         let rejected = |message: String| Self::new(ErrorKind::Rejected, message);
         match code.as_u16() {
             // A rotated token may be on its way, and a server that cannot check a token refuses it too.
-            401 => rejected(format!("{server} does not accept the login; check or renew the credentials")).temporary(),
+            401 => Self::login(format!("{server} does not accept the login; check or renew the credentials")),
             403 if said.contains(" quota: ") => rejected(format!("{said}; check the ResourceQuota")).temporary(),
             403 if said.contains("\"system:anonymous\"") => {
                 rejected(format!("{server} got no login; check the user of the kubeconfig's context"))
@@ -147,15 +153,17 @@ impl Problem {
     }
 
     pub(crate) fn into_error(self, operation: &'static str, key: Option<&LockKey>) -> Error {
-        let mut error = Error::new(self.kind, self.effect, NAME, operation, self.message);
+        // At the start, the same answers mean a wrong address or login, for which no candidate should wait.
+        let has_connected = operation != "connect";
+        let kind = if self.is_login && has_connected { ErrorKind::Unavailable } else { self.kind };
+        let mut error = Error::new(kind, self.effect, NAME, operation, self.message);
         if let Some(key) = key {
             error = error.with_key(key);
         }
         if let Some(source) = self.source {
             error = error.with_source(source);
         }
-        // At the start, the same answers mean a wrong address or login, for which no candidate should wait.
-        if self.is_temporary && operation != "connect" { error.temporary() } else { error }
+        if self.is_temporary && has_connected { error.temporary() } else { error }
     }
 }
 

@@ -115,7 +115,8 @@ impl Record {
         self.uid() == earlier.uid() && self.spec == earlier.spec
     }
 
-    /// How long the lease could still last when the server answered, by the server's own clock. None if it does not tell.
+    /// How long the lease could still last when the server answered, by the server's own clock. None if it does not
+    /// tell.
     pub(crate) fn remaining_by_server(&self, margin: Duration) -> Option<Duration> {
         // The server notes when each writer last changed a field, rounded down to a second. `renewTime` itself comes
         // from the writer's clock.

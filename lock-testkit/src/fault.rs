@@ -214,9 +214,9 @@ impl Proxy {
 
     /// Starts a proxy in front of an API server of Kubernetes that takes plain HTTP/1.1 at `server`.
     ///
-    /// The command of a request is its verb (`get`, `list`, `watch`, `create`, `update`, `delete`), or `check` for a dry
-    /// run. The arguments are the name of the object and the body. A reply is the status code, a space and the body.
-    /// Each event of a watch is a push with the command `watch`, except the bookmarks.
+    /// The command of a request is its verb (`get`, `list`, `watch`, `create`, `update`, `delete`), or `check` for a
+    /// dry run. The arguments are the name of the object and the body. A reply is the status code, a space and the
+    /// body. Each event of a watch is a push with the command `watch`, except the bookmarks.
     ///
     /// # Errors
     ///

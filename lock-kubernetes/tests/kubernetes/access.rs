@@ -70,8 +70,7 @@ async fn a_rotated_token_is_read_at_once() {
     // The server remembers a token for ten seconds.
     eventually("the old token is refused", async || backend.inspect(&grant.claim.key).await.is_err()).await;
     let error = renew(&backend, &grant).await.unwrap_err();
-    assert_says(&error, ErrorKind::Rejected, "does not accept the login");
-    assert!(error.is_temporary());
+    assert_says(&error, ErrorKind::Unavailable, "does not accept the login");
 
     rotate(&["get", "update"], "\n");
     renew(&backend, &grant).await.unwrap();

@@ -12,8 +12,8 @@ use self::api_server::find_program;
 use crate::fault::Proxy;
 use crate::{Certificates, EtcdCluster, TempFolder};
 
-/// A private control plane of Kubernetes on 127.0.0.1: API servers and their etcd, with RBAC. It runs no pods. Dropping it
-/// kills the servers and removes their folder. The same happens when this process is killed.
+/// A private control plane of Kubernetes on 127.0.0.1: API servers and their etcd, with RBAC. It runs no pods. Dropping
+/// it kills the servers and removes their folder. The same happens when this process is killed.
 ///
 /// The program is `kube-apiserver` on PATH, or the one in the variable `HASP_KUBE_APISERVER`. It needs Linux, etcd, and
 /// the feature `tls`. All methods block.

@@ -15,7 +15,8 @@ use crate::server::{act, program, start};
 /// How long a server may take until it is ready, and a request until it is answered.
 const LIMIT: Duration = Duration::from_secs(120);
 
-/// One API server of a [`KubernetesCluster`](super::KubernetesCluster). Its ports stay the same while the cluster lives.
+/// One API server of a [`KubernetesCluster`](super::KubernetesCluster). Its ports stay the same while the cluster
+/// lives.
 pub struct ApiServer {
     process: Mutex<Option<Process>>,
     plain: PlainPort,

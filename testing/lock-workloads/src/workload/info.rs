@@ -58,8 +58,8 @@ impl Texts {
                 method: "One task acquires and releases a lock that no other client wants. The floor is the same pair \
                          of raw commands: SET NX PX, and a script that compares and deletes; on five Redis servers \
                          until a majority has answered; two transactions on etcd; a node that is created and deleted \
-                         on ZooKeeper; the two statements of postgres-lease on PostgreSQL; a Lease that is read, created and \
-                         deleted on Kubernetes.",
+                         on ZooKeeper; the two statements of postgres-lease on PostgreSQL; a Lease that is read, \
+                         created and deleted on Kubernetes.",
                 parameter: None,
                 figures: PAIRS,
             },
@@ -109,7 +109,8 @@ impl Texts {
                 method: "A holds the lock, and B waits for it. A releases it after a random pause of 20 to 120 ms. \
                          Measured from the start of the release until B has the lock. The floor is one raw request \
                          after the same pause: a PING, a transaction on etcd, or a read on ZooKeeper or Kubernetes. \
-                         `raw-pubsub` is a whole hand-over by raw commands: the scripts of `Token`, and a subscription.",
+                         `raw-pubsub` is a whole hand-over by raw commands: the scripts of `Token`, and a \
+                         subscription.",
                 parameter: None,
                 figures: &[P50, P95, P99, OPS],
             },
