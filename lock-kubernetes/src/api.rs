@@ -170,8 +170,10 @@ impl Api {
             StatusCode::FORBIDDEN => {}
             _ => return Ok(answer),
         }
-        if self.exchange(Method::GET, "/readyz", Vec::new()).await?.code.is_server_error() {
-            return Err(Problem::unavailable(format!("{} is not ready; it starts or lacks its etcd", self.server())));
+        // Everybody may ask this, once the server has read the Roles.
+        let readiness = self.exchange(Method::GET, "/readyz", Vec::new()).await?.code;
+        if readiness.is_server_error() || readiness == StatusCode::FORBIDDEN {
+            return Err(self.refusal(&answer).while_unready(self.server()));
         }
         self.exchange(method, path, body).await
     }

@@ -55,6 +55,11 @@ impl Problem {
         Self::unavailable(format!("{server} did not answer within {limit:?}; check the API server and the network"))
     }
 
+    /// The same refusal by a server that is starting or lacks its etcd, and so may refuse anything.
+    pub(crate) fn while_unready(&self, server: &str) -> Self {
+        Self::unavailable(format!("{server} does not say that it is ready, so this may pass: {}", self.message))
+    }
+
     pub(crate) fn slow_login(limit: Duration) -> Self {
         Self::unavailable(format!("the login of the kubeconfig took more than {limit:?}; check its plug-in"))
     }
