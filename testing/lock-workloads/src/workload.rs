@@ -170,6 +170,8 @@ impl Workload {
                 "kubernetes" => at <= Some(1_000),
                 _ => false,
             },
+            // Each renewal is a write, and a private API server cannot take thousands in each period.
+            Self::Renewal if Kind::KUBERNETES(strategy.kind()) => at <= Some(100),
             // `local` renews on threads for blocking calls, whose processor time the workload does not see.
             Self::Renewal => !Kind::LOCAL(strategy.kind()),
             Self::Loss | Self::SlowNetwork => !Kind::NO_SERVER(strategy.kind()),
