@@ -205,13 +205,16 @@ impl Lease {
     /// several clients at once. If there is nothing to do, it needs no right. Otherwise the user needs the right to
     /// create tables in the schema, and must own those that exist.
     ///
-    /// To create them with other tools, use the SQL of [`migration`](Lease::migration).
+    /// Run it again after you rename or copy the schema. Until then, that schema rejects readers, permits and fences.
+    ///
+    /// To create the tables with other tools, use the SQL of [`migration`](Lease::migration).
     ///
     /// # Errors
     ///
     /// - `Rejected` if the user lacks a right.
     /// - `Rejected` if the tables exist only outside the `search_path`, and neither the options nor the `search_path`
-    ///   name a schema for a second set. Clients of different sets do not exclude each other.
+    ///   name a schema for a second set. The default path, `"$user", public`, does not count as naming one. Clients of
+    ///   different sets do not exclude each other.
     /// - Otherwise as for [`connect_with`](Lease::connect_with).
     ///
     /// # Cancel safety

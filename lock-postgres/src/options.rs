@@ -37,7 +37,8 @@ pub struct LeaseOptions {
     pub connections: usize,
     /// Whether a pooler such as PgBouncer is between this program and the server, and gives a server connection to a
     /// client for one transaction only; no unless set. Then there are no messages that wake waiters, and a waiter tries
-    /// again every [`poll_interval`](field@Self::poll_interval).
+    /// again every [`poll_interval`](field@Self::poll_interval). The client also uses no prepared statements. Without
+    /// this option, a client that detects a pooler refuses to connect.
     pub pooler: bool,
     /// How often a waiter tries again if no message can wake it; 100 ms unless set, jittered by a quarter either way.
     pub poll_interval: Duration,

@@ -1,4 +1,7 @@
 //! Which votes a forced release ends. Its requests name them, so one that arrives late ends no other grant. No I/O.
+//!
+//! If the release misses a node, a delayed vote may give the holder a majority again. With fencing, that is impossible
+//! once another client has held the lock, because a vote does not count on a node that has stored a greater token.
 
 use std::collections::BTreeMap;
 

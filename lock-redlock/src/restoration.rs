@@ -1,4 +1,16 @@
 //! How a holder gets the votes that it lacks, so that its lock survives the failure of another node.
+//!
+//! A woken waiter often wins before the release has reached the last node, and a node may restart empty. So the holder
+//! restores its vote on each node that has refused it: shortly after the acquisition, and after each successful
+//! renewal, including that of `release_after`.
+//!
+//! 1. If the key is free, the holder sets it with a new round number, for the rest of the lease. With fencing, it also
+//!    raises the node's last token to its own.
+//! 2. When the node has answered, the holder reads the key on all nodes.
+//! 3. The restored vote counts only if that read finds, within the lease, a majority of votes that count already.
+//!
+//! A restoration takes only a free node and moves no deadline, so it creates no second holder. It cannot revive a lost
+//! lock either, because a request that arrives after an expiry or a forced release fails step 3.
 
 use std::sync::Arc;
 use std::time::Duration;

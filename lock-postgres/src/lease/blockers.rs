@@ -1,6 +1,8 @@
 //! Transactions that keep a lock from being granted although its lease has ended: finds, names and ends them.
 //!
 //! To end one is safe: it can then commit nothing, and only then does the server unlock the row.
+//!
+//! A reader fences the row of its group, so its stalled transaction is ended only when the group has no hold left.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};

@@ -28,6 +28,11 @@
 //! - A request that finds the turn or the row taken is sent again in a form that waits. That form unlocks both before
 //!   it waits for the disk (`flush.sql`), so the queue moves faster than the server commits.
 //! - The claims of one client [share a request](super::arrivals).
+//!
+//! A claim waits behind an earlier writer or smaller permit. It also retries once a second then, because that waiter
+//! may leave without waking it. A woken reader or permit keeps its place in the queue for 700 ms (`wake.sql`).
+//!
+//! If the migration has not created the functions, exclusive locks still work, and these modes fail with `Rejected`.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Finds the primary among several hosts.
+//!
+//! A host that does not answer delays each login by a quarter of the request timeout. If the known primary stops
+//! answering, the search for the next one begins after a whole request timeout.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
