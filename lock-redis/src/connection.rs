@@ -68,8 +68,8 @@ use crate::wire::address;
 /// | [`from_manager`](Connection::from_manager) | the program's multiplexed connection | polling; woken by push with [`with_pubsub`](Connection::with_pubsub) |
 /// | [`from_pool`](Connection::from_pool) | a connection of the program's pool for each request | polling; woken by push with [`with_pubsub`](Connection::with_pubsub) |
 ///
-/// Prefer the first row: a pool is slower, because it checks a connection before each use and sends each request on its
-/// own. If a request needs a dedicated connection, add a pool with [`with_pool`](Connection::with_pool).
+/// Prefer the first row: a pool is slower, because it checks a connection before each use, which costs a round trip.
+/// If a request needs a dedicated connection, add a pool with [`with_pool`](Connection::with_pool).
 ///
 /// # Examples
 ///

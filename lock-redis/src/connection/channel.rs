@@ -1,4 +1,7 @@
 //! Wakes the waiters of a lock when it is released.
+//!
+//! This uses pub/sub and not `CLIENT TRACKING`. Tracking reports every change of a key, so each renewal would wake all
+//! waiters. The server's table of tracked keys is also limited in size.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

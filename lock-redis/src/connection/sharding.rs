@@ -6,6 +6,13 @@
 //!
 //! An address may lead to such a proxy later, so a test counts only for the connection on which it was made. A manager
 //! and a pool do not show which connection a request uses, and therefore run a script for each lock.
+//!
+//! The test takes one round trip. The server must answer `CLIENT ID`. Then one script writes 32 keys `hasp-probe-…`,
+//! and a separate `DEL` must find each of them. The test is repeated before a batch if the connection is new, if the
+//! last result is a minute old, or if the server lacks the script, as a new shard does.
+//!
+//! While the test fails, each lock has its own request. Batches stay off for good if the test fails in the constructor,
+//! or if a proxy rejects a batch. A temporary rejection, for example by a full server, counts only for a second.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;

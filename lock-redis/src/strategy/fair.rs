@@ -45,6 +45,7 @@ const NAME: &str = "redis-fair";
 ///
 /// Readers and permits wait in the same queue as writers, so neither starve. While they hold the lock, its value is
 /// `~shared`, and `hasp-queue:holds:{<prefix><name>}` has the end of each hold. They need no further rights.
+/// `inspect` then shows the holder `~shared` and counts the holds, including those that are not confirmed yet.
 ///
 /// # Keys
 ///

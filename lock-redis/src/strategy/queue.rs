@@ -9,6 +9,10 @@
 //! 4. **Release** (`release.lua`): delete the key if it has the claim's value. In the same step reserve the lock for
 //!    the first live waiter, with a short ttl, and send it a message. A waiter that gives up leaves by this script.
 //!
+//! A script never takes back a reservation that it has announced. If the waiter does not confirm, the reservation
+//! expires after at most half a heartbeat, so an unresponsive waiter costs seconds and not a whole lease. A waiter also
+//! repeats its request when the holder's ttl ends, because no message announces an expiry.
+//!
 //! Readers and permits wait in the same way, also the permits of `Token`. Their scripts are in [`holds`].
 
 pub(crate) mod holds;

@@ -5,6 +5,19 @@
 //!    sent only on a connection that has passed the test of [`Sharding`].
 //! 3. **Repeat alone** each call that has failed in the loop, and all if the server refuses one of the keys. So an
 //!    error has the same words as without a batch. An outage fails all calls, and repeats none.
+//!
+//! A batch has up to 64 locks, and uses the same keys, values, messages and permissions as separate calls. With only a
+//! few busy tasks, collecting the calls costs slightly more than it saves.
+//!
+//! | strategy | what runs in batches |
+//! | --- | --- |
+//! | `Token`, `Reentrant`, `Fair` | acquisitions, renewals and releases |
+//! | `Token` without fencing, `Redlock` | renewals and releases |
+//! | a strategy with `min_replicas` | releases |
+//! | readers and permits | renewals |
+//!
+//! A full server lets a script continue once its first write has succeeded. So if a batch contains a repeated
+//! acquisition, a re-entry or a waiter of `Fair`, it may create its other locks although the server is full.
 
 use std::fmt;
 use std::sync::Arc;

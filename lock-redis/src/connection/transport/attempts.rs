@@ -1,4 +1,7 @@
 //! Attempts to connect. They run in their own tasks, so that a slow login outlasts the request that has started it.
+//!
+//! After half of the request timeout, another attempt may start in parallel, so that a silent address does not delay a
+//! failover.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

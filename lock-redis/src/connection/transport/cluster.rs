@@ -7,6 +7,10 @@
 //!   for the reply to a request, and every later reply then belongs to another request. (Before 1.8.2 it always does,
 //!   since then only while it subscribes or unsubscribes.)
 //! - While it reads the slots again, one silent node delays the requests to all nodes.
+//!
+//! While a slot migrates, the server rejects a script unless all its keys are on one node. Acquisitions and renewals
+//! then fail with `Unavailable` and are retried. This also affects a free lock whose fence still exists. Renewals are
+//! sent separately, so a node that is down does not fail the renewals on other nodes.
 
 use lock_core::backend::timeout;
 use std::collections::{HashMap, HashSet};

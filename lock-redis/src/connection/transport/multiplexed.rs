@@ -1,5 +1,13 @@
 //! A multiplexed connection that this crate opens. It reconnects when it is lost, silent, keeps refusing requests, or
 //! leads to a replica.
+//!
+//! - After `READONLY`, it reconnects at most once a second, until the address leads to a master.
+//! - An idle waiter writes nothing and so never gets `READONLY`. A connection with subscriptions therefore asks the
+//!   server for its role every 3 s.
+//! - If the server keeps rejecting requests, for a reason other than the user's permissions or the request itself, it
+//!   reconnects after 1 s, and then at intervals that double up to 8 s.
+//! - A silent connection is used again if it answers before its replacement is open. Under Sentinel, the sentinels must
+//!   also name its server again.
 
 use std::io;
 use std::pin::pin;

@@ -7,7 +7,18 @@
 //! 2. **Admit**: each acquiring or releasing request moves the first waiters into the group while they fit, and wakes
 //!    them. Their holds are short until they confirm them with a request, which admits the next ones.
 //! 3. **Renew** (`holds/renew.lua`): move the end of a live hold, and with it that of the lock.
-//! 4. **Release** (`holds/release.lua`): remove the hold. The last one deletes the lock and hands it over.
+//! 4. **Release** (`holds/release.lua`): remove the hold. The last one deletes the lock and hands it over. If nobody
+//!    waits, it publishes on the channel of `Token`, provided that the user has the permission.
+//!
+//! One request admits up to 32 waiters, so each waiter costs one message and one request. Admission stops at a writer,
+//! and at a permit that does not fit, even if a later claim has a larger size and would fit. If a waiting writer is
+//! killed, the readers behind it ask again after a second, plus half a second for each waiter ahead of them, or at
+//! their heartbeat if that is earlier.
+//!
+//! A forced release reads the holds, and then removes exactly those. A claim that joins in between keeps its hold, and
+//! the group keeps its token. Each removed hold then leaves the member `~forced:<value>` in the set until the group
+//! ends, so that the hold stays lost even if a late request adds it again. A user of `Token` without permission for the
+//! set ends the whole group whose token it has read.
 
 use futures_util::future::{BoxFuture, join};
 use lock_core::backend::{Claim, Inspection, Renew, Renewal};

@@ -38,6 +38,9 @@ pub struct TokenOptions {
     /// How long the last fencing token outlives its lock; a day unless set, and at most 365 days. Each name keeps a
     /// small key for so long, so shorten it if there are many names. After it has expired, tokens still grow with the
     /// server's clock, unless that clock steps back by more than this time.
+    ///
+    /// A failover to a replica whose clock is behind is such a step, and is covered if the replica has the last token.
+    /// The default covers a wrong time zone. If clients set different values, the last holder's value applies.
     pub fence_outlives: Duration,
 }
 
@@ -98,7 +101,8 @@ impl TokenOptions {
     /// example because it was suspended. Use this only if such a write does no harm, or if the resource detects it by
     /// other means.
     ///
-    /// Clients with and without this option exclude each other.
+    /// Clients with and without this option exclude each other. Without tokens, `force_release_seen` cannot distinguish
+    /// one group of permits from the next.
     #[must_use]
     pub const fn without_fencing(mut self) -> Self {
         self.fencing = false;

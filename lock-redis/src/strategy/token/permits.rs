@@ -1,5 +1,5 @@
 //! The permits of [`Token`]. They are the [`holds`] of a [`Queue`], as those of `Fair` are, so both strategies share a
-//! semaphore.
+//! semaphore. Their waiters also subscribe to the lock's channel, so the release of an exclusive lock wakes them.
 
 use std::time::Duration;
 
