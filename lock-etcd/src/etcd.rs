@@ -20,7 +20,8 @@ const LEASES_TRIED: u32 = 3;
 /// Keeps each lock as a queue of keys in etcd. Each key has a lease, and the create revisions give the order.
 ///
 /// The queue is built from transactions. The server's Lock service is not used, because in etcd 3.4 it can grant one
-/// lock to two clients.
+/// lock to two clients: it grants the lock to a waiter whose lease has ended. It also lets two tasks that share a lease
+/// hold the lock together.
 ///
 /// # Keys
 ///
@@ -44,6 +45,8 @@ const LEASES_TRIED: u32 = 3;
 /// Renewed grants with the same ttl share one lease, the session. If the session is revoked, all of these locks are
 /// lost at once, and their guards report it. A fixed grant has its own lease. The server counts a ttl in whole seconds,
 /// so a ttl is rounded up. The server grants at least one and a half times its election time: 2 s with its defaults.
+///
+/// `Locks::shutdown` revokes the sessions that no other `Locks` uses. Without a shutdown, they expire after their ttl.
 ///
 /// # Examples
 ///

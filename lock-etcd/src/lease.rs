@@ -126,7 +126,7 @@ impl Lease {
     ///
     /// A leader that was stopped and replaced can restart a ttl in its own memory when it resumes, without the cluster
     /// knowing. If the terms are the same, the leader that restarted the ttl was still the leader.
-    /// `docs/strategies/etcd.md` has the proof.
+    /// `endpoints/keep_alive.rs` has the proof.
     pub(crate) fn prove(&self, kept: Option<KeepAlive>, term: u64) -> bool {
         let Some(kept) = kept else { return true };
         if kept.term == Some(term) {

@@ -5,7 +5,8 @@
 //!
 //! 1. **Acquire.** Read the Lease. If it is missing, has no holder, or its lease has ended, write the claim into it.
 //! 2. **A lease has ended** if this client has seen no renewal for a whole ttl. A client that has only just arrived
-//!    goes by the server's record of the last write instead, plus a margin.
+//!    goes by the server's record of the last write instead, plus a margin. It compares the time in `managedFields`
+//!    with the header `Date`. `inspect`, `list` and `force_release` do the same.
 //! 3. **Renew.** Write the Lease again, which makes the other clients count from zero.
 //! 4. **Release.** Delete a Lease that Hasp has created. In any other, clear the holder.
 

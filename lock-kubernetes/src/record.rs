@@ -93,7 +93,8 @@ impl Record {
     /// The token for a claim that holds or takes this Lease. None if the version is no suitable number.
     ///
     /// A write succeeds only on this version, and gets a greater one. So one more than this version is greater than
-    /// every earlier token, and less than every later one.
+    /// every earlier token, and less than every later one. Versions grow across the whole cluster. Kubernetes promises
+    /// this order from 1.35, and earlier releases on etcd have it too.
     pub(crate) fn token_for(&self, claim: &Claim) -> Option<FencingToken> {
         if self.is_held_by(claim) {
             self.saved_token().or_else(|| token_from(self.version(), 0))

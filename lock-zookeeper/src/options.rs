@@ -34,6 +34,11 @@ pub struct ZooKeeperOptions {
     pub request_limit: Duration,
     /// The longest that the creation of a session may take; 10 s unless set. After half of this time, each server is
     /// checked, so that the error can say what is wrong there.
+    ///
+    /// If a login takes longer than the connector's connection timeout, the client falls back on a second login that
+    /// may take this long. A session from that login also waits this long before it leaves an unresponsive server. With
+    /// several hosts, the check of the ensemble needs one more login within the same timeout. A reconnection always
+    /// uses the connection timeout of its session.
     pub connect_limit: Duration,
     /// How the client connects: session timeout, credentials, TLS. The session timeout is 30 s unless set, or the
     /// nearest value that the servers grant. After a crash, a lock is free only when the session has ended, which takes

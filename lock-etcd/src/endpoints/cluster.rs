@@ -32,7 +32,8 @@ impl Cluster {
         client.kv_client().get(key, Some(GetOptions::new().with_count_only().with_serializable())).await
     }
 
-    /// Fails if the client leads to `etcd grpc-proxy`, which answers our keep-alives with the replies to its own.
+    /// Fails if the client leads to `etcd grpc-proxy`, which answers our keep-alives with the replies to its own, or
+    /// even with the time that a lease has left.
     ///
     /// This asks to watch an empty range, which needs no right and changes nothing. A member names its cluster when it
     /// refuses. The proxy refuses by itself, and names none (`recvLoop` in `grpcproxy/watch.go`).

@@ -1,4 +1,26 @@
-//! Sends a keep-alive to a member that has just heard from the real leader. `docs/strategies/etcd.md` explains why.
+//! Sends a keep-alive to a member that has just heard from the real leader.
+//!
+//! # What a keep-alive proves
+//!
+//! A keep-alive does not go through consensus: the leader restarts the ttl in its own memory. A leader that is paused
+//! and replaced still answers keep-alives when it resumes, until it learns of the election (scenario `S17renew`). But
+//! the new leader counts the ttl from the election, so a client that trusts this reply relies on its lock for too long.
+//!
+//! Each election begins a new raft term. So `Lease::prove` counts a keep-alive only if a later transaction is answered
+//! in the same term. If the terms differ, the renewal is retried. This is why equal terms are enough:
+//!
+//! 1. The keep-alive's reply names the term of the last change that the member had applied before it handled the
+//!    request. So the leader of that term, or of a later one, restarted the ttl.
+//! 2. A transaction is answered only after a majority has confirmed the leader, and its reply names that leader's term.
+//! 3. If the terms are equal, no later leader had been elected when the transaction was sent. So the real leader
+//!    restarted the ttl, and any later leader restarts it again.
+//!
+//! With lease checkpoints, a new leader does not restart leases above five minutes. But the old leader then records the
+//! restart by consensus before it answers.
+//!
+//! Step 2 does not hold for a member that has just caught up from a snapshot, because it names its old term until the
+//! next write. So the keep-alive follows a read by consensus at the same member, and counts from before that read. The
+//! member then knows the real leader, and passes the keep-alive to that leader or a later one.
 
 use std::sync::Arc;
 

@@ -4,6 +4,10 @@
 //! A claim holds the lock as soon as the older keys [admit](Predecessors::admit) it. No older key can appear later, so
 //! it stays admitted. The keys of readers and permits have [their own range](Ranges), so a reader reads only the
 //! writers, however large its group is.
+//!
+//! A claim behind writers watches the nearest writer, whose release therefore admits all readers at once. A permit that
+//! waits for room watches all holds, and checks its position only when enough older keys are deleted. So a release
+//! sends an event to each client with waiting permits, but few of those permits send a request.
 
 use etcd_client::{Compare, CompareOp, GetOptions, GetResponse, TxnOp, TxnResponse};
 use lock_core::Mode;

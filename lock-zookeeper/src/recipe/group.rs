@@ -6,6 +6,9 @@
 //!
 //! The recipe "Shared Locks" of `ZooKeeper`'s documentation has the same steps for readers, but other names, which the
 //! clients of a mutex would ignore.
+//!
+//! Only the names show which nodes are writers. So a claim that joins a group lists the whole queue, which takes about
+//! 65 bytes for each node.
 
 use futures_util::future::OptionFuture;
 use lock_core::backend::wait::Pace;

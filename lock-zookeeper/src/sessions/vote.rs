@@ -3,6 +3,18 @@
 //! An ensemble has no id. So the session creates a *marker*, an ephemeral node with a random name, and each server is
 //! asked for it in a short session of its own. The vote is repeated for each new connection, because a member that is
 //! restarted outside its ensemble still knows the sessions.
+//!
+//! A new session is accepted if more than half of the servers have the marker. Without such a majority, it is accepted
+//! if every server that answers within a request timeout of the first has the marker. A client that has had a session
+//! before then also requires a list of members that it has already seen, or the same standalone host. If the session is
+//! outvoted, the client creates another session at the other servers.
+//!
+//! After a reconnection, requests wait for the vote. The session continues if most servers have the marker, or if no
+//! server reports within a request timeout that the marker is missing. If most servers lack the marker, the session's
+//! locks are lost. Otherwise the vote is repeated.
+//!
+//! A client that reconnects to another ensemble is told there that its session has expired. So `Session::resume` asks
+//! the other servers, for at most a request timeout, before the locks count as lost.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, PoisonError};
