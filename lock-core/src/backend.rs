@@ -76,7 +76,7 @@ use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Resu
 ///
 /// **One call is one logical attempt.** The retry policy belongs to the driver, so a backend does not repeat a request
 /// that may have been applied. (It may send a request to another endpoint if the first endpoint certainly never
-/// received it.)
+/// received it, or if the request is safe to repeat.)
 ///
 /// **Every call ends in bounded time.** The backend enforces a limit per request, with [`timeout()`]. Only
 /// [`acquire`](Backend::acquire) may take longer, and only while it waits for its turn, not while it waits for a reply.
@@ -237,6 +237,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// Releases the lock, no matter which client holds it. The holder notices at its next renewal.
     ///
     /// It ends only the grants that it finds. A request may arrive after the call has failed, so it must name them.
+    /// A late acquire may create the entry of the same claim again, but with a new fencing token. So renewals and
+    /// releases compare the token too.
     ///
     /// # Contract
     ///

@@ -1,4 +1,10 @@
 //! Reports each attempt that is played again, so that no repetition goes unnoticed.
+//!
+//! A failed test is never retried. An attempt is repeated only if a slow machine made it inconclusive:
+//!
+//! - A fault missed its moment, because a real, short lease had ended. The lab first checks the history for damage.
+//! - A short lease or timeout ended before the test could begin.
+//! - A hand-over was too slow to distinguish a wake-up from polling.
 
 use std::fmt::Display;
 use std::io::{Write, stderr};

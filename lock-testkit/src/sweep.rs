@@ -3,7 +3,7 @@
 //!
 //! The sweep plays a few short *plots* on real servers, and records their requests and pushes: the *positions*. Then it
 //! plays each plot again for each position and each *disturbance*, such as a lost reply or a late request. A rival
-//! tries to acquire the lock all the time. `docs/testing.md` describes the checks and the limits.
+//! tries to acquire the lock all the time.
 //!
 //! | plot | steps |
 //! | --- | --- |
@@ -70,6 +70,35 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # What it checks
+//!
+//! - No two guards are valid at once, and their tokens grow. The holder's entry lasts until its deadline, and no fenced
+//!   transaction commits after the next grant.
+//! - In the end the rival gets the lock, and no holder or waiter is left. With a set or a batch, all checks apply to
+//!   each key.
+//! - Guards of readers and permits are valid at once only as far as their modes allow, and the store counts them all.
+//!   The rival tries as a writer. While a writer holds the lock or the semaphore is full, it also tries in the plot's
+//!   mode.
+//! - A forced release ends no later grant, however late it arrives. If the former holder's grant has a token, that
+//!   grant cannot be renewed again.
+//! - Holds of one owner may overlap, and each lasts until its own deadline.
+//! - The record of a job lasts three times as long as a lease, and then expires.
+//! - With `at_most_once`, the job does not run again while its record lasts. No late request shortens or removes a
+//!   confirmed record.
+//! - With `at_least_once`, no two jobs overlap within their leases. There is a record, or the answer `Skipped`, only
+//!   after a job has succeeded. In the end the rival runs the job or skips it.
+//! - After a short disturbance, each call that may retry succeeds. The source file `sweep/run/progress.rs` lists the
+//!   exceptions.
+//!
+//! # Limits
+//!
+//! The servers run in real time, so a run can differ from its recording. A case whose message is never sent counts as
+//! "not reached", and a failure may need several runs to recur.
+//!
+//! The sweep does not cover a loss of data, blocking calls, constructors, the first loading of a script, or ZooKeeper's
+//! deletion of empty paths. Many runs share the servers, so the proxies simulate a pause of writes and a full store for
+//! one client. They tear a reply only in its middle.
 
 mod aim;
 mod case;

@@ -1,4 +1,8 @@
 //! The releases that no caller waits for: those of dropped guards, lost leases, and failed or cancelled calls.
+//!
+//! A lost lease needs a release if its entry could outlive it. This happens on a store with sessions, after `extend`
+//! has shortened the lease, after a late renewal, and when `max_hold` or a shutdown ends the lease. If an acquiring
+//! request had an unknown outcome, an `abandon` follows the release, because a copy of that request may still arrive.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

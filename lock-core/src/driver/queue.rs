@@ -1,6 +1,9 @@
 //! The local queue: tasks of one `Locks` that want the same key wait in memory, first come, first served, for a *turn*
 //! to contend at the store. A writer has its turn alone, until it has released the lock. Readers and permits have theirs
 //! [together](turns), until their grants.
+//!
+//! Waiting tasks share the outage that the tasks ahead of them see, but only from their own arrival. They also cut
+//! short the retry pauses of those tasks, so that no task gives up without a fresh attempt.
 
 mod slot;
 mod turns;

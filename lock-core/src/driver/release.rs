@@ -1,4 +1,8 @@
 //! Releasing, at once or after a delay, for a caller that waits for the answer.
+//!
+//! A delayed release is the last renewal of its grant, and each retry asks only for the time that is left. If the delay
+//! is below the store's shortest ttl, the driver keeps the lock for the delay instead. `max_hold` does not limit the
+//! delay, because a job could then run twice.
 
 use std::sync::Arc;
 use std::time::Duration;

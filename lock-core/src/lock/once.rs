@@ -1,4 +1,7 @@
 //! One run of a scheduled job, which all machines name by the same id. Its record is a lock that is left in the store.
+//!
+//! A failed write of the record is retried with the same claim. A new claim would mistake the first attempt for the
+//! record of another client.
 
 use std::convert::Infallible;
 use std::sync::Arc;

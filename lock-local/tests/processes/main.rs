@@ -1,4 +1,15 @@
 //! Tests with real processes. Each of them is this program, started with a role.
+//!
+//! `Local` sends no messages, so the sweep and the soak cannot disturb it. Two tests take their place:
+//!
+//! - Here, eight processes contend for four keys, and are stopped and killed at random. No leases may overlap, tokens
+//!   must grow, and every key must be granted while a process is stopped. For a longer run, use `HASP_GRANTS=100000
+//!   cargo test -p lock-local --test processes`.
+//! - `src/tests/interleaving.rs` stops or kills each request before each of its steps, and runs other requests
+//!   meanwhile.
+//!
+//! The crate's tests only simulate a reboot, a change of the date, a time namespace and a full disk. The tests of
+//! shared directories act as several users only if root runs them.
 
 mod contender;
 

@@ -1,6 +1,6 @@
 //! Mutants: strategies with one deliberate flaw each. The flaw is a published defect of another library, or one that a
 //! careless change could introduce here. A scenario or the sweep must detect each mutant. If a mutant goes undetected,
-//! they are too weak. Those that need the client library of etcd or PostgreSQL are in `lock-stores`.
+//! they are too weak. A mutant that needs the client of etcd, ZooKeeper or PostgreSQL belongs in `lock-stores`.
 
 mod cancel;
 pub mod catalogue;

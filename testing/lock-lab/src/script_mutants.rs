@@ -5,6 +5,9 @@
 //! ```text
 //! sql/list.sql | name >= $1 | true | `starts_with` implies it.
 //! ```
+//!
+//! A line that is out of date is an error too. The mutants do not change arithmetic, `<` to `<=`, or SQL in Rust
+//! strings.
 
 mod condition;
 mod program;

@@ -1,4 +1,7 @@
 //! How many readers and permits of one key contend at the store together.
+//!
+//! No task follows a permit that waits at the store. Up to `WAITING_READERS` readers wait there together, because
+//! otherwise a writer of another process could come between any two of them.
 
 use crate::Mode;
 

@@ -4,6 +4,11 @@
 //! Each actor is a runtime with a paused clock. The world has its own time, which the actors cannot see. It runs the
 //! actors in turn and carries their messages. At the end it checks that there were never two holders inside their
 //! leases, and that the actors have left nothing behind. Runs with only one short fault must also make [`progress`].
+//!
+//! The store is a model, so this finds no bugs in client libraries, sockets, scripts or parallel threads. It also
+//! leaves out wake-ups by message, fencing, and several keys under more than one fault. The simulations in
+//! `lock-redlock` and `lock-redis` cover the tokens of Redlock and of the fair lock, and the fair lock's wake-ups. None
+//! of the three covers votes that a Redlock round leaves to expire.
 
 mod actor;
 mod backend;

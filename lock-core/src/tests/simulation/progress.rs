@@ -1,5 +1,7 @@
 //! The rule of progress: after one short fault, each call that may retry succeeds, each candidate leads, and each job
 //! has run once.
+//!
+//! A call may fail only if its own timeout is shorter than the fault.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

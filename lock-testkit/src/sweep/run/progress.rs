@@ -1,7 +1,33 @@
 //! The rule of progress: a short disturbance changes only how long a call takes.
 //!
 //! A slow machine makes calls longer, and lets leases expire. So a call is judged by whether it gave up too early, and
-//! by the kind of its error. `docs/testing.md` lists the exceptions with their reasons.
+//! by the kind of its error.
+//!
+//! Each call that may retry must succeed, each candidate must lead in the end, and a job must succeed once. An outage
+//! must be reported as `Unavailable`, and `TimedOut` is correct only if the store has answered. After the plot, each
+//! disturbed client must get the free lock.
+//!
+//! The clients retry for `PATIENCE`. In two plots they retry only for one lease. In `tasks`, this lets a failure that
+//! the client remembers become older than the retry period. In `at-most-once`, it makes a record last for `keep` only
+//! if the record is confirmed.
+//!
+//! These are all the exceptions, and they are the same for each strategy:
+//!
+//! | exception | reason |
+//! | --- | --- |
+//! | `try_acquire`, `extend` and `force_release` may be `Unavailable` | they make one attempt |
+//! | a call in `tasks` may fail at its short timeout | the fault has outlasted its retries |
+//! | a release may be `Unavailable` near the deadline | the lease expires then anyway |
+//! | a lease may expire, and any call except `elect` may then be `Lost` | a busy machine can use up a lease of 2 s |
+//! | `at_most_once` may time out and miss its job | the fault has outlasted its retries, and the record may exist |
+//! | a job may run again if its lock or its record has expired | nothing keeps the next client out then |
+//! | a job may be missed or repeated after `cancel` | its caller may have left between the job and the record |
+//! | after `refused`, an error may be final, and a job missed or repeated | a missing command or permission persists |
+//! | after `error:full`, any call except `elect` may be `Rejected` | only a candidate waits for free space |
+//! | a fenced transaction may fail | the program owns the transaction, and retries it |
+//!
+//! Nothing disturbs the rival, so a slow rival shows that the machine is overloaded. If the rival was served promptly
+//! for less than two thirds of `PATIENCE`, a call may time out, and a step gets more time.
 
 use std::fmt::Display;
 use std::time::Duration;

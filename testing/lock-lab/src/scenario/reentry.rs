@@ -18,6 +18,9 @@ use crate::strategy::kind::Kind;
 pub(super) const ALL: &[Scenario] = &[COUNTED_TWICE];
 
 /// For this reason, Redisson turns its own retries off for an acquire (`NoRetry`).
+///
+/// There is no variant with a thread number as the owner, because our owners are random or chosen by the caller. S09
+/// covers two equal owners.
 const COUNTED_TWICE: Scenario = Scenario {
     id: "S63",
     name: "repeated acquire counts twice",

@@ -1,5 +1,7 @@
 //! Five candidates, each behind its own proxy, whose leader is killed, stopped or cut off again and again. Their
 //! wall clocks are an hour apart.
+//!
+//! Two candidates must never lead together, and a new term must begin within the ttl plus 2 s.
 
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};

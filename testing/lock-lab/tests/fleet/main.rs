@@ -1,5 +1,8 @@
 //! Sets, elections, single runs, blocking locks, shared locks and semaphores on real servers. Each worker process is
 //! this program, started with a role.
+//!
+//! The servers do not fail in these tests, except for the restarts and clock steps in `modes/upsets.rs`. For a longer
+//! run, set `HASP_TRANSFERS` or `HASP_ROUNDS`, as in `HASP_TRANSFERS=10000 cargo test -p lock-lab --test fleet`.
 
 mod blocking;
 mod cron;

@@ -72,6 +72,7 @@ async fn zookeeper_with_clock(case: &Case<'_>, clock: &Slot) -> Result<Box<dyn R
     Ok(ensemble)
 }
 
+/// The leader changes only once. Each change restarts the ttl, so under repeated changes a lease may never end.
 pub(super) const LEADER_CHANGE: Scenario = Scenario {
     id: "S17",
     name: "etcd loses its leader",

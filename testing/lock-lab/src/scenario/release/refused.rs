@@ -168,6 +168,7 @@ fn dump(server: &RedisServer, name: &str) -> Result<PathBuf, Failure> {
     Ok(Path::new(&folder).join(name))
 }
 
+/// There is no scenario for the error `LOADING`, because it has the same effect as `MASTERDOWN`.
 pub(super) const NO_MASTER: Scenario = Scenario {
     id: "S26c",
     name: "replica without a master",

@@ -53,6 +53,8 @@ async fn anothers(case: &Case<'_>) -> Result<(), Failure> {
 }
 
 /// etcd's server reported a revoked lease as alive, up to 3.4.37, 3.5.22 and 3.6.4 (#20615).
+///
+/// The lab cannot force that race in the server, so the scenario does not reproduce it.
 pub(super) const EXPIRED: Scenario = Scenario {
     id: "S31",
     name: "renewal of an expired lock",

@@ -11,6 +11,8 @@ use crate::scenario::steps::{OWNER, all_seen};
 use crate::strategy::kind::Kind;
 
 /// Redisson #7272: if the end of a renewal is processed before its start, the renewal never stops.
+///
+/// A renewal that finds nothing after the release does not show in a history, so a unit test counts renewals instead.
 pub(super) const OUTLIVE: Scenario = Scenario {
     id: "S28",
     name: "renewal after a release",

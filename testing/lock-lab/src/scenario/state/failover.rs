@@ -171,6 +171,9 @@ async fn wait_for_one(case: &Case<'_>, blocked: &[usize]) -> Result<(), Failure>
 }
 
 /// redis.io, "Sentinel", "Example 2: basic setup with three boxes", describes clients that stay with an old master.
+///
+/// The scenario promotes the replica itself; `lock-redis` has the tests with Sentinel. It does not use
+/// `min-replicas-max-lag` to stop the old master, because the result would depend on chance.
 pub(super) const SPLIT_BRAIN: Scenario = Scenario {
     id: "S35",
     name: "split brain",

@@ -57,6 +57,7 @@ async fn no_scripts(case: &Case<'_>) -> Result<(), Failure> {
     b.probe(case.short(), case.bound()).await
 }
 
+/// A slow disk and `CLIENT PAUSE` need no scenarios, because to a client both look like this paused server.
 pub(super) const SILENT: Scenario = Scenario {
     id: "S42",
     name: "servers that do not answer",

@@ -58,6 +58,8 @@ async fn restart(case: &Case<'_>) -> Result<(), Failure> {
 }
 
 /// The same page, "delayed restarts".
+///
+/// There is no variant in which a wrong clock shortens the delay, because that equals an empty restart (S36).
 pub(super) const DELAYED_RESTART: Scenario = Scenario {
     id: "S38",
     name: "delayed restart without persistence",

@@ -18,6 +18,8 @@ use crate::scenario::case::Case;
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
 
+/// etcd's revision can also fall after a crash during a compaction. The lab cannot force that, but a restored snapshot
+/// has the same effect.
 pub(super) const DATA_LOST: Scenario = Scenario {
     id: "S43",
     name: "store loses its last token",

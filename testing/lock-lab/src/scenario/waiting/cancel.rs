@@ -22,6 +22,7 @@ use crate::strategy::kind::Kind;
 /// lease.
 const BOUND: Duration = Duration::from_secs(4);
 
+/// This cancels a waiter at two points. Unit tests cancel it at every `await`, in virtual time.
 pub(super) const CANCELLED: Scenario = Scenario {
     id: "S54",
     name: "cancelled waiter",

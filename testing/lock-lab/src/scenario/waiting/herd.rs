@@ -25,6 +25,8 @@ const WAITERS: usize = 20;
 const QUIET: Duration = Duration::from_millis(100);
 
 /// "This avoids the herd effect": `ZooKeeper` Recipes, "Locks".
+///
+/// Twenty waiters show the same effect as a hundred.
 pub(super) const HERD: Scenario = Scenario {
     id: "S53",
     name: "herd of waiters",

@@ -112,6 +112,8 @@ async fn late(case: &Case<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
+/// This also covers a subscriber that is dropped for being slow, or that finds another server. To a waiter, both are a
+/// connection that ends.
 pub(super) const CONNECTION_DIES: Scenario = Scenario {
     id: "S51",
     name: "waiter loses its subscription",

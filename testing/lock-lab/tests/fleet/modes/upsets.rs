@@ -1,4 +1,7 @@
 //! Restarts of the server, and steps of clocks. The assumptions of `docs/safety.md` say which of them a hold survives.
+//!
+//! Only a forward step on Redis or PostgreSQL may let a writer in beside a reader, and a fence must then reject that
+//! reader. The tests cannot step the clock of etcd or of a Redis Cluster.
 
 use std::time::Duration;
 
