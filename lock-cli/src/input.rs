@@ -3,6 +3,15 @@
 //! Editors, `.env` files and chats put line ends, spaces, a BOM or quotes around a value. [`clean`] removes them, so
 //! that the value means what it looks like. But a text that is part of a lock's name keeps them, because other clients
 //! may hold the lock under exactly that name. [`warn_of_extras`] points them out instead.
+//!
+//! - A URL, its hosts, a duration and the name of a file are cleaned. The case of schemes and units is ignored.
+//! - A key, a prefix on Redis or etcd, a chroot, and a database or schema of PostgreSQL are part of a lock's name. Only
+//!   a final line end is removed from them, and not from a schema.
+//! - A password is tried as written. If the store rejects it, it is tried again cleaned, with a warning. ZooKeeper
+//!   accepts any password, so there `hasp` only warns.
+//! - A password that changes in its file is cleaned if the first password needed that. Otherwise `hasp` warns.
+//!
+//! An error names the option or the `HASP_` variable that the value came from.
 
 use std::env;
 use std::ffi::OsStr;

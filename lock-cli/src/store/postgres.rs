@@ -102,7 +102,8 @@ fn take_connect_limit(url: &mut Url, limit: Duration) -> Result<Duration, Failur
     }
 }
 
-/// Refuses the parameters of which the library would only warn.
+/// Refuses the parameters of which the library would only warn. The same settings in `PG` variables cause only the
+/// library's warning.
 fn check_parameters(url: &Url) -> Result<(), Failure> {
     let mut rest = url.clone();
     for name in parameter_names() {

@@ -67,6 +67,8 @@ impl ZooKeeper {
     }
 
     /// Asks for a session that can carry a lease of `ttl`, which is at most half of it.
+    ///
+    /// The session timeout is at least 10 s. A longer connect timeout raises this minimum, up to 30 s.
     pub(crate) fn fit_session(&mut self, ttl: Duration) {
         /// The protocol counts milliseconds in 31 bits.
         const LONGEST: Duration = Duration::from_secs(24 * 24 * 60 * 60);
