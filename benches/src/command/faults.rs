@@ -20,8 +20,8 @@ use crate::servers::ServerOptions;
 ///
 /// To play a fault, the command starts real servers and clients that use a lock. Then it pauses or kills processes,
 /// disturbs their network, or changes their clocks. The strategy "breaks" if this causes an anomaly, such as two
-/// clients that hold the lock at the same time. Otherwise it "holds". A weak strategy that holds where it must break is
-/// an error, too.
+/// clients that hold the lock at the same time. It "overlaps" if the fault is meant to give two holders and the data
+/// stays intact. Otherwise it "holds". A weak strategy that holds where it must break is an error, too.
 ///
 /// `./x list` describes all faults and anomalies. Playing all faults takes minutes.
 #[derive(Debug, Args)]
@@ -95,6 +95,7 @@ fn renew(page: &str, run: &Comparison) -> Result<String, Failure> {
             strategy: &fault.strategy,
             observed: match fault.observed {
                 Effect::Unsafe | Effect::Stuck => Observed::Breaks,
+                Effect::Holds if fault.overlaps => Observed::Overlaps,
                 Effect::Holds => Observed::Holds,
                 Effect::NotPlayed => Observed::NotPlayed,
                 Effect::Inconclusive => Observed::Inconclusive(String::new()),

@@ -27,6 +27,8 @@ pub(crate) enum Mark {
     BreaksAll,
     /// No damage, but the lock is stuck or slow.
     Stuck,
+    /// Two clients may hold the lock at once, but the data stays intact.
+    Overlaps,
     Holds,
     /// The fault does not apply, or was not played.
     NotPlayed,
@@ -86,6 +88,7 @@ impl<'a> Findings<'a> {
             Effect::Unsafe if self.breaks_all(&cell.scenario) => Mark::BreaksAll,
             Effect::Unsafe => Mark::Breaks,
             Effect::Stuck => Mark::Stuck,
+            Effect::Holds if cell.overlaps => Mark::Overlaps,
             Effect::Holds => Mark::Holds,
             Effect::NotPlayed => Mark::NotPlayed,
             Effect::Inconclusive => Mark::Inconclusive,

@@ -166,7 +166,7 @@ fn effect(cell: &FaultResult) -> &'static str {
     match cell.observed {
         Effect::Unsafe => "breaks",
         Effect::Stuck => "stuck or slow",
-        Effect::Holds => "holds",
+        Effect::Holds => cell.in_words(),
         Effect::NotPlayed if cell.cannot_apply() => "does not apply",
         Effect::NotPlayed => "was not played",
         Effect::Inconclusive => "inconclusive",

@@ -53,6 +53,7 @@ fn mark(findings: &Findings<'_>, cell: &FaultResult) -> Cell {
     let (sign, style): (_, fn(String) -> Cell) = match findings.mark(cell) {
         Mark::Breaks | Mark::BreaksAll => ("X", weak),
         Mark::Stuck => ("o", weak),
+        Mark::Overlaps => ("=", weak),
         Mark::Holds => (".", good),
         Mark::NotPlayed => ("-", Cell::new),
         Mark::Inconclusive => ("?", Cell::new),

@@ -135,6 +135,7 @@ fn faults(document: &mut Document, findings: &Findings<'_>) {
         document.list(scenarios.iter().map(|info| format!("{}: {}", info.id, info.title)));
         document.lines([
             "breaks: data can be damaged. stuck: only time is lost. -: the fault does not apply.".to_owned(),
+            "overlaps: two clients may hold the lock at once, but the data stays intact.".to_owned(),
             "To see one step by step, run: ./x timeline ID --strategy NAME".to_owned(),
         ]);
     }
@@ -142,10 +143,10 @@ fn faults(document: &mut Document, findings: &Findings<'_>) {
 }
 
 fn verdict(findings: &Findings<'_>, cell: &FaultResult) -> Entry {
-    let words = cell.observed.in_words().to_owned();
+    let words = cell.in_words().to_owned();
     match findings.mark(cell) {
         _ if !cell.as_documented => ("UNEXPECTED".to_owned(), wrong),
-        Mark::Breaks | Mark::BreaksAll | Mark::Stuck => (words, weak),
+        Mark::Breaks | Mark::BreaksAll | Mark::Stuck | Mark::Overlaps => (words, weak),
         Mark::Holds => (words, good),
         Mark::NotPlayed | Mark::Inconclusive => plain(words),
     }
@@ -258,13 +259,13 @@ pub(super) fn unexpected(document: &mut Document, run: &Comparison) {
 }
 
 fn explain(document: &mut Document, cell: &FaultResult) {
-    let FaultResult { scenario, strategy, reason, observed, expected, inconclusive_because, seen, .. } = cell;
+    let FaultResult { scenario, strategy, reason, expected, inconclusive_because, seen, .. } = cell;
     let expected = match expected {
         Documented::Breaks => "breaks",
         Documented::Holds => "holds",
         Documented::NotApplicable => "-",
     };
-    let observed = observed.in_words();
+    let observed = cell.in_words();
     document.paragraph(&format!(
         "UNEXPECTED  {scenario}, {strategy}: observed '{observed}', documented '{expected}': {reason}"
     ));

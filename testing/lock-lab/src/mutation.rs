@@ -60,7 +60,7 @@ impl MutantRun {
     #[must_use]
     pub fn verdict(&self) -> Verdict {
         let Cell { scenario, outcome, .. } = &self.cell;
-        let kind_holds = matches!(outcome.expected, Expected::Holds(_));
+        let kind_holds = matches!(outcome.expected, Expected::Holds(_) | Expected::Overlaps(_));
         if scenario.id == NO_FAULT {
             let holds = kind_holds && outcome.observed == Observed::Holds;
             return if holds { Verdict::Holds } else { Verdict::FailsWithoutFault };
@@ -138,7 +138,7 @@ mod tests {
             assert!(mutant.strategy().name().starts_with("mutant-"), "{mutant:?}");
             for id in mutant.detected_by {
                 let expected = scenarios::find(id).unwrap().expect(mutant.strategy().kind());
-                assert!(matches!(expected, Expected::Holds(_)), "{id} of {mutant:?}");
+                assert!(matches!(expected, Expected::Holds(_) | Expected::Overlaps(_)), "{id} of {mutant:?}");
             }
         }
     }

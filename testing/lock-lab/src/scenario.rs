@@ -75,8 +75,11 @@ impl fmt::Debug for Scenario {
 pub enum Expected {
     /// The lock breaks: the run shows one of the scenario's anomalies, or a figure above its limit.
     Breaks(&'static str),
-    /// The lock holds: the run shows no anomaly that counts, and no figure above its limit.
+    /// The lock holds: the run shows no anomaly that counts, and no figure above its limit. Two holders within their
+    /// leases always count.
     Holds(&'static str),
+    /// Two clients may hold the lock within their leases, but the run shows no damage to the data.
+    Overlaps(&'static str),
     /// The scenario does not apply to the strategy.
     CannotApply(&'static str),
 }
@@ -85,7 +88,8 @@ impl Expected {
     /// The reason.
     #[must_use]
     pub const fn reason(self) -> &'static str {
-        let (Self::Breaks(because) | Self::Holds(because) | Self::CannotApply(because)) = self;
+        let (Self::Breaks(because) | Self::Holds(because) | Self::Overlaps(because) | Self::CannotApply(because)) =
+            self;
         because
     }
 }
@@ -95,6 +99,7 @@ impl fmt::Display for Expected {
         f.write_str(match self {
             Self::Breaks(_) => "breaks",
             Self::Holds(_) => "holds",
+            Self::Overlaps(_) => "overlaps",
             Self::CannotApply(_) => "-",
         })
     }
@@ -106,8 +111,10 @@ impl fmt::Display for Expected {
 pub enum Observed {
     /// The run showed one of the scenario's anomalies, or a figure above its limit.
     Breaks,
-    /// The run showed no anomaly that counts, and no figure above its limit.
+    /// The run showed no anomaly that counts, no figure above its limit, and no two holders within their leases.
     Holds,
+    /// The same, but two clients held the lock within their leases, or the scenario allows this strategy that.
+    Overlaps,
     /// The run showed another anomaly, which must not occur in this scenario.
     BreaksOtherwise,
     /// The scenario could not be finished, for this reason, and showed no damage until then.
@@ -123,6 +130,7 @@ impl fmt::Display for Observed {
         f.write_str(match self {
             Self::Breaks => "breaks",
             Self::Holds => "holds",
+            Self::Overlaps => "overlaps",
             Self::BreaksOtherwise => "breaks in another way",
             Self::Inconclusive(_) => "inconclusive",
             Self::NotPlayed => "-",
@@ -197,6 +205,7 @@ impl Outcome {
             (_, Observed::LeftOut(_))
                 | (Expected::Breaks(_), Observed::Breaks)
                 | (Expected::Holds(_), Observed::Holds)
+                | (Expected::Overlaps(_), Observed::Overlaps)
                 | (Expected::CannotApply(_), Observed::NotPlayed)
         )
     }
@@ -244,6 +253,8 @@ impl Scenario {
         let transcript = Transcript::start(lab.now(), strategy.kind(), &key);
         let case = Case::new(lab, *strategy, key, History::with_clock(lab.now()), Some(transcript.clone()));
         let playing = transcript.with_actions((self.play)(&case));
+        let expected = self.expect(strategy.kind());
+        let unfinished = |why| self.judge_unfinished(expected, &case.history, &case.figures(), why);
         let (observed, seen) = match tokio::time::timeout(LIMIT, playing).await {
             Ok(Ok(())) => self.judge(violations(&case.history), &case.figures()),
             Ok(Err(error)) => match error.downcast_ref() {
@@ -252,11 +263,14 @@ impl Scenario {
                 None if lab.existing().contains(case.store()) && is_missing_program(&error) => {
                     (Observed::LeftOut(NotPlayable::NO_CONTROL.0), Vec::new())
                 }
-                None => self.judge_unfinished(&case.history, &case.figures(), error.to_string()),
+                None => unfinished(error.to_string()),
             },
-            Err(_) => self.judge_unfinished(&case.history, &case.figures(), format!("not finished within {LIMIT:?}")),
+            Err(_) => unfinished(format!("not finished within {LIMIT:?}")),
         };
-        let (expected, figures) = (self.expect(strategy.kind()), case.figures());
+        let figures = case.figures();
+        // A short overlap need not show in every run, so a run without one does not prove that the lock holds.
+        let may_overlap = matches!(expected, Expected::Overlaps(_)) && observed == Observed::Holds;
+        let observed = if may_overlap { Observed::Overlaps } else { observed };
         let outcome =
             Outcome { expected, observed, seen, tolerated: self.tolerated, figures, recording: None, repeated: 0 };
         let (events, log) = (case.history.events(), transcript.finish().await);
@@ -269,7 +283,13 @@ impl Scenario {
 
     /// Judges an attempt that ended early. Two things do not count there: a wait, which may only have been cut short, and
     /// what a slow holder causes with every lock, unless the scenario is about just that.
-    fn judge_unfinished(&self, history: &History, figures: &[Figure], why: String) -> (Observed, Vec<Violation>) {
+    fn judge_unfinished(
+        &self,
+        expected: Expected,
+        history: &History,
+        figures: &[Figure],
+        why: String,
+    ) -> (Observed, Vec<Violation>) {
         use Anomaly::{LostUpdate, LostWakeup, RawOverlap, StaleWriteAccepted, Stuck};
 
         let mut seen = violations(history);
@@ -280,6 +300,10 @@ impl Scenario {
         });
         match self.judge(seen, figures) {
             (Observed::Holds, seen) => (Observed::Inconclusive(why), seen),
+            // The scenario has produced its two holders, but has not shown what they do to the data.
+            (Observed::Overlaps, seen) if !matches!(expected, Expected::Holds(_)) => {
+                (Observed::Inconclusive(why), seen)
+            }
             damage => damage,
         }
     }
@@ -294,6 +318,8 @@ impl Scenario {
             Observed::BreaksOtherwise
         } else if is_seen(self.breaks_by) || figures.iter().any(Figure::is_too_much) {
             Observed::Breaks
+        } else if is_seen(&[Anomaly::InLeaseOverlap]) {
+            Observed::Overlaps
         } else {
             Observed::Holds
         };
@@ -320,6 +346,9 @@ mod tests {
             (Expected::Holds(""), Observed::Breaks, false),
             (Expected::Holds(""), Observed::BreaksOtherwise, false),
             (Expected::Breaks(""), Observed::BreaksOtherwise, false),
+            (Expected::Holds(""), Observed::Overlaps, false),
+            (Expected::Overlaps(""), Observed::Overlaps, true),
+            (Expected::Overlaps(""), Observed::Breaks, false),
             (Expected::CannotApply(""), Observed::NotPlayed, true),
             (Expected::Holds(""), Observed::Inconclusive(String::new()), false),
             (Expected::Holds(""), Observed::LeftOut(""), true),
@@ -355,7 +384,7 @@ mod tests {
     #[test]
     fn an_unfinished_attempt_is_inconclusive_only_without_damage() {
         let (scenario, history) = (catalogue::find("S53").unwrap(), History::new());
-        let judge = || scenario.judge_unfinished(&history, &[], "too slow".to_owned()).0;
+        let judge = || scenario.judge_unfinished(Expected::Holds(""), &history, &[], "too slow".to_owned()).0;
         let now = lock_core::Moment::now();
         let hold = |actor: &str, ttl| history.actor(actor).acquiring("k").granted(None, now.saturating_add(ttl));
         let _expired = hold("slow", Duration::ZERO);
@@ -363,6 +392,22 @@ mod tests {
         assert_eq!(judge(), Observed::Inconclusive("too slow".to_owned()));
         let _second = hold("b", Duration::from_secs(3_600));
         assert_eq!(judge(), Observed::BreaksOtherwise);
+    }
+
+    #[test]
+    fn no_scenario_says_that_a_lock_with_two_holders_holds() {
+        let history = History::new();
+        let deadline = lock_core::Moment::now().saturating_add(Duration::from_secs(3_600));
+        let _holders = ["a", "b"].map(|actor| history.actor(actor).acquiring("k").granted(None, deadline));
+        let two_holders = Anomaly::InLeaseOverlap.find(&history.events());
+        assert!(!two_holders.is_empty());
+        for scenario in catalogue::all() {
+            assert_ne!(scenario.judge(two_holders.clone(), &[]).0, Observed::Holds, "{}", scenario.id);
+        }
+        let unfinished =
+            |expected| catalogue::find("S35+f").unwrap().judge_unfinished(expected, &history, &[], String::new()).0;
+        assert_eq!(unfinished(Expected::Holds("")), Observed::Overlaps);
+        assert_eq!(unfinished(Expected::Overlaps("")), Observed::Inconclusive(String::new()));
     }
 
     #[test]

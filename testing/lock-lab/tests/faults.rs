@@ -56,6 +56,7 @@ fn the_manual_shows_the_documented_effects() {
         observed: match scenario.expect(strategy.kind()) {
             Expected::Breaks(_) => Observed::Breaks,
             Expected::Holds(_) => Observed::Holds,
+            Expected::Overlaps(_) => Observed::Overlaps,
             Expected::CannotApply(_) => Observed::NotPlayed,
         },
     };

@@ -56,6 +56,10 @@ pub(crate) struct FaultResult {
     pub(crate) reason: String,
     /// The observed effect.
     pub(crate) observed: Effect,
+    /// Whether two clients may have held the lock at once, although the data stayed intact. `observed` is then `holds`,
+    /// and the reports say "overlaps".
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) overlaps: bool,
     /// Whether the observed effect is the documented one.
     pub(crate) as_documented: bool,
     /// Why the play was inconclusive, or why the fault was not played although it applies.
@@ -78,6 +82,11 @@ impl FaultResult {
         matches!(self.observed, Effect::Unsafe | Effect::Stuck)
     }
 
+    /// The observed effect in a word.
+    pub(crate) const fn in_words(&self) -> &'static str {
+        if self.overlaps { "overlaps" } else { self.observed.in_words() }
+    }
+
     /// Whether the fault cannot happen to the strategy.
     pub(crate) fn cannot_apply(&self) -> bool {
         self.observed == Effect::NotPlayed && self.expected == Documented::NotApplicable
@@ -87,6 +96,7 @@ impl FaultResult {
 impl From<Cell> for FaultResult {
     fn from(Cell { scenario, strategy, outcome, took, .. }: Cell) -> Self {
         let as_documented = outcome.is_as_documented();
+        let overlaps = outcome.observed == Observed::Overlaps;
         let observed = match &outcome.observed {
             Observed::NotPlayed | Observed::LeftOut(_) => Effect::NotPlayed,
             Observed::Inconclusive(_) => Effect::Inconclusive,
@@ -106,11 +116,12 @@ impl From<Cell> for FaultResult {
             strategy: strategy.name().to_owned(),
             expected: match outcome.expected {
                 Expected::Breaks(_) => Documented::Breaks,
-                Expected::Holds(_) => Documented::Holds,
+                Expected::Holds(_) | Expected::Overlaps(_) => Documented::Holds,
                 Expected::CannotApply(_) => Documented::NotApplicable,
             },
             reason: outcome.expected.reason().to_owned(),
             observed,
+            overlaps,
             as_documented,
             inconclusive_because,
             seen: outcome.seen.iter().map(Seen::new).collect(),

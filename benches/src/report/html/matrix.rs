@@ -62,7 +62,7 @@ fn summary(findings: &Findings<'_>) -> String {
     let run = findings.run;
     let count = |is: fn(&FaultResult) -> bool| run.faults.iter().filter(|cell| is(cell)).count();
     let (broke, cannot) = (count(FaultResult::broke), count(FaultResult::cannot_apply));
-    let held = count(|cell| cell.observed == Effect::Holds);
+    let held = count(|cell| cell.observed == Effect::Holds && !cell.overlaps);
     format!(
         "{} faults, played with real servers, processes and clocks. In {broke} plays the lock broke, and in {held} it \
          held; {cannot} combinations cannot happen. Each cell opens its time line.",
@@ -83,6 +83,7 @@ pub(super) fn legend() -> Markup {
     html! {
         ul.legend {
             @for (mark, message) in LEGEND { li { span.mark.(class(mark)) { (sign(mark)) } " " (message) } }
+            li { span.mark.(class(Mark::Overlaps)) { (sign(Mark::Overlaps)) } " two holders, but the data is intact" }
             li { span.mark.holds.surprise { (sign(Mark::Holds)) } " not as documented" }
         }
     }
@@ -126,7 +127,7 @@ pub(super) fn class(mark: Mark) -> &'static str {
     match mark {
         Mark::Breaks => "breaks",
         Mark::BreaksAll => "breaks-all",
-        Mark::Stuck => "stuck",
+        Mark::Stuck | Mark::Overlaps => "stuck",
         Mark::Holds => "holds",
         Mark::NotPlayed => "none",
         Mark::Inconclusive => "unclear",
@@ -137,6 +138,7 @@ pub(super) fn sign(mark: Mark) -> &'static str {
     match mark {
         Mark::Breaks | Mark::BreaksAll => "✕",
         Mark::Stuck => "○",
+        Mark::Overlaps => "=",
         Mark::Holds => "·",
         Mark::NotPlayed => "–",
         Mark::Inconclusive => "?",

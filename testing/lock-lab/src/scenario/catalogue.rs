@@ -111,7 +111,7 @@ mod tests {
                     let expected = find(id).unwrap().expect(strategy.kind());
                     let agrees = match expected {
                         Expected::Breaks(_) => !promises(&guarantees),
-                        Expected::Holds(_) => promises(&guarantees),
+                        Expected::Holds(_) | Expected::Overlaps(_) => promises(&guarantees),
                         Expected::CannotApply(_) => true,
                     };
                     assert!(agrees, "{id} {expected}, and {strategy:?} promises {guarantees:?}");

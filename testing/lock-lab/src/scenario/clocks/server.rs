@@ -14,7 +14,7 @@ use crate::contender::setup::Setup;
 use crate::deployment::Deployment;
 use crate::failure::Failure;
 use crate::lab::Clocked;
-use crate::scenario::Expected::{Breaks, Holds};
+use crate::scenario::Expected::{Breaks, Holds, Overlaps};
 use crate::scenario::case::Case;
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
@@ -26,6 +26,9 @@ const LEASE: Lease = Lease::fixed(Duration::from_secs(60));
 const MOVED_TIMES: &str = "(Kubernetes: the lab cannot set this clock, so it moves the times in the Lease instead.)";
 
 /// redis/redis#416 and valkey-io/valkey#2651: keys expire by the wall clock.
+///
+/// This scenario and S14 leave out etcd. The lab cannot set the clock of a Go program, and etcd's leases use a
+/// monotonic clock.
 pub(super) const FORWARD: Scenario = Scenario {
     id: "S13",
     name: "server clock jumps forward",
@@ -197,7 +200,7 @@ pub(super) const ONE_NODE_FENCED: Scenario = Scenario {
     ],
     expected: &[(
         Kind::REDLOCKS,
-        Holds("node 3 keeps its last token for a day, and its clock went forward, so B's token is greater"),
+        Overlaps("node 3 keeps its last token for a day, and its clock went forward, so B's token is greater"),
     )],
     play: |case| one_node(case, Some(case.table(true))).boxed(),
 };

@@ -10,7 +10,7 @@ use super::store::{end_session, entries, until_entries};
 use crate::contender::resource::Resource;
 use crate::contender::setup::STEP_LIMIT;
 use crate::failure::Failure;
-use crate::scenario::Expected::{Breaks, Holds};
+use crate::scenario::Expected::{Breaks, Holds, Overlaps};
 use crate::scenario::case::Case;
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
@@ -52,7 +52,7 @@ pub(super) const HOLDER_FENCED: Scenario = Scenario {
     breaks_by: &[Anomaly::StaleWriteAccepted, Anomaly::LostUpdate],
     tolerated: &[Anomaly::RawOverlap, Anomaly::InLeaseOverlap],
     needs: &[need::SESSION, need::FENCING_TOKEN],
-    expected: &[(Kind::CONSENSUS, Holds("B's token is greater than A's, so the resource refuses A's late write"))],
+    expected: &[(Kind::CONSENSUS, Overlaps("B's token is greater than A's, so the resource refuses A's late write"))],
     play: |case| holder(case, case.table(true)).boxed(),
 };
 

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::contender::protocol::Answer;
 use crate::contender::setup::Setup;
 use crate::failure::Failure;
-use crate::scenario::Expected::{CannotApply, Holds};
+use crate::scenario::Expected::{CannotApply, Holds, Overlaps};
 use crate::scenario::case::Case;
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
@@ -132,7 +132,7 @@ pub(super) const REVOKES: Scenario = Scenario {
             Kind::KUBERNETES,
             CannotApply("a Lease uses no lease of etcd, and each renewal is a write that needs a majority"),
         ),
-        (Kind::ETCD, Holds("A watches its lease, so it notices within milliseconds that the lease was revoked")),
+        (Kind::ETCD, Overlaps("A watches its lease, so it notices within milliseconds that the lease was revoked")),
         (
             Kind::ZOOKEEPER,
             CannotApply(

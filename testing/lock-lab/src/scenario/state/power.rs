@@ -16,7 +16,7 @@ use crate::transcript::log_action_on_store;
 pub(super) const KILL: Scenario = Scenario {
     id: "S37kill",
     name: "killed server, synced every second",
-    title: "a Redis server with appendfsync everysec is killed",
+    title: "Redis is killed after it has written the lock, with appendfsync everysec",
     steps: &[
         "A acquires the lock with a long lease on a Redis with an append-only file. (Redlock: on two of three.)",
         "The server is killed when it has written the lock, and restarts. (Redlock: one of A's two servers.)",
@@ -81,7 +81,8 @@ pub(super) const CUT_ALWAYS: Scenario = Scenario {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Crash {
     Process,
-    /// This also loses the data that the kernel had not yet written to the disk.
+    /// This also loses the data that the kernel had not yet written to the disk. The lab simulates it: it kills the
+    /// server, and truncates its append-only file.
     Power,
 }
 
