@@ -14,6 +14,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use lock_core::{ErrorKind, Lazy, LockKey, Locks};
 use lock_redis::Token;
@@ -32,27 +33,26 @@ struct Orders {
 }
 
 impl Orders {
-    async fn pay(&self, order: u32) -> Result<(), Failure> {
+    async fn pay(&self, order: u32) -> Result<(), AppError> {
         let lock = self.locks.lock(format!("orders/{order}"))?;
         let guard = lock.acquire_within(Duration::from_secs(2)).await?;
-        guard
-            .run(async |guard| {
-                let token = guard.fencing_token().ok_or("this store has no fencing tokens")?;
-                let token = i64::try_from(token.value())?; // the type of a `BIGINT` in SQL
-                // A repeated request must not charge the customer again.
-                let read = "SELECT state FROM orders WHERE id = ?1";
-                let state: String = self.db().query_row(read, [order], |row| row.get(0))?;
-                if state == "paid" {
-                    return Ok(());
-                }
-                sleep(Duration::from_millis(200)).await; // calls the payment provider
+        let paying = guard.run(async |guard| {
+            let token = guard.fencing_token().and_then(|token| i64::try_from(token.value()).ok());
+            let token = token.expect("each lock on Redis has a token, and it fits into a `BIGINT`");
+            // A repeated request must not charge the customer again.
+            let read = "SELECT state FROM orders WHERE id = ?1";
+            let state: String = self.db().query_row(read, [order], |row| row.get(0))?;
+            if state != "paid" {
+                // Calls the payment provider. It cannot check our token, so it gets the order as an idempotency key.
+                sleep(Duration::from_millis(200)).await;
                 let write = "UPDATE orders SET state = 'paid', fence = ?2 WHERE id = ?1 AND fence <= ?2";
-                match self.db().execute(write, (order, token))? {
-                    1 => Ok(()),
-                    _ => Err("a later holder of the lock has written".into()),
+                if self.db().execute(write, (order, token))? == 0 {
+                    return Err(AppError::Overtaken);
                 }
-            })
-            .await?
+            }
+            Ok::<_, AppError>(())
+        });
+        paying.await?
     }
 
     fn db(&self) -> MutexGuard<'_, Connection> {
@@ -60,14 +60,50 @@ impl Orders {
     }
 }
 
-async fn pay(State(orders): State<Arc<Orders>>, Path(order): Path<u32>) -> (StatusCode, String) {
-    let Err(error) = orders.pay(order).await else { return (StatusCode::OK, "paid".to_owned()) };
-    let status = match error.downcast_ref().map(lock_core::Error::kind) {
-        Some(ErrorKind::TimedOut) => StatusCode::CONFLICT,
-        Some(ErrorKind::Unavailable | ErrorKind::Lost | ErrorKind::ShutDown) => StatusCode::SERVICE_UNAVAILABLE,
-        _ => StatusCode::INTERNAL_SERVER_ERROR,
-    };
-    (status, error.to_string())
+enum AppError {
+    Lock(lock_core::Error),
+    Database(rusqlite::Error),
+    /// A later holder of the lock has written the order.
+    Overtaken,
+}
+
+impl From<lock_core::Error> for AppError {
+    fn from(error: lock_core::Error) -> Self {
+        Self::Lock(error)
+    }
+}
+
+impl From<rusqlite::Error> for AppError {
+    fn from(error: rusqlite::Error) -> Self {
+        Self::Database(error)
+    }
+}
+
+impl IntoResponse for AppError {
+    fn into_response(self) -> Response {
+        let status = match self {
+            Self::Lock(error) => {
+                println!("{error}"); // for the log only, because it names the store's address
+                match error.kind() {
+                    ErrorKind::TimedOut => StatusCode::CONFLICT,
+                    ErrorKind::Unavailable | ErrorKind::Lost | ErrorKind::ShutDown => StatusCode::SERVICE_UNAVAILABLE,
+                    _ => StatusCode::INTERNAL_SERVER_ERROR,
+                }
+            }
+            Self::Database(rusqlite::Error::QueryReturnedNoRows) => StatusCode::NOT_FOUND,
+            Self::Database(error) => {
+                println!("{error}");
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
+            Self::Overtaken => StatusCode::CONFLICT,
+        };
+        status.into_response()
+    }
+}
+
+async fn pay(State(orders): State<Arc<Orders>>, Path(order): Path<u32>) -> Result<&'static str, AppError> {
+    orders.pay(order).await?;
+    Ok("paid")
 }
 
 async fn serve(listener: TcpListener, orders: Arc<Orders>) -> Result<(), Failure> {
@@ -112,6 +148,8 @@ async fn main() -> Result<(), Failure> {
     for _ in 0..2 {
         assert!(request(address, 1).await?.starts_with("HTTP/1.1 200"));
     }
+    println!("An order that does not exist:");
+    assert!(request(address, 3).await?.starts_with("HTTP/1.1 404"));
 
     // A container runtime ends a service with SIGTERM. The running request is still answered.
     let last = tokio::spawn(request(address, 2));
