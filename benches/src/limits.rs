@@ -21,7 +21,7 @@ struct Limit {
     at: Option<u32>,
     of: &'static str,
     value: Value,
-    /// What is reached, with room for noise and for a slow processor.
+    /// The usual result, with room for noise and for a slow CPU.
     bound: Bound,
     /// The number that the bound should have. It decides nothing.
     goal: Option<f64>,
@@ -61,6 +61,8 @@ const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "postgres-lease", RatioTo("raw-postgres-rows"), AtMost(1.25)).with_goal(1.15),
     limit(Uncontended, None, "kubernetes", RatioTo("raw-kubernetes-leases"), AtMost(1.2)),
     limit(Throughput, Some(256), "redis-token", RatioTo("raw-token-scripts"), AtLeast(1.05)),
+    // Redis's one core is the bound: a pair is eight commands from Lua, and the raw pair is three. With fewer, a user
+    // would need permission for MGET, or the script would overwrite the fence before it has read it.
     limit(Throughput, Some(256), "redis-token", Figure("peer_ratio"), AtLeast(0.75)).with_goal(1.1),
     limit(Throughput, Some(256), "redis-token", Figure("server_cpu_ratio"), AtMost(2.3)).with_goal(1.6),
     limit(Throughput, Some(256), "redis-token", Figure("script_us"), AtMost(1_000.0)),
@@ -87,6 +89,7 @@ const LIMITS: &[Limit] = &[
     limit(Handover, None, "redlock", RatioTo("raw-quorum-ping"), AtMost(3.5)),
     limit(Handover, None, "etcd", RatioTo("raw-etcd-txn"), AtMost(3.0)),
     limit(Handover, None, "zookeeper", RelativeTo("zookeeper-client", None), AtMost(1.35)).with_goal(1.1),
+    // The release and the next grant each wait for the disk, but the floor's NOTIFY does not.
     limit(Handover, None, "postgres-lease", RatioTo("raw-postgres-notify"), AtMost(6.0)).with_goal(2.0),
     // A tenth of the time between two polls of client-go.
     limit(Handover, None, "kubernetes", Figure("p50_us"), AtMost(200_000.0)),

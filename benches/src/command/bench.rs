@@ -19,8 +19,8 @@ use serde::Serialize;
 
 use super::or_interrupted;
 use crate::comparison::data::{Environment, Measurement, Profile, StoreInfo};
+use crate::figures_page;
 use crate::limits::Checked;
-use crate::performance_page;
 use crate::results::Output;
 use crate::selection::StoreOptions;
 use crate::servers::ServerOptions;
@@ -66,7 +66,7 @@ pub(crate) struct Bench {
     /// it is out of bounds in two of these repeats, too.
     #[arg(long)]
     check: bool,
-    /// Write the tables also into this file, which is docs/performance.md, in place of those of an earlier run.
+    /// Write the tables also into this file, which is docs/figures.md, in place of those of an earlier run.
     #[arg(long, value_name = "FILE")]
     docs: Option<PathBuf>,
     #[command(flatten)]
@@ -131,7 +131,7 @@ impl Bench {
             progress.print(format_args!("Figures written to {}", path.display()));
         }
         if let Some((path, text)) = page {
-            let renewed = performance_page::renew(&text, &environment, &all, &limits)
+            let renewed = figures_page::renew(&text, &environment, &all, &limits)
                 .ok_or("the page has no lines that mark the generated tables")?;
             fs::write(path, renewed).map_err(|error| format!("{}: {error}", path.display()))?;
         }

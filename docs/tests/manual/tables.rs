@@ -1,5 +1,5 @@
 //! Checks the written tables of the pages against the code: options and their defaults, the interface of `hasp`, and the
-//! README's figures. The listings in `docs/api` stand for the code, because `./x check` keeps them current.
+//! summaries of the figures. The listings in `docs/api` stand for the code, because `./x check` keeps them current.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -74,12 +74,44 @@ fn the_page_of_hasp_has_all_exit_codes() {
 
 #[test]
 fn the_readme_repeats_the_measured_figures() {
-    let measured = table("performance.md", "uncontended");
+    let measured = table("figures.md", "uncontended");
     for shown in table("../README.md", "lock") {
         let row = measured.iter().find(|row| row[0] == shown[0]).unwrap();
         let to_floor = format!("{} times", row[6].split(' ').next().unwrap());
         assert_eq!([&shown[1], &shown[2]], [&row[1], &to_floor], "{}", shown[0]);
     }
+}
+
+#[test]
+fn the_table_of_other_libraries_follows_from_the_measured_figures() {
+    let median = |workload, name: &str| -> f64 {
+        let row = table("figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
+        row[1].replace(',', "").parse().unwrap()
+    };
+    for row in table("performance.md", "strategy") {
+        let (ours, theirs) = (&row[0], &row[1]);
+        let speeds = [
+            median("uncontended", theirs) / median("uncontended", ours),
+            median("throughput", &format!("{ours}, 256")) / median("throughput", &format!("{theirs}, 256")),
+            median("handover", theirs) / median("handover", ours),
+        ];
+        let cells = speeds.map(|speed| match speed {
+            ..0.8 => format!("behind: {speed:.2}"),
+            0.8..=1.25 => format!("level: {speed:.2}"),
+            1.25..10.0 => format!("ahead: {speed:.2}"),
+            _ => format!("ahead: {speed:.0}"),
+        });
+        assert_eq!(row[2..], cells, "{ours}");
+    }
+}
+
+#[test]
+fn the_page_counts_the_missed_limits_and_goals() {
+    let rows = table("figures.md", "workload");
+    let count = |column: usize, text| rows.iter().filter(|row| row[column].contains(text)).count();
+    let (limits, goals) = (rows.len(), count(4, "at "));
+    let sentence = format!("misses {} of {limits} limits and {} of {goals} goals", count(6, "MISSED"), count(4, "not"));
+    assert!(read("performance.md").replace('\n', " ").contains(&sentence), "the run {sentence}");
 }
 
 /// Checks that the page's table has the setters of the type `name`, and the value of each plain field of `defaults`.
