@@ -4,6 +4,9 @@
 //! greatest token that has written the row. The condition `fence <= $2` refuses every smaller token, and so every
 //! earlier holder. This works with every store that has fencing tokens, and with every database that has conditions:
 //! here the same statement runs in SQLite and in PostgreSQL.
+//!
+//! The table refuses an earlier holder only once it has seen a greater token. So a holder whose write depends on what
+//! it reads must store its token before it reads.
 
 use std::error::Error;
 use std::time::Duration;
@@ -17,6 +20,7 @@ use sqlx::{Executor, PgPool};
 const TABLE: &str = "CREATE TABLE orders (id bigint PRIMARY KEY, paid_through text, fence bigint NOT NULL DEFAULT 0)";
 const ORDER: &str = "INSERT INTO orders (id) VALUES (42)";
 const PAY: &str = "UPDATE orders SET paid_through = $1, fence = $2 WHERE id = 42 AND fence <= $2";
+const FENCE: &str = "UPDATE orders SET fence = $1 WHERE id = 42 AND fence <= $1";
 const READ: &str = "SELECT paid_through FROM orders WHERE id = 42";
 
 /// The token that belongs to each write of this holder.
@@ -38,10 +42,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let locks = Locks::new(Memory::new());
     let lock = locks.lock("orders/42")?;
     let first = lock.clone().with_lease(Lease::fixed(Duration::from_millis(50))).acquire().await?;
-    // The first holder is paused. Its lease ends, and another client gets the lock. Both write, the first one too late.
+    // The first holder is paused. Its lease ends, and another client gets the lock and stores its token.
     let second = lock.acquire().await?;
-    for (holder, guard) in
-        [("the second holder", &second), ("the second holder", &second), ("the first holder", &first)]
+    sqlx::query(FENCE).bind(token(&second)?).execute(&postgres).await?;
+    sqlite.execute(FENCE, [token(&second)?])?;
+    // The first holder's writes are refused, both before and after the second holder's write.
+    for (holder, guard) in [("the first holder", &first), ("the second holder", &second), ("the first holder", &first)]
     {
         let token = token(guard)?;
         let rows = sqlx::query(PAY).bind(holder).bind(token).execute(&postgres).await?.rows_affected();

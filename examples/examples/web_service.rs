@@ -2,8 +2,10 @@
 //!
 //! Each order has its own lock, so only one request at a time pays an order, even if several instances of the service
 //! run. A request waits for the lock for at most two seconds. The payment is cancelled if the lock is lost, and the
-//! fencing token prevents a late holder from writing. The service starts while Redis is down. After a SIGTERM it ends
-//! within five seconds: it accepts no new requests, lets the running ones finish, and releases its locks.
+//! fencing token keeps a late holder from changing an order that the next holder has read.
+//!
+//! The service starts while Redis is down. After a SIGTERM it ends within five seconds: it accepts no new requests,
+//! lets the running ones finish, and releases its locks.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -39,9 +41,13 @@ impl Orders {
         let paying = guard.run(async |guard| {
             let token = guard.fencing_token().and_then(|token| i64::try_from(token.value()).ok());
             let token = token.expect("each lock on Redis has a token, and it fits into a `BIGINT`");
+            // The read stores our token, so that no earlier holder can change the order before our write.
+            let read = "UPDATE orders SET fence = max(fence, ?2) WHERE id = ?1 RETURNING state, fence";
+            let (state, fence): (String, i64) = self.db().query_row(read, (order, token), |row| row.try_into())?;
+            if fence != token {
+                return Err(AppError::Overtaken);
+            }
             // A repeated request must not charge the customer again.
-            let read = "SELECT state FROM orders WHERE id = ?1";
-            let state: String = self.db().query_row(read, [order], |row| row.get(0))?;
             if state != "paid" {
                 // Calls the payment provider. It cannot check our token, so it gets the order as an idempotency key.
                 sleep(Duration::from_millis(200)).await;
@@ -63,7 +69,7 @@ impl Orders {
 enum AppError {
     Lock(lock_core::Error),
     Database(rusqlite::Error),
-    /// A later holder of the lock has written the order.
+    /// A later holder of the lock has read the order.
     Overtaken,
 }
 

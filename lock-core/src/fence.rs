@@ -41,6 +41,9 @@ impl fmt::Display for FencingToken {
 ///
 /// If no row changes, a newer holder has already written, or the row does not exist.
 ///
+/// A resource rejects an earlier holder only after it has seen a greater token. So if a write depends on a read,
+/// present the token before the read too.
+///
 /// # Examples
 ///
 /// ```
