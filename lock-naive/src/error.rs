@@ -139,7 +139,7 @@ fn classify(error: &RedisError, server: &str) -> (ErrorKind, Effect, String, &'s
             ErrorKind::Rejected,
             Effect::None,
             format!("{server} refused the credentials ({error})"),
-            "check the user and the password in the URL",
+            "check user and password",
         ),
         Kind::InvalidClientConfig => (
             ErrorKind::InvalidInput,
@@ -173,7 +173,7 @@ fn refused(code: &str, detail: &str) -> (ErrorKind, &'static str) {
         {
             (ErrorKind::Rejected, "check the number of the database in the URL, and the user's right to it")
         }
-        "NOAUTH" | "WRONGPASS" => (ErrorKind::Rejected, "check the user and the password in the URL"),
+        "NOAUTH" | "WRONGPASS" => (ErrorKind::Rejected, "check user and password"),
         "NOPERM" => (ErrorKind::Rejected, "allow the user to run the strategy's commands on keys with the prefix"),
         "WRONGTYPE" => (ErrorKind::Rejected, "the key is not a lock, so delete it, or set another prefix"),
         "OOM" => (ErrorKind::Rejected, "it is out of memory, so raise `maxmemory`"),

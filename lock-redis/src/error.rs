@@ -360,7 +360,7 @@ fn diagnose(error: &RedisError, server: &str) -> Diagnosis {
             ErrorKind::Rejected,
             Effect::None,
             format!("{server} refused the credentials ({error})"),
-            "check user and password in the URL",
+            "check user and password",
         ),
         Kind::InvalidClientConfig => Diagnosis::new(
             ErrorKind::InvalidInput,

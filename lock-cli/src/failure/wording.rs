@@ -17,8 +17,6 @@ const WORDS: &[(&str, &str)] = &[
     ("set one in the options", "set one with ?prefix=TEXT"),
     ("set `RedlockOptions::prefix`", "set one with ?prefix=TEXT"),
     ("set one in `EtcdOptions`", "set one with ?prefix=TEXT"),
-    ("check user and password in the URL or .pgpass", "check the user, the password or .pgpass"),
-    ("check user and password in the URL", "check the user and the password"),
     ("correct the options", "correct the URL of the store"),
     ("its name in the options", "its name in ?schema=NAME"),
     ("give the `Secrets` a login that is valid for this server", "update --password-file, or the files for TLS"),

@@ -40,7 +40,7 @@ async fn a_wrong_password_is_rejected_and_passwords_are_never_printed() {
     let wrong = format!("redis://:secret@{}", server.addr());
     let error = BlindDelete::connect(&wrong).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
-    assert!(error.to_string().contains("check the user and the password"), "{error}");
+    assert!(error.to_string().contains("check user and password"), "{error}");
     assert!(!format!("{error} {error:?}").contains("secret"), "{error:?}");
 
     // Without a password, the server refuses the first command. That may be the client crate's own, or our first

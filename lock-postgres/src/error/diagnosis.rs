@@ -25,7 +25,7 @@ pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's s
 /// How PgBouncer refuses a client beyond its limits.
 pub(super) const TOO_MANY_CLIENTS: &[&str] = &["no more connections", "client connections exceeded"];
 
-const WRONG_LOGIN: &str = "check user and password in the URL or .pgpass, and the server's pg_hba.conf";
+const WRONG_LOGIN: &str = "check the user, the password or .pgpass, and the server's pg_hba.conf";
 pub(crate) const WRONG_DATABASE: &str = "check the name of the database in the URL";
 
 /// The kind and the effect of an error, what has happened, and what to do.
@@ -252,7 +252,7 @@ fn diagnose_pooler(message: &str) -> (ErrorKind, Effect, &'static str) {
     } else if has(&["authentication failed", "no such user", "login rejected", "no authentication method", "role \""])
         || has(&["pg_hba.conf", "wrong password type", "name too long", "password too long", "permission denied"])
     {
-        (Rejected, "check user and password in the URL, and the logins of the pooler and of its server")
+        (Rejected, "check user and password, and the logins of the pooler and of its server")
     } else if has(&["SSL required"]) {
         let without_feature = "enable the feature `tls` of this crate, and set `sslmode` in the URL";
         (Rejected, if cfg!(feature = "tls") { "write sslmode=verify-full in the URL" } else { without_feature })

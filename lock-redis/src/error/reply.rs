@@ -38,7 +38,7 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, &'static st
         "OOM" => (ErrorKind::Rejected, "its memory is full, so raise maxmemory or free memory"),
         "MISCONF" => (ErrorKind::Rejected, "it cannot save to its disk and refuses writes, see its log"),
         "NOPERM" => (ErrorKind::Rejected, "grant the user the missing right (the crate's docs list them all)"),
-        "NOAUTH" | "WRONGPASS" => (ErrorKind::Rejected, "check user and password in the URL"),
+        "NOAUTH" | "WRONGPASS" => (ErrorKind::Rejected, "check user and password"),
         "WRONGTYPE" => (
             ErrorKind::Rejected,
             "the key holds data of another program, so use another name or prefix, or delete that key",

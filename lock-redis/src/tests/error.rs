@@ -175,7 +175,7 @@ fn a_combined_failure_names_each_problem_and_prefers_a_lasting_kind() {
     assert_eq!(
         error.to_string(),
         "redis: connect: c:3 refused: WRONGPASS invalid username-password pair, a:1 refused the connection, \
-         b:2 did not answer within 1s; check user and password in the URL"
+         b:2 did not answer within 1s; check user and password"
     );
     assert!(Failure::combined(Vec::new()).is_none());
 }

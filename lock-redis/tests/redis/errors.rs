@@ -101,7 +101,7 @@ async fn every_constructor_names_the_server_that_it_cannot_reach() {
 async fn every_constructor_names_the_server_that_refuses_the_password() {
     let server = RedisServer::builder().password("right").start().unwrap();
     for error in every_constructor(&url(server.addr()), &long_limit()).await {
-        check(&error, ErrorKind::Rejected, &[&server.addr().to_string(), "check user and password in the URL"]);
+        check(&error, ErrorKind::Rejected, &[&server.addr().to_string(), "check user and password"]);
         assert_eq!(error.effect(), Effect::None, "{error}");
     }
 }

@@ -42,7 +42,7 @@ async fn a_wrong_password_is_rejected_and_never_shown() {
     let url = |password: &str| format!("redis://:{password}@{}", server.addr());
     let error = token_at(&url("hunter2")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected, "{error}");
-    assert!(error.to_string().contains("check user and password in the URL"), "{error}");
+    assert!(error.to_string().contains("check user and password"), "{error}");
     assert!(!format!("{error:?}{error}").contains("hunter2"));
 
     let error = token_at(&format!("redis://{}", server.addr())).await.unwrap_err();

@@ -55,7 +55,7 @@ async fn the_error_names_a_node_that_refuses_the_password() {
     let servers = [1, 2, 3].map(|_| RedisServer::builder().password("right").start().unwrap());
     let urls: Vec<_> = servers.iter().map(|server| url(server.addr())).collect();
     let error = connect(urls).await.unwrap_err();
-    check(&error, ErrorKind::Rejected, &[&servers[0].addr().to_string(), "check user and password in the URL"]);
+    check(&error, ErrorKind::Rejected, &[&servers[0].addr().to_string(), "check user and password"]);
 }
 
 #[tokio::test]
