@@ -335,6 +335,18 @@ mod tests {
     }
 
     #[test]
+    fn a_lock_with_two_holders_does_not_hold_in_any_report() {
+        let mut run = sample();
+        run.faults[0].overlaps = true;
+        let row = markdown(&run)
+            .lines()
+            .rfind(|line| line.starts_with("| S18") || line.contains("overlaps |"))
+            .map(str::to_owned);
+        assert!(row.as_ref().is_some_and(|row| row.contains("overlaps") && !row.contains("holds")), "{row:?}");
+        assert!(crate::report::html::html(&run).contains("S18, redis-token: overlaps"));
+    }
+
+    #[test]
     fn text_from_a_server_or_a_file_stays_text() {
         let harmless = with_each_text_replaced("harmless");
         for (value, shown) in [
