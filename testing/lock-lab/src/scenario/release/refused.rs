@@ -214,7 +214,7 @@ async fn no_master(case: &Case<'_>) -> Result<(), Failure> {
 pub(super) const NO_PUBLISH: Scenario = Scenario {
     id: "S26d",
     name: "missing right to publish",
-    title: "a lock is released after its user has lost the right to publish",
+    title: "a lock is released after its user has lost permission to publish",
     steps: &[
         "A acquires the lock with a long lease (twice, if one owner may hold a lock more than once).",
         "An administrator revokes the right to notify waiters (`ACL SETUSER default resetchannels -publish`).",
