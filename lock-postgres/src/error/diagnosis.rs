@@ -25,7 +25,7 @@ pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's s
 /// How PgBouncer refuses a client beyond its limits.
 pub(super) const TOO_MANY_CLIENTS: &[&str] = &["no more connections", "client connections exceeded"];
 
-const WRONG_LOGIN: &str = "check the user, the password or .pgpass, and the server's pg_hba.conf";
+const WRONG_LOGIN: &str = "check user and password, also in .pgpass, and the server's pg_hba.conf";
 pub(crate) const WRONG_DATABASE: &str = "check the name of the database in the URL";
 
 /// The kind and the effect of an error, what has happened, and what to do.
