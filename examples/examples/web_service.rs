@@ -49,7 +49,7 @@ impl Orders {
             }
             // A repeated request must not charge the customer again.
             if state != "paid" {
-                // Calls the payment provider. It cannot check our token, so it gets the order as an idempotency key.
+                // Stands for the payment provider. That cannot check our token, so give it an idempotency key.
                 sleep(Duration::from_millis(200)).await;
                 let write = "UPDATE orders SET state = 'paid', fence = ?2 WHERE id = ?1 AND fence <= ?2";
                 if self.db().execute(write, (order, token))? == 0 {
@@ -143,6 +143,7 @@ async fn main() -> Result<(), Failure> {
     }));
     let db = Connection::open_in_memory()?;
     db.execute_batch("CREATE TABLE orders (id, state, fence); INSERT INTO orders VALUES (1, 'new', 0), (2, 'new', 0)")?;
+    db.execute("INSERT INTO orders VALUES (3, 'new', ?1)", [i64::MAX])?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     let service = tokio::spawn(serve(listener, Arc::new(Orders { locks: locks.clone(), db: Mutex::new(db) })));
@@ -154,8 +155,9 @@ async fn main() -> Result<(), Failure> {
     for _ in 0..2 {
         assert!(request(address, 1).await?.starts_with("HTTP/1.1 200"));
     }
-    println!("An order that does not exist:");
-    assert!(request(address, 3).await?.starts_with("HTTP/1.1 404"));
+    println!("An order that a later holder has read, and one that does not exist:");
+    assert!(request(address, 3).await?.starts_with("HTTP/1.1 409"));
+    assert!(request(address, 4).await?.starts_with("HTTP/1.1 404"));
 
     // A container runtime ends a service with SIGTERM. The running request is still answered.
     let last = tokio::spawn(request(address, 2));

@@ -98,6 +98,14 @@ impl Bench {
             }
             None => None,
         };
+        // Before the measurements, which take many minutes.
+        let page = match &page {
+            Some((path, text)) => {
+                let no_marks = || format!("{} has no generated tables; they are in docs/figures.md", path.display());
+                Some((path, figures_page::written_parts(text).ok_or_else(no_marks)?))
+            }
+            None => None,
+        };
         let results = self.output.open()?;
         let mut environment = Environment::read();
         let (file, path) = results.create("bench", "jsonl")?;
@@ -130,9 +138,8 @@ impl Bench {
             }
             progress.print(format_args!("Figures written to {}", path.display()));
         }
-        if let Some((path, text)) = page {
-            let renewed = figures_page::renew(&text, &environment, &all, &limits)
-                .ok_or("the page has no lines that mark the generated tables")?;
+        if let Some((path, parts)) = page {
+            let renewed = figures_page::renew(parts, &environment, &all, &limits);
             fs::write(path, renewed).map_err(|error| format!("{}: {error}", path.display()))?;
         }
         let promises_exclusion = |name: &str| {

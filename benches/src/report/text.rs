@@ -335,14 +335,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_with_two_holders_does_not_hold_in_any_report() {
+    fn an_overlap_is_not_reported_as_a_lock_that_holds() {
         let mut run = sample();
+        let cells = |run: &Comparison| ["| holds ", "| overlaps "].map(|word| markdown(run).matches(word).count());
+        assert_eq!(cells(&run), [1, 0]);
         run.faults[0].overlaps = true;
-        let row = markdown(&run)
-            .lines()
-            .rfind(|line| line.starts_with("| S18") || line.contains("overlaps |"))
-            .map(str::to_owned);
-        assert!(row.as_ref().is_some_and(|row| row.contains("overlaps") && !row.contains("holds")), "{row:?}");
+        assert_eq!(cells(&run), [0, 1]);
         assert!(crate::report::html::html(&run).contains("S18, redis-token: overlaps"));
     }
 

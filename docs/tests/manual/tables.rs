@@ -83,11 +83,15 @@ fn the_readme_repeats_the_measured_figures() {
 }
 
 #[test]
+fn the_readme_repeats_the_measured_hand_overs() {
+    let [redis, etcd, rslock, client] =
+        ["redis-token", "etcd", "rslock", "etcd-client"].map(|name| median("handover", name) / 1_000.0);
+    let row = format!("| Redis {redis:.1} ms, etcd {etcd:.1} ms | {rslock:.0} ms, by polling | {client:.0} ms |");
+    assert!(read("../README.md").contains(&row), "the README lacks {row}");
+}
+
+#[test]
 fn the_table_of_other_libraries_follows_from_the_measured_figures() {
-    let median = |workload, name: &str| -> f64 {
-        let row = table("figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
-        row[1].replace(',', "").parse().unwrap()
-    };
     for row in table("performance.md", "strategy") {
         let (ours, theirs) = (&row[0], &row[1]);
         let speeds = [
@@ -112,6 +116,12 @@ fn the_page_counts_the_missed_limits_and_goals() {
     let (limits, goals) = (rows.len(), count(4, "at "));
     let sentence = format!("misses {} of {limits} limits and {} of {goals} goals", count(6, "MISSED"), count(4, "not"));
     assert!(read("performance.md").replace('\n', " ").contains(&sentence), "the run {sentence}");
+}
+
+/// The main figure of a row in the generated table of a workload.
+fn median(workload: &str, name: &str) -> f64 {
+    let row = table("figures.md", workload).into_iter().find(|row| row[0] == name).unwrap();
+    row[1].replace(',', "").parse().unwrap()
 }
 
 /// Checks that the page's table has the setters of the type `name`, and the value of each plain field of `defaults`.
