@@ -2,7 +2,7 @@
 //!
 //! 1. `acquire`: a task waits for its `turn` in the local `queue`, then asks the store, within its `limits`.
 //! 2. `held_lease`: the grant becomes a lease. Its rules are in `lease_state`, and `schedule` says when it is due.
-//! 3. `keeper`: one task renews all leases and ends them on time. `supervision` makes sure that this task runs.
+//! 3. `keeper`: one task renews all leases and ends them on time. `supervision` and the `watchdog` keep it running.
 //! 4. `release`: the holder ends the lease. What no caller waits for is `pending`, and the keeper sends it.
 //! 5. `shutdown`: all leases end at once. Each lock is released when its `worker` has stopped.
 //!
@@ -17,6 +17,7 @@
 
 mod acquire;
 mod backoff;
+mod call;
 mod held_lease;
 mod keeper;
 pub(crate) mod lease_state;
@@ -32,6 +33,7 @@ mod schedule;
 mod shutdown;
 pub(crate) mod supervision;
 mod turn;
+mod watchdog;
 mod worker;
 
 use std::collections::VecDeque;
@@ -57,6 +59,7 @@ use self::schedule::Schedule;
 use self::shutdown::Closing;
 pub(crate) use self::shutdown::Shutdown;
 use self::supervision::{KeeperState, Supervisor};
+use self::watchdog::Watchdog;
 pub(crate) use self::worker::Worker;
 use crate::backend::{Backend, Expiry, Guarantees};
 use crate::flag::Flag;
@@ -103,6 +106,7 @@ struct DriverState {
     unwatched_signals: Vec<Arc<HeldLease>>,
     closing: Option<Closing>,
     keeper: KeeperState,
+    watchdog: Watchdog,
     /// Whether anything was scheduled since the keeper last ran.
     active: bool,
     handles_gone: bool,
@@ -236,7 +240,7 @@ impl Driver {
         if !state.keeper.runs() {
             self.keeper_wanted.notify_waiters();
         } else if state.keeper.planned.is_none_or(|planned| at < planned) {
-            state.keeper.planned = Some(at);
+            state.plan_keeper(Some(at));
             self.wake.notify_one();
         }
     }
@@ -349,8 +353,17 @@ impl DriverState {
             unwatched_signals: Vec::new(),
             closing: None,
             keeper: KeeperState::default(),
+            watchdog: Watchdog::default(),
             active: false,
             handles_gone: false,
+        }
+    }
+
+    /// Records when the keeper has to run next.
+    fn plan_keeper(&mut self, at: Option<Moment>) {
+        self.keeper.planned = at;
+        if let Some(at) = at {
+            self.watchdog.expect_keeper(at);
         }
     }
 

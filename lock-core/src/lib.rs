@@ -104,7 +104,9 @@ mod options;
 mod owner;
 mod process;
 mod release;
+mod runtime_thread;
 mod secrets;
+mod takeable;
 #[cfg(test)]
 mod tests;
 

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use crate::{Effect, Error, ErrorKind, Lease, Result};
+use crate::{Effect, Error, ErrorKind, Lease, Result, runtime_thread};
 
 /// Settings of a [`Locks`](crate::Locks). The defaults suit a service.
 ///
@@ -40,6 +40,9 @@ pub struct Options {
     /// The runtime of the keeper. Default: the runtime of the first use. If this runtime ends, has no timers or is not
     /// driven, the keeper moves to the runtime of a caller.
     pub keeper_on: Option<Handle>,
+    /// Whether the keeper runs on [a background thread](Self::with_keeper_thread). Default: false. If it is true,
+    /// `keeper_on` is not used.
+    pub keeper_thread: bool,
     /// A description of the holder for people who inspect a lock, such as host and pid. Default: none. Maximum:
     /// [`MAX_LABEL_LEN`](Self::MAX_LABEL_LEN) bytes.
     pub label: Option<Arc<str>>,
@@ -71,6 +74,7 @@ impl Options {
             max_hold: None,
             grace: Duration::from_secs(10),
             keeper_on: None,
+            keeper_thread: false,
             label: None,
             hashed_keys: false,
         }
@@ -105,8 +109,19 @@ impl Options {
         self
     }
 
-    /// Runs the keeper on this runtime, for a program whose tasks may keep all workers busy. The runtime must have
-    /// timers enabled.
+    /// Renews leases on a background thread, so that locks stay held while the program blocks all workers of its
+    /// runtime. All `Locks` of a process share that thread, and it does not follow tokio's paused time.
+    ///
+    /// A program that hangs then keeps its locks too, unless it sets [`max_hold`](Self::max_hold). A client that you
+    /// pass to a backend, as to `from_manager` or `from_client`, still needs its own runtime; use `connect` instead.
+    #[must_use]
+    pub fn with_keeper_thread(mut self) -> Self {
+        self.keeper_thread = true;
+        self
+    }
+
+    /// Runs the keeper on this runtime, which must have timers enabled. Connect the backend there too. For a program
+    /// that may block all its workers, [`with_keeper_thread`](Self::with_keeper_thread) is simpler.
     #[must_use]
     pub fn with_keeper_on(mut self, runtime: Handle) -> Self {
         self.keeper_on = Some(runtime);
@@ -135,7 +150,7 @@ impl Default for Options {
     }
 }
 
-/// Refuses invalid options.
+/// Refuses options that are invalid, or that need a thread which cannot start.
 pub(crate) fn check(options: &Options, backend: &str, operation: &'static str) -> Result<()> {
     let refused = |message| Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, message));
     if let Some(limit) = options.max_hold.filter(|limit| *limit < Options::MIN_MAX_HOLD) {
@@ -145,6 +160,9 @@ pub(crate) fn check(options: &Options, backend: &str, operation: &'static str) -
     if let Some(label) = options.label.as_ref().filter(|label| label.len() > Options::MAX_LABEL_LEN) {
         let (len, most) = (label.len(), Options::MAX_LABEL_LEN);
         return refused(format!("the label has {len} bytes, but the maximum is {most}; set a shorter one"));
+    }
+    if options.keeper_thread {
+        runtime_thread::shared().map_err(|error| runtime_thread::refused(operation, error))?;
     }
     Ok(())
 }

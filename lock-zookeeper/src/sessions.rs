@@ -13,6 +13,7 @@ mod tunnel;
 mod vote;
 
 use std::collections::HashSet;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,6 +24,7 @@ use futures_util::future::join_all;
 use lock_core::Moment;
 use lock_core::backend::timeout;
 use lock_core::backend::wait::Turn;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use zookeeper_client::{Client, Error as ClientError};
 
@@ -54,6 +56,8 @@ struct OpenSessions {
     sessions: Vec<Arc<Session>>,
     /// Whether no lock was claimed since the backend was closed.
     closed: bool,
+    /// The runtime on which sessions must run, if a claim has named one.
+    runtime: Option<Handle>,
 }
 
 impl OpenSessions {
@@ -74,6 +78,7 @@ impl OpenSessions {
         let sessions = known.into_iter().chain(self.sessions.iter().rev());
         sessions
             .filter(|session| !session.is_stalled() && !session.is_failing())
+            .filter(|session| self.runtime.as_ref().is_none_or(|runtime| session.runtime == runtime.id()))
             .find_map(|session| session.enter(purpose))
     }
 }
@@ -97,6 +102,11 @@ impl Sessions {
     /// The servers, as error messages name them.
     pub(crate) fn servers(&self) -> &Servers {
         &self.dialer.servers
+    }
+
+    /// From now on, uses only sessions that run on `runtime`.
+    pub(crate) fn run_on(&self, runtime: Handle) {
+        self.lock().runtime = Some(runtime);
     }
 
     /// Uses the session with this id, another one that has room, or a new one. One caller connects, and the others wait
@@ -142,7 +152,14 @@ impl Sessions {
         if let Some(used) = self.lock().enter(purpose, known) {
             return Ok(used);
         }
-        let session = self.join_ensemble(options).await?;
+        let runtime = self.lock().runtime.clone();
+        let mut joining = pin!(self.join_ensemble(options));
+        let session = poll_fn(|context| {
+            // The session's tasks, timers and sockets belong to the runtime that is current when they are created.
+            let _current = runtime.as_ref().map(Handle::enter);
+            joining.as_mut().poll(context)
+        })
+        .await?;
         tracing::debug!(?session, "a session was created");
         let used = session.enter(purpose);
         // The new session if it is needed only for this request, or else the previous one, which carries too much for

@@ -179,6 +179,9 @@ impl ZooKeeper {
         claim: &Claim,
         purpose: fn(usize) -> Purpose,
     ) -> Result<(QueueEntry, PositionCheck), Failure> {
+        if let Some(runtime) = claim.keeper_runtime() {
+            self.sessions.run_on(runtime);
+        }
         let purpose = purpose(path::node_length(&self.options, claim));
         match self.enter_in(self.session_of(claim, purpose).await?, claim).await {
             Err(failure) if failure.needs_new_session() => self.enter_in(self.session(purpose).await?, claim).await,
@@ -354,7 +357,7 @@ impl Backend for ZooKeeper {
         }
         let rounds = sessions.into_values().map(async |(indexes, renewals)| {
             let session = &renewals[0].1.session;
-            let answers = recipe::renew(session, &renewals).await;
+            let answers = session.despite_blocked_worker(recipe::renew(session, &renewals)).await;
             (indexes, answers.unwrap_or_else(|failure| vec![Err(failure); renewals.len()]))
         });
         let mut rounds: FuturesUnordered<_> = rounds.collect();

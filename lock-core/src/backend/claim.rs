@@ -1,8 +1,10 @@
 use std::fmt;
 use std::sync::Arc;
 
+use tokio::runtime::Handle;
+
 use crate::owner::random_bits;
-use crate::{Lease, LockKey, Mode, Owner};
+use crate::{Lease, LockKey, Mode, Owner, runtime_thread};
 
 /// One attempt to acquire a lock, with everything that a backend needs to know about it. Cheap to clone.
 ///
@@ -23,13 +25,14 @@ pub struct Claim {
     pub label: Option<Arc<str>>,
     /// With whom the claim would share the lock.
     pub mode: Mode,
+    pub(crate) keeper_thread: bool,
 }
 
 impl Claim {
     /// Creates an exclusive claim with a new id and no label.
     #[must_use]
     pub fn new(key: LockKey, owner: Owner, lease: Lease) -> Self {
-        Self { key, owner, id: ClaimId::random(), lease, label: None, mode: Mode::Exclusive }
+        Self { key, owner, id: ClaimId::random(), lease, label: None, mode: Mode::Exclusive, keeper_thread: false }
     }
 
     /// Returns the same claim with a label.
@@ -44,6 +47,14 @@ impl Claim {
     pub fn with_mode(mut self, mode: Mode) -> Self {
         self.mode = mode;
         self
+    }
+
+    /// Returns the runtime that renews the lease, if the caller has chosen
+    /// [`with_keeper_thread`](crate::Options::with_keeper_thread). A backend that can renew a grant only over the
+    /// connection that has acquired it must run that connection there.
+    #[must_use]
+    pub fn keeper_runtime(&self) -> Option<Handle> {
+        self.keeper_thread.then(runtime_thread::shared)?.ok().cloned()
     }
 }
 

@@ -4,8 +4,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use pin_project_lite::pin_project;
+use tokio::runtime::{Handle, Id};
 use tokio::task::unconstrained;
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 /// Limits how long `future` may wait for a reply, like [`tokio::time::timeout`], but does not count time in which this
 /// process did not run.
@@ -14,13 +15,14 @@ use tokio::time::{Instant, Sleep, sleep};
 /// socket. `tokio::time::timeout` may then report that the server did not answer. This function notices that its timer
 /// fired late, and waits again for as long as it was late, but not longer than `limit`.
 ///
-/// The returned future fails with [`Elapsed`] if `future` has not ended by then.
+/// The returned future fails with [`Elapsed`] if `future` has not ended by then. It uses a timer of the runtime that
+/// polls it, so it may outlive the runtime on which it began.
 ///
 /// # Cancel safety
 ///
 /// Dropping the returned future drops `future`, and nothing else happens.
 pub fn timeout<F: Future>(limit: Duration, future: F) -> impl Future<Output = Result<F::Output, Elapsed>> {
-    Timeout { future, timer: sleep(limit), limit, is_extended: false }
+    Timeout { future, timer: sleep(limit), runtime: Handle::current().id(), limit, is_extended: false }
 }
 
 pin_project! {
@@ -30,6 +32,8 @@ pin_project! {
         future: F,
         #[pin]
         timer: Sleep,
+        // The runtime of the timer.
+        runtime: Id,
         limit: Duration,
         is_extended: bool,
     }
@@ -55,6 +59,12 @@ impl<F: Future> Future for Timeout<F> {
         let mut this = self.project();
         if let Poll::Ready(output) = this.future.poll(context) {
             return Poll::Ready(Ok(output));
+        }
+        if let Ok(current) = Handle::try_current().map(|current| current.id())
+            && current != *this.runtime
+        {
+            *this.runtime = current;
+            this.timer.set(sleep_until(this.timer.deadline()));
         }
         // Without a budget, because `future` may have used up the one of this task.
         while pin!(unconstrained(this.timer.as_mut())).poll(context).is_ready() {

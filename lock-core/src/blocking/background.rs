@@ -1,15 +1,15 @@
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::sync::mpsc;
 use std::time::Duration;
-use std::{fmt, io, thread};
+use std::{fmt, thread};
 
 use futures_util::FutureExt;
-use tokio::runtime::{Builder, Handle};
-use tokio::sync::oneshot;
+use tokio::runtime::Handle;
 
 use crate::backend::Backend;
 use crate::process::Process;
-use crate::{Effect, Error, ErrorKind, Options, Result};
+use crate::runtime_thread::{self, RuntimeThread};
+use crate::{Options, Result};
 
 /// How long dropping the last handle waits for the store.
 const DROP_LIMIT: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ pub(super) struct Background {
     runtime: Handle,
     /// The process that has the thread.
     pub(super) process: Process,
-    stop: Option<oneshot::Sender<()>>,
+    thread: Option<RuntimeThread>,
 }
 
 impl Background {
@@ -30,19 +30,17 @@ impl Background {
         backend: impl Future<Output = Result<B>> + Send,
         options: Options,
     ) -> Result<Self> {
-        let refused = |error: io::Error| {
-            let message =
-                format!("cannot start a thread for the locks: {error}; check the limits of threads and files");
-            Error::new(ErrorKind::Unavailable, Effect::None, "lock-core", "connect", message).with_source(error)
-        };
-        let (runtime, stop) = start().map_err(refused)?;
+        let refused = |error| runtime_thread::refused("connect", error);
+        let background = RuntimeThread::start("hasp-locks").map_err(refused)?;
+        let runtime = background.runtime.clone();
         // A scoped thread lets the constructor borrow, also if the caller is inside another runtime.
         let backend = thread::scope(|scope| {
             let connecting = thread::Builder::new().spawn_scoped(scope, || runtime.block_on(backend));
             connecting.map_err(refused)?.join().unwrap_or_else(|panic| resume_unwind(panic))
         })?;
-        let locks = Some(crate::Locks::with_options(backend, options.with_keeper_on(runtime.clone())));
-        Ok(Self { locks, runtime, process: Process::current(), stop: Some(stop) })
+        let options = Options { keeper_on: Some(runtime.clone()), keeper_thread: false, ..options };
+        let locks = Some(crate::Locks::with_options(backend, options));
+        Ok(Self { locks, runtime, process: Process::current(), thread: Some(background) })
     }
 
     pub(super) fn locks(&self) -> &crate::Locks {
@@ -65,7 +63,7 @@ impl Drop for Background {
     fn drop(&mut self) {
         if self.process.is_inherited() {
             // Their end would close connections that the parent still uses.
-            return std::mem::forget((self.locks.take(), self.stop.take()));
+            return std::mem::forget((self.locks.take(), self.thread.take()));
         }
         // The backend ends on its runtime, too. A panic here could abort a thread that is unwinding.
         let Some(locks) = self.locks.take() else { return };
@@ -80,20 +78,4 @@ impl fmt::Debug for Background {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.locks().fmt(f)
     }
-}
-
-/// Starts a thread that drives a new runtime until the returned sender is dropped.
-fn start() -> io::Result<(Handle, oneshot::Sender<()>)> {
-    let ((stop, stopped), (sender, started)) = (oneshot::channel(), mpsc::sync_channel(1));
-    // The runtime is built on its own thread, because dropping one inside another panics.
-    thread::Builder::new().name("hasp-locks".to_owned()).spawn(move || {
-        match Builder::new_current_thread().enable_all().build() {
-            Ok(runtime) => {
-                drop(sender.send(Ok(runtime.handle().clone())));
-                let _sender_dropped = runtime.block_on(stopped);
-            }
-            Err(error) => drop(sender.send(Err(error))),
-        }
-    })?;
-    Ok((started.recv().map_err(io::Error::other)??, stop))
 }

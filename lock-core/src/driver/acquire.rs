@@ -8,12 +8,13 @@ use tokio::task::coop::consume_budget;
 use tracing::Instrument;
 
 use super::backoff::Backoff;
+use super::call::Call;
 use super::limits::{Limits, timed_out};
 use super::pending::{OrphanedCall, PendingRelease};
 use super::queue::{Delay, Outage, QueueEntry};
 use super::report::Reporter;
 use super::turn::{try_for_turn, wait_for_turn};
-use super::{BoxFuture, Driver, HeldLease, InFlight, LATE, Retries};
+use super::{Driver, HeldLease, InFlight, LATE, Retries};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
 use crate::owner::random_bits;
@@ -29,7 +30,7 @@ pub(crate) struct Acquisition<'a> {
     /// The owner that the caller passed, if any.
     owner: Option<Owner>,
     stop: Stop,
-    call: Option<BoxFuture<Result<Option<Grant>>>>,
+    call: Option<Call<Result<Option<Grant>>>>,
     entry: Option<QueueEntry>,
     /// Whether a request of this claim may have been applied, or may still be applied.
     uncertain: bool,
@@ -180,7 +181,7 @@ impl<'a> Acquisition<'a> {
     /// Runs one waiting call of the backend, within the limits.
     async fn wait_once(&mut self, limits: Limits) -> Result<Grant> {
         let (backend, claim, stop) = (Arc::clone(&self.driver.backend), self.claim.clone(), self.stop.clone());
-        self.call = Some(Box::pin(async move { backend.acquire(&claim, &stop).await }));
+        self.call = Some(Call::new(async move { backend.acquire(&claim, &stop).await }));
         let (driver, mut waiting) = (self.driver, false);
         loop {
             let outage = if limits.are_set() && !waiting { self.entry().outage() } else { None };
@@ -239,7 +240,7 @@ impl<'a> Acquisition<'a> {
     /// Runs a call that does not wait to its end.
     async fn ask(&mut self) -> Result<Option<Grant>> {
         let (backend, claim) = (Arc::clone(&self.driver.backend), self.claim.clone());
-        let answer = self.call.insert(Box::pin(async move { backend.try_acquire(&claim).await })).await;
+        let answer = self.call.insert(Call::new(async move { backend.try_acquire(&claim).await })).await;
         self.call = None;
         match &answer {
             Ok(Some(_)) => {}
@@ -377,18 +378,22 @@ fn claim(driver: &Driver, request: &LockRequest<'_>) -> Claim {
         lease,
         label: driver.options.label.clone(),
         mode,
+        keeper_thread: driver.options.keeper_thread,
     }
 }
 
 /// Runs a call whose caller is gone to its end. Returns what has to be released then, together with the queue entry.
 async fn finish(
     report: Arc<Reporter>,
-    call: BoxFuture<Result<Option<Grant>>>,
+    call: Call<Result<Option<Grant>>>,
     claim: Claim,
     uncertain: bool,
     entry: Option<Arc<QueueEntry>>,
 ) -> Option<PendingRelease> {
-    let answer = call.await.inspect_err(|error| report.store_failed(error));
+    let Some(answer) = call.finish().await else {
+        return Some(PendingRelease::of_claim(claim).with_queue_entry(entry));
+    };
+    let answer = answer.inspect_err(|error| report.store_failed(error));
     if let (Ok(_), Some(entry)) = (&answer, &entry) {
         entry.note_answer();
     }

@@ -201,7 +201,7 @@ impl KeeperTask {
         let has_more = !state.pending_releases.orphaned_calls.is_empty() || !state.unwatched_signals.is_empty();
         let at_once = has_more.then(Moment::now);
         let next = at_once.or(due).or_else(|| was_active.then(|| Moment::now().saturating_add(TICK)));
-        state.keeper.planned = next;
+        state.plan_keeper(next);
         NextStep::Sleep(next)
     }
 

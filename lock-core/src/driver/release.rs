@@ -8,9 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::backoff::Backoff;
+use super::call::Call;
 use super::lease_state::PlannedEnd;
 use super::pending::{OrphanedCall, PendingRelease};
-use super::{BoxFuture, Driver, HeldLease, InFlight, LATE, supervision};
+use super::{Driver, HeldLease, InFlight, LATE, supervision};
 use crate::backend::{Guarantees, Renew};
 use crate::clock::sleep_until;
 use crate::{Effect, ErrorKind, LossReason, Moment, Release, Result};
@@ -43,7 +44,7 @@ pub(crate) async fn release_lease(
 struct ReleaseCall<'a> {
     driver: &'a Arc<Driver>,
     held: &'a Arc<HeldLease>,
-    call: Option<BoxFuture<Result<Release>>>,
+    call: Option<Call<Result<Release>>>,
     is_over: bool,
 }
 
@@ -94,7 +95,7 @@ impl ReleaseCall<'_> {
     async fn release_once(&mut self) -> Result<Release> {
         let (driver, held) = (Arc::clone(self.driver), Arc::clone(self.held));
         let call = async move { send_release(&driver, &held).await };
-        let answer = self.call.insert(Box::pin(call)).await;
+        let answer = self.call.insert(Call::new(call)).await;
         self.call = None;
         answer
     }
@@ -110,7 +111,8 @@ impl Drop for ReleaseCall<'_> {
             Some(call) => {
                 let driver = Arc::clone(self.driver);
                 let call = Box::pin(async move {
-                    let answer = call.await.inspect_err(|error| driver.report.store_failed(error));
+                    let Some(answer) = call.finish().await else { return Some(PendingRelease::of_lease(&held)) };
+                    let answer = answer.inspect_err(|error| driver.report.store_failed(error));
                     PendingRelease::after_release(&held, &answer)
                 });
                 self.driver.take_over_call(OrphanedCall { call, pending });

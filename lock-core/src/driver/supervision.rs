@@ -15,10 +15,11 @@ use tokio::time::Instant;
 
 use super::backoff::Backoff;
 use super::keeper::KeeperTask;
+use super::watchdog::Watchdog;
 use super::{Driver, HeldLease, LATE};
-use crate::backend::LossSignal;
+use crate::backend::{LossSignal, MovableTask};
 use crate::clock::sleep_until;
-use crate::{LossReason, Moment};
+use crate::{LossReason, Moment, runtime_thread};
 
 /// Starts and replaces the keeper of a driver, from the task that needs it.
 #[derive(Clone, Copy)]
@@ -60,6 +61,8 @@ impl Supervisor<'_> {
         }
         let configured = self.driver.options.keeper_on.clone().filter(|_| !state.keeper.configured_runtime_failed);
         drop(state);
+        let configured =
+            if self.driver.options.keeper_thread { runtime_thread::shared().ok().cloned() } else { configured };
         let callers = Handle::try_current().ok();
         let has_any = configured.is_some() || callers.is_some();
         if let Some(configured) = configured {
@@ -85,14 +88,21 @@ impl Supervisor<'_> {
             if state.keeper.runs() {
                 return true; // Another task has started it.
             }
-            state.keeper.begin(Moment::now())
+            state.plan_keeper(Some(Moment::now()));
+            state.keeper.begin()
         };
         self.driver.note_progress();
         // If the runtime has ended, the task is dropped at once, and that records its end.
-        drop(runtime.spawn(KeeperTask::new(self.driver, number).run()));
+        let task = MovableTask::spawn(runtime, KeeperTask::new(self.driver, number).run());
         let mut state = self.driver.state();
         state.keeper.starting = false;
-        state.keeper.is_current(number)
+        if !state.keeper.is_current(number) {
+            return false;
+        }
+        state.keeper.task = Some(Arc::new(task));
+        drop(state);
+        Watchdog::serve(self.driver, runtime.clone());
+        true
     }
 
     /// Makes sure that a keeper runs while this future is polled: it starts a missing keeper and replaces a late one.
@@ -103,6 +113,9 @@ impl Supervisor<'_> {
     }
 
     async fn supervise_in_place(self, every: Option<Duration>) -> Infallible {
+        if let Ok(runtime) = Handle::try_current() {
+            Watchdog::serve(self.driver, runtime);
+        }
         loop {
             let mut wanted = pin!(self.driver.keeper_wanted.notified());
             wanted.as_mut().enable();
@@ -189,6 +202,8 @@ async fn watch<T>(driver: &Weak<Driver>, held: &HeldLease, check: impl Fn() -> R
 pub(super) struct KeeperState {
     /// The number of the running keeper, if there is one.
     running: Option<u64>,
+    /// Its task, once it is spawned.
+    pub(super) task: Option<Arc<MovableTask>>,
     /// How many keepers have been started.
     pub(super) started: u64,
     /// Whether the last start is still in progress.
@@ -210,6 +225,7 @@ impl Default for KeeperState {
     fn default() -> Self {
         Self {
             running: None,
+            task: None,
             started: 0,
             starting: false,
             planned: None,
@@ -244,14 +260,14 @@ impl KeeperState {
 
     /// Records that the keeper has ended.
     pub(super) fn end(&mut self) {
-        (self.running, self.planned, self.late_since) = (None, None, None);
+        (self.running, self.task, self.planned, self.late_since) = (None, None, None, None);
     }
 
-    fn begin(&mut self, now: Moment) -> u64 {
+    fn begin(&mut self) -> u64 {
         self.started += 1;
         self.starting = true;
         self.running = Some(self.started);
-        (self.planned, self.late_since, self.checks) = (Some(now), None, 0);
+        (self.late_since, self.checks) = (None, 0);
         self.started
     }
 

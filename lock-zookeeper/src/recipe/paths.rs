@@ -143,7 +143,8 @@ impl CreatedPaths {
         }
         let ended = async {
             while self.state().task.is_some() {
-                tokio::time::sleep(INTERVAL / 10).await;
+                // Not `sleep`, because the keeper continues this call after the end of the caller's runtime.
+                let _elapsed = timeout(INTERVAL / 10, std::future::pending::<()>()).await;
             }
         };
         if timeout(limit, ended).await.is_err() {

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
-use lock_core::backend::yielding;
+use lock_core::backend::{MovableTask, yielding};
 use spawns::{Spawn, Task};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -45,6 +46,8 @@ pub(super) struct Dialer {
     #[cfg(feature = "tls")]
     tls: Option<Arc<Tls>>,
     refusals: Refusals,
+    /// The task of each client.
+    tasks: Mutex<Vec<MovableTask>>,
 }
 
 impl Dialer {
@@ -59,6 +62,7 @@ impl Dialer {
             #[cfg(feature = "tls")]
             tls: options.is_tls.then(|| Tls::new(options.secrets.clone())).transpose()?,
             refusals: Refusals::default(),
+            tasks: Mutex::default(),
         })
     }
 
@@ -135,6 +139,15 @@ impl Dialer {
         None
     }
 
+    /// [Moves](MovableTask::move_here) the tasks of this runtime's clients to the caller's worker.
+    pub(super) fn move_clients_here(&self) {
+        self.tasks().iter().for_each(MovableTask::move_here);
+    }
+
+    fn tasks(&self) -> MutexGuard<'_, Vec<MovableTask>> {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn head_start(&self) -> Duration {
         LONGEST_HEAD_START.min(self.connect_limit / 20)
     }
@@ -155,7 +168,7 @@ impl Dialer {
         for digest in &*self.logins.digests() {
             connector = connector.with_auth(DIGEST, digest.as_bytes());
         }
-        let spawner = SharedConnection { tunnels: Arc::new(tunnels) };
+        let spawner = SharedConnection { dialer: self, tunnels: Arc::new(tunnels) };
         let mut connecting = spawner.quiet(connector.connect(&hosts).boxed());
         poll_fn(|context| {
             // The client library spawns the task of the session during one of these polls.
@@ -170,21 +183,25 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-struct SharedConnection {
+struct SharedConnection<'a> {
+    dialer: &'a Dialer,
     /// They end with the task of the session.
     tunnels: Arc<JoinSet<()>>,
 }
 
-impl SharedConnection {
+impl SharedConnection<'_> {
     /// Drops the client library's log if it would name tunnels instead of servers. The tunnels have their own.
     fn quiet<'a, T: 'a>(&self, future: BoxFuture<'a, T>) -> BoxFuture<'a, T> {
         if self.tunnels.is_empty() { future } else { future.with_subscriber(NoSubscriber::new()).boxed() }
     }
 }
 
-impl Spawn for SharedConnection {
+impl Spawn for SharedConnection<'_> {
     fn spawn(&self, task: Task) {
         let tunnels = Arc::clone(&self.tunnels);
-        tokio::spawn(yielding(self.quiet(Box::into_pin(task.future)), || true).map(move |()| drop(tunnels)));
+        let client = yielding(self.quiet(Box::into_pin(task.future)), || true).map(move |()| drop(tunnels));
+        let mut tasks = self.dialer.tasks();
+        tasks.retain(|task| !task.is_finished());
+        tasks.push(MovableTask::spawn(&Handle::current(), client));
     }
 }

@@ -5,6 +5,7 @@ mod tasks;
 
 use std::fmt;
 use std::ops::Deref;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use lock_core::Moment;
 use lock_core::backend::wait::{PROOF_INTERVAL, Signal};
 use lock_core::backend::{LossSignal, timeout};
+use tokio::runtime::{self, Handle};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use zookeeper_client::{Client, Error as ClientError, SessionState, StateWatcher};
 
@@ -31,6 +33,7 @@ pub(crate) struct Session {
     usage: Mutex<Usage>,
     dialer: Arc<Dialer>,
     id: i64,
+    pub(super) runtime: runtime::Id,
     timeout: Duration,
     request_limit: Duration,
     /// The length of the path at the end of the connect string, which the server puts before all other paths.
@@ -150,6 +153,7 @@ impl Session {
         let (changes, states) = watch::channel(client.state());
         let session = Arc::new(Self {
             id: client.session_id().0,
+            runtime: Handle::current().id(),
             chroot: client.path().len(),
             nodes: PathBudget::new(NODE_BYTES),
             waits: PathBudget::new(WAIT_BYTES),
@@ -268,6 +272,20 @@ impl Session {
             }
         };
         Ok(Call { session: self, client, approval, sent_at: Moment::now(), until })
+    }
+
+    /// Runs a request. While it is slow, the client's task is moved to this worker, because it may be stuck behind one
+    /// that blocks. A new session would not help, because the locks belong to this one.
+    pub(crate) async fn despite_blocked_worker<T>(&self, request: impl Future<Output = T> + Send) -> T {
+        const SLOW: Duration = Duration::from_millis(100);
+
+        let mut request = pin!(request);
+        loop {
+            match timeout(SLOW, &mut request).await {
+                Ok(answer) => return answer,
+                Err(_elapsed) => self.dialer.move_clients_here(),
+            }
+        }
     }
 
     /// Adds a use, unless the session has ended or carries too much.

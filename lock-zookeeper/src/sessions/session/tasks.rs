@@ -88,7 +88,7 @@ pub(super) async fn monitor(session: Weak<Session>, mut states: watch::Receiver<
         *session.last_run.lock().unwrap_or_else(PoisonError::into_inner) = Moment::now();
         match state {
             SessionState::SyncConnected | SessionState::ConnectedReadOnly => {
-                if let Err(failure) = heartbeat(&session).await {
+                if let Err(failure) = session.despite_blocked_worker(heartbeat(&session)).await {
                     tracing::debug!(?session, error = ?failure, "a session's heartbeat was not answered");
                 }
             }
