@@ -38,7 +38,6 @@ use std::time::Duration;
 
 use self::background::Background;
 use crate::backend::{Backend, Grant, Inspection};
-use crate::driver::Worker;
 use crate::{FencingToken, Lease, LockKey, LossReason, Mode, Moment, Options, Owner, Release, Result, Watch};
 
 /// The locks in one store, like [`crate::Locks`]. Cheap to clone; all clones share one background thread.
@@ -67,7 +66,7 @@ impl Locks {
         Ok(Self { background: Arc::new(Background::connect(backend, options)?) })
     }
 
-    /// Like [`crate::Locks::lock`].
+    /// Names a lock, and **acquires nothing**: call [`run`](Lock::run) on the result to hold it.
     ///
     /// # Errors
     ///
@@ -122,8 +121,8 @@ impl Locks {
     ///
     /// As for [`crate::Locks::shutdown`].
     pub fn shutdown(&self) -> Result<()> {
-        let (locks, caller) = (self.background.locks().clone(), Worker::current());
-        self.background.wait(async move { locks.shut_down_for(caller, None).await })
+        let locks = self.background.locks().clone();
+        self.background.wait(async move { locks.shutdown().await })
     }
 
     /// Like [`shutdown`](Locks::shutdown), but waits for at most `limit`.
@@ -132,14 +131,14 @@ impl Locks {
     ///
     /// As for [`crate::Locks::shutdown_within`].
     pub fn shutdown_within(&self, limit: Duration) -> Result<()> {
-        let (locks, caller) = (self.background.locks().clone(), Worker::current());
-        self.background.wait(async move { locks.shut_down_for(caller, Some(limit)).await })
+        let locks = self.background.locks().clone();
+        self.background.wait(async move { locks.shutdown_within(limit).await })
     }
 }
 
 /// One lock, like [`crate::Lock`]. Cheap to clone.
 #[derive(Clone, Debug)]
-#[must_use = "this does not acquire the lock; call `acquire`, `acquire_within`, `try_acquire` or `run`"]
+#[must_use = "this does not acquire the lock; call `run`, `run_within`, `try_run` or `acquire`"]
 pub struct Lock {
     lock: crate::Lock,
     background: Arc<Background>,
@@ -215,6 +214,24 @@ impl Lock {
     /// As for these two.
     pub fn run<T>(&self, body: impl FnOnce(&LockGuard) -> T) -> Result<T> {
         self.acquire()?.run(body)
+    }
+
+    /// Like [`run`](Lock::run), but waits for the lock for at most `limit`. The limit does not apply to `body`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`acquire_within`](Lock::acquire_within) and [`LockGuard::run`].
+    pub fn run_within<T>(&self, limit: Duration, body: impl FnOnce(&LockGuard) -> T) -> Result<T> {
+        self.acquire_within(limit)?.run(body)
+    }
+
+    /// Like [`run`](Lock::run), but returns `None` without running `body` if the lock is held.
+    ///
+    /// # Errors
+    ///
+    /// As for [`try_acquire`](Lock::try_acquire) and [`LockGuard::run`].
+    pub fn try_run<T>(&self, body: impl FnOnce(&LockGuard) -> T) -> Result<Option<T>> {
+        self.try_acquire()?.map(|guard| guard.run(body)).transpose()
     }
 
     fn guard(&self, guard: crate::LockGuard) -> LockGuard {

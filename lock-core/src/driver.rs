@@ -4,7 +4,7 @@
 //! 2. `held_lease`: the grant becomes a lease. Its rules are in `lease_state`, and `schedule` says when it is due.
 //! 3. `keeper`: one task renews all leases and ends them on time. `supervision` and the `watchdog` keep it running.
 //! 4. `release`: the holder ends the lease. What no caller waits for is `pending`, and the keeper sends it.
-//! 5. `shutdown`: all leases end at once. Each lock is released when its `worker` has stopped.
+//! 5. `shutdown`: all leases end at once. Each lock is released when its `work` has stopped.
 //!
 //! This file has the state that they share. It always contains everything that is held or still has to be released, so
 //! that a shutdown finds it and a new keeper can take it over. Mutexes are locked in this order: the driver's, a
@@ -24,6 +24,7 @@ pub(crate) mod lease_state;
 mod limits;
 #[cfg_attr(not(feature = "metrics"), path = "driver/no_metrics.rs")]
 mod metrics;
+mod nested;
 mod pending;
 mod queue;
 mod release;
@@ -34,6 +35,7 @@ mod shutdown;
 pub(crate) mod supervision;
 mod turn;
 mod watchdog;
+mod work;
 mod worker;
 
 use std::collections::VecDeque;
@@ -60,6 +62,7 @@ use self::shutdown::Closing;
 pub(crate) use self::shutdown::Shutdown;
 use self::supervision::{KeeperState, Supervisor};
 use self::watchdog::Watchdog;
+pub(crate) use self::work::GuardState;
 pub(crate) use self::worker::Worker;
 use crate::backend::{Backend, Expiry, Guarantees};
 use crate::flag::Flag;
@@ -178,6 +181,23 @@ impl Driver {
         }
     }
 
+    /// Keeps a lock for a closure of `spawn_blocking`. Returns the id of that job.
+    pub(crate) fn add_job(&self, held: &HeldLease) -> u64 {
+        let id = self.new_id();
+        held.set_job(id, None);
+        id
+    }
+
+    /// Ends a job, and schedules the release if that has waited only for this job.
+    pub(crate) fn end_job(&self, held: &Arc<HeldLease>, id: u64) {
+        let _blocks_shutdown = InFlight::of(self);
+        match held.end_job(id) {
+            Some(GuardState::Dropped) => self.drop_guard(held),
+            Some(GuardState::Kept | GuardState::Releasing) => _ = self.finish_if_lost(held),
+            None => {}
+        }
+    }
+
     /// Ends a lease because its holder releases it. No renewal follows. With a planned end, the lock stays held in the
     /// store until then. Returns false if the lease was already lost.
     fn end_hold(&self, held: &Arc<HeldLease>, planned_end: Option<PlannedEnd>) -> bool {
@@ -196,7 +216,7 @@ impl Driver {
     }
 
     /// If the lease is lost, stops renewing it, lets the next task contend, and schedules a release if the entry in the
-    /// store would outlive the lease. Returns false if it is held, or kept for a body that has yet to stop.
+    /// store would outlive the lease. Returns false if it is held, or kept for work that has yet to stop.
     fn finish_if_lost(&self, held: &Arc<HeldLease>) -> bool {
         let _blocks_shutdown = InFlight::of(self);
         let Some(needs_release) = held.take_loss(self.has_sessions(), self.options.grace) else { return false };

@@ -1,12 +1,15 @@
+pub(crate) mod job;
+mod watch;
+
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+pub use self::watch::Watch;
 use crate::backend::Grant;
-use crate::driver::lease_state::Extended;
-use crate::driver::{self, Driver, HeldLease, KeeperRef, LATE, supervision};
-use crate::process::Process;
-use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result, lease};
+use crate::driver::{self, GuardState, HeldLease, KeeperRef, LATE, Worker};
+use crate::{ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result, lease};
 
 /// Proof that you hold a lock. Dropping the guard releases the lock.
 ///
@@ -41,12 +44,16 @@ use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, LossReason, Moment,
 pub struct LockGuard {
     handle: Arc<KeeperRef>,
     watch: Option<Watch>,
+    /// Set if this guard is lent to a closure of `spawn_blocking`. Dropping it then ends that job.
+    job: Option<u64>,
+    /// Whether `spawn_blocking` was ever called, so that other guards need not ask their lease.
+    has_spawned: AtomicBool,
 }
 
 impl LockGuard {
     pub(crate) fn new(handle: &Arc<KeeperRef>, held: Arc<HeldLease>) -> Self {
-        let watch = Watch { driver: Arc::downgrade(&handle.driver), held, process: None };
-        Self { handle: Arc::clone(handle), watch: Some(watch) }
+        let watch = Watch::new(&handle.driver, held);
+        Self { handle: Arc::clone(handle), watch: Some(watch), job: None, has_spawned: AtomicBool::new(false) }
     }
 
     /// Returns the key of the lock.
@@ -143,7 +150,7 @@ impl LockGuard {
 
     /// Runs `body` under the lock, then releases the lock. If the lock is lost, `body` is dropped at its next `await`.
     /// Tasks that `body` has spawned continue: give them a [`watch`](LockGuard::watch) and let them
-    /// [`check`](Watch::check) it.
+    /// [`check`](Watch::check) it. For blocking work, call [`spawn_blocking`](LockGuard::spawn_blocking) on the guard.
     ///
     /// After a shutdown or `max_hold`, the lock is kept until `body` has stopped, within the limit of
     /// [`Options::grace`](crate::Options::grace).
@@ -171,29 +178,6 @@ impl LockGuard {
     ///
     /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. Nothing else is
     /// lost.
-    ///
-    /// # Examples
-    ///
-    /// A job that must not run in two processes at once, and a request that waits for at most two seconds:
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # async fn write_report() {}
-    /// # async fn pay(order: &str) -> u32 { order.len() as u32 }
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> lock_core::Result<()> {
-    /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
-    /// match locks.lock("report")?.try_acquire().await? {
-    ///     Some(guard) => guard.run(async |_| write_report().await).await?,
-    ///     None => println!("another process is writing the report"),
-    /// }
-    ///
-    /// let guard = locks.lock("orders/42")?.acquire_within(Duration::from_secs(2)).await?;
-    /// let receipt = guard.run(async |guard| pay(guard.key().as_str()).await).await?;
-    /// # assert_eq!(receipt, 9);
-    /// # Ok(())
-    /// # }
-    /// ```
     pub async fn run<F, T>(self, body: F) -> Result<T>
     where
         F: AsyncFnOnce(&Self) -> T, // write `async |guard| { ... }`; the compiler points here for other closures
@@ -206,6 +190,10 @@ impl LockGuard {
         };
         let (watch, deadline) = (self.watch(), self.deadline());
         watch.check_in("run")?;
+        if self.has_jobs() {
+            // The body has stopped waiting for its blocking work, which releases the lock when it returns.
+            return Ok(value);
+        }
         let limit = self.handle.driver.guarantees().request_limit.max(LATE);
         match tokio::time::timeout(limit, self.release()).await {
             // After the deadline, `NotHeld` does not show whether the lock was held before it.
@@ -226,8 +214,63 @@ impl LockGuard {
         }
     }
 
+    /// Runs blocking `work` on another thread, and keeps the lock until it has returned. Use it in place of
+    /// [`tokio::task::spawn_blocking`], whose work goes on without the lock when its caller is cancelled.
+    ///
+    /// `work` starts at once, unless the lock is lost. **Nothing can cancel it**, so it must call
+    /// [`check`](LockGuard::check) before each effect. That fails when the work should stop:
+    ///
+    /// - After a loss.
+    /// - After a shutdown or `max_hold`. The lease is still renewed for [`Options::grace`](crate::Options::grace), and
+    ///   then runs out.
+    /// - After this guard is dropped or released, as when `run` is cancelled. The lease is still renewed, and the lock is
+    ///   released when `work` has returned.
+    ///
+    /// # Errors
+    ///
+    /// As for [`check`](LockGuard::check), if the lock is lost before `work` has returned; its value is then dropped.
+    /// `Unavailable` if the runtime ends before `work` starts.
+    ///
+    /// # Panics
+    ///
+    /// Outside a tokio runtime. A panic of `work` is propagated.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, only the result is lost: `work` continues, and keeps the lock.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use lock_core::{LockGuard, Result};
+    /// # fn write_page(_page: u32) {}
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
+    /// fn export(guard: &LockGuard) -> Result<()> {
+    ///     for page in 1..=3 {
+    ///         guard.check()?;
+    ///         write_page(page);
+    ///     }
+    ///     Ok(())
+    /// }
+    ///
+    /// locks.lock("export")?.run(async |guard| guard.spawn_blocking(export).await?).await??;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use = "await the work; otherwise the end of the guard can stop it, or keep it from starting"]
+    pub fn spawn_blocking<F, T>(&self, work: F) -> impl Future<Output = Result<T>> + Send
+    where
+        F: FnOnce(&Self) -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        job::spawn(self.for_job(), std::slice::from_ref, work)
+    }
+
     /// Releases the lock and returns the store's answer. The request is sent even after the deadline, because only the
-    /// store knows whether the lock was still held.
+    /// store knows whether the lock was still held. It first waits for the work of
+    /// [`spawn_blocking`](LockGuard::spawn_blocking).
     ///
     /// If the store does not answer, the release is repeated for
     /// [`Options::unavailable_after`](crate::Options::unavailable_after), but not beyond the end of the lease, and at
@@ -242,6 +285,7 @@ impl LockGuard {
     ///
     /// If the future is dropped, only the result is lost: the keeper continues with the release.
     pub async fn release(mut self) -> Result<Release> {
+        self.stop_jobs().await;
         let driver = &self.handle.driver;
         match self.watch.take() {
             Some(Watch { held, .. }) => {
@@ -307,6 +351,7 @@ impl LockGuard {
         let driver = &self.handle.driver;
         lease::check_ttl(delay, Duration::ZERO, driver.backend.name(), "release_after")
             .map_err(|error| error.with_key(self.key()))?;
+        self.stop_jobs().await;
         let guarantees = driver.guarantees();
         match self.watch.take() {
             Some(Watch { held, .. }) => driver::release_lease_after(driver, held, delay, guarantees, patience).await,
@@ -320,6 +365,34 @@ impl LockGuard {
         self.watched().held.begin_work();
     }
 
+    /// Returns a second guard of this lock for a job. The lock is not released before that guard is dropped.
+    pub(crate) fn for_job(&self) -> Self {
+        self.has_spawned.store(true, Ordering::Relaxed);
+        let held = &self.watched().held;
+        let mut guard = Self::new(&self.handle, Arc::clone(held));
+        guard.job = Some(self.handle.driver.add_job(held));
+        guard
+    }
+
+    /// Records that the job of this guard runs on the current thread.
+    fn begin_job(&self) {
+        if let Some(id) = self.job {
+            self.watched().held.set_job(id, Some(Worker::current()));
+        }
+    }
+
+    fn has_jobs(&self) -> bool {
+        self.has_spawned.load(Ordering::Relaxed) && self.watched().held.has_jobs()
+    }
+
+    /// Asks the jobs to stop, and waits until the lock is no longer kept for them.
+    async fn stop_jobs(&self) {
+        let held = &self.watched().held;
+        if self.has_jobs() && held.stop_jobs(GuardState::Releasing) {
+            held.work_ended(|_| true).await;
+        }
+    }
+
     fn watched(&self) -> &Watch {
         self.watch.as_ref().expect("only `release` and `release_after` take the watch, and they consume the guard")
     }
@@ -327,8 +400,11 @@ impl LockGuard {
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
-        if let Some(watch) = self.watch.take() {
-            self.handle.driver.drop_guard(&watch.held);
+        let Some(Watch { held, .. }) = &self.watch else { return };
+        match self.job {
+            Some(id) => self.handle.driver.end_job(held, id),
+            None if self.has_jobs() && held.stop_jobs(GuardState::Dropped) => {}
+            None => self.handle.driver.drop_guard(held),
         }
     }
 }
@@ -339,143 +415,5 @@ impl fmt::Debug for LockGuard {
             .field("key", &self.watch.as_ref().map(|watch| &watch.held.grant.claim.key))
             .field("remaining", &self.watch.as_ref().map(Watch::remaining))
             .finish_non_exhaustive()
-    }
-}
-
-/// Reports the state of a held lock to other tasks. `'static` and cheap to clone. It does not keep the lock, and
-/// dropping it does not release the lock.
-///
-/// # Examples
-///
-/// A spawned task that stops when the lock is lost or released:
-///
-/// ```
-/// # async fn send_heartbeats() { std::future::pending().await }
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
-/// let guard = locks.lock("leader")?.acquire().await?;
-/// let watch = guard.watch();
-/// let heartbeats = tokio::spawn(async move {
-///     tokio::select! {
-///         reason = watch.lost() => println!("no longer the leader: {reason}"),
-///         () = send_heartbeats() => {}
-///     }
-/// });
-/// guard.release().await?;
-/// heartbeats.await?;
-/// # Ok(())
-/// # }
-/// ```
-#[derive(Clone)]
-pub struct Watch {
-    driver: Weak<Driver>,
-    pub(crate) held: Arc<HeldLease>,
-    /// Set for a blocking guard. A child of `fork` would not learn that its parent has released the lock.
-    pub(crate) process: Option<Process>,
-}
-
-impl Watch {
-    /// Like [`LockGuard::is_held`]; also returns false after the guard is released.
-    #[must_use]
-    pub fn is_held(&self) -> bool {
-        !self.is_inherited() && self.held.loss().is_none()
-    }
-
-    /// Like [`LockGuard::check`]; also fails after the guard is released.
-    ///
-    /// # Errors
-    ///
-    /// As for [`LockGuard::check`].
-    pub fn check(&self) -> Result<()> {
-        self.process.map_or(Ok(()), Process::check)?;
-        self.check_in("check")
-    }
-
-    /// Like [`LockGuard::deadline`].
-    #[must_use]
-    pub fn deadline(&self) -> Moment {
-        if self.is_inherited() { Moment::now() } else { self.held.deadline() }
-    }
-
-    /// Like [`LockGuard::remaining`].
-    #[must_use]
-    pub fn remaining(&self) -> Duration {
-        if self.is_held() { self.deadline().remaining() } else { Duration::ZERO }
-    }
-
-    /// Like [`LockGuard::lost`]; returns [`LossReason::Released`] when the guard is released.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: nothing is lost if the future is dropped.
-    pub async fn lost(&self) -> LossReason {
-        if self.is_inherited() { LossReason::NotHeld } else { supervision::lost(&self.driver, &self.held).await }
-    }
-
-    /// Waits until at most `margin` is left before the [`deadline`](Watch::deadline), or the lock is lost. Use it to
-    /// stop work that needs some time to end, such as another process, while the lock is still held.
-    ///
-    /// Each renewal moves the deadline. So while renewals succeed, a renewed lease never has less than about two thirds
-    /// of its ttl left, and a shorter `margin` is not reached. The wait ends at most one timer tick late, even if the
-    /// network hangs. Afterwards, [`check`](Watch::check) tells whether the lock is already lost.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: nothing is lost if the future is dropped.
-    pub async fn expires_within(&self, margin: Duration) {
-        if !self.is_inherited() {
-            supervision::expires_within(&self.driver, &self.held, margin).await;
-        }
-    }
-
-    /// Returns why the last renewal failed, or `None` if it succeeded. Use it to explain why
-    /// [`expires_within`](Watch::expires_within) has returned. After a loss it is `None`, because the error is then logged
-    /// with the loss, and [`check`](Watch::check) names it.
-    #[must_use]
-    pub fn renewal_error(&self) -> Option<Error> {
-        if self.is_inherited() {
-            return None;
-        }
-        self.held.renewal_error().filter(|_| matches!(self.held.loss(), None | Some(LossReason::Released)))
-    }
-
-    /// [`LockGuard::extend`] with a valid `ttl`.
-    pub(crate) async fn extend(&self, driver: &Arc<Driver>, ttl: Duration) -> Result<()> {
-        let extended = self.held.extend(ttl).map_err(|reason| self.lost_error("extend", reason))?;
-        driver.reschedule(&self.held);
-        let Extended::Requested(answer) = extended else { return Ok(()) };
-        // The store may have applied the extension.
-        let lost = |reason| self.lost_error("extend", reason).with_effect(Effect::Unknown);
-        tokio::select! {
-            biased;
-            Ok(answer) = answer => answer.map_err(|failed| failed.unwrap_or_else(lost)),
-            reason = self.lost() => Err(lost(reason)),
-            never = driver.supervisor().supervise(Some(LATE)) => match never {},
-        }
-    }
-
-    fn is_inherited(&self) -> bool {
-        self.process.is_some_and(Process::is_inherited)
-    }
-
-    fn check_in(&self, operation: &'static str) -> Result<()> {
-        self.held.loss().map_or(Ok(()), |reason| Err(self.lost_error(operation, reason)))
-    }
-
-    fn lost_error(&self, operation: &'static str, reason: LossReason) -> Error {
-        let driver = self.driver.upgrade();
-        let backend = driver.as_ref().map_or("lock-core", |driver| driver.backend.name());
-        let cause = self.held.renewal_error().filter(|_| reason == LossReason::Expired);
-        let cause = cause.map(|error| format!(" (the last one failed: {})", error.message())).unwrap_or_default();
-        let message = format!("the lock is lost: {reason}{cause}; stop the work that it guards");
-        let kind = if reason == LossReason::ShutDown { ErrorKind::ShutDown } else { ErrorKind::Lost };
-        Error::new(kind, Effect::None, backend, operation, message).with_key(&self.held.grant.claim.key)
-    }
-}
-
-impl fmt::Debug for Watch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Watch").field("key", &self.held.grant.claim.key).field("remaining", &self.remaining()).finish()
     }
 }

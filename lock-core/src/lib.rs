@@ -10,8 +10,7 @@
 //! let locks = Locks::new(lock_memory::Memory::new());
 //!
 //! // One request at a time for each order. The work is cancelled if the lock is lost.
-//! let guard = locks.lock("orders/42")?.acquire_within(Duration::from_secs(2)).await?;
-//! guard.run(async |_| println!("paid")).await?;
+//! locks.lock("orders/42")?.run_within(Duration::from_secs(2), async |_| println!("paid")).await?;
 //!
 //! // At the end of the program.
 //! locks.shutdown().await?;
@@ -26,8 +25,8 @@
 //! | | |
 //! | --- | --- |
 //! | [`Locks`] | the locks in one store; call [`shutdown`](Locks::shutdown) before the program ends |
-//! | [`Lock`] | one lock: [`acquire`](Lock::acquire), [`acquire_within`](Lock::acquire_within), [`try_acquire`](Lock::try_acquire), [`run`](Lock::run) |
-//! | [`LockGuard`] | proof that you hold the lock: [`run`](LockGuard::run), [`check`](LockGuard::check), [`fencing_token`](LockGuard::fencing_token), [`release`](LockGuard::release) |
+//! | [`Lock`] | one lock: [`run`](Lock::run), [`run_within`](Lock::run_within), [`try_run`](Lock::try_run), or [`acquire`](Lock::acquire) for a guard |
+//! | [`LockGuard`] | proof that you hold the lock: [`spawn_blocking`](LockGuard::spawn_blocking), [`check`](LockGuard::check), [`fencing_token`](LockGuard::fencing_token), [`release`](LockGuard::release) |
 //! | [`Watch`] | reports the loss of a lock to other tasks |
 //! | [`Lease`], [`Options`] | how long a lock lives without renewal, and the other settings |
 //! | [`Error`] | why a call failed; [`ErrorKind`] describes how a service should react to each kind |

@@ -13,13 +13,14 @@ use crate::{Follower, Lease, LockGuard, LockKey, Mode, Owner, Result};
 
 /// One lock: a key, and how to acquire it. Cheap to clone. A `Lock` does not hold anything itself; its guards do.
 ///
-/// | method | if another client holds the lock |
-/// | --- | --- |
-/// | [`try_acquire`](Lock::try_acquire) | returns `None` at once |
-/// | [`acquire_within`](Lock::acquire_within) | waits up to a limit |
-/// | [`acquire`](Lock::acquire) | waits |
-/// | [`run`](Lock::run) | waits, then runs work that is cancelled if the lock is lost |
-/// | [`elect`](Lock::elect) | like `run`, but starts again after a loss or an outage |
+/// | if another client holds the lock | runs your work under it | returns a guard |
+/// | --- | --- | --- |
+/// | waits | [`run`](Lock::run) | [`acquire`](Lock::acquire) |
+/// | waits up to a limit | [`run_within`](Lock::run_within) | [`acquire_within`](Lock::acquire_within) |
+/// | returns `None` at once | [`try_run`](Lock::try_run) | [`try_acquire`](Lock::try_acquire) |
+///
+/// Prefer the middle column: the work starts only with the lock, and is cancelled if the lock is lost.
+/// [`elect`](Lock::elect) is like `run`, but starts again after a loss or an outage.
 ///
 /// # Examples
 ///
@@ -43,7 +44,7 @@ use crate::{Follower, Lease, LockGuard, LockKey, Mode, Owner, Result};
 /// # }
 /// ```
 #[derive(Clone)]
-#[must_use = "this does not acquire the lock; call `acquire`, `acquire_within`, `try_acquire` or `run`"]
+#[must_use = "this does not acquire the lock; call `run`, `run_within`, `try_run` or `acquire`"]
 pub struct Lock {
     handle: Arc<KeeperRef>,
     key: LockKey,
@@ -164,7 +165,7 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// [`TimedOut`](crate::ErrorKind::TimedOut) if another client held the lock until the limit;
+    /// [`TimedOut`](crate::ErrorKind::TimedOut) if the lock was held until the limit;
     /// [`Unavailable`](crate::ErrorKind::Unavailable) if the store could not be reached or did not answer until then.
     /// For other errors see [`acquire`](Lock::acquire).
     ///
@@ -181,28 +182,17 @@ impl Lock {
     /// If this process holds or is releasing the lock, and that holder or this call is exclusive, it returns `None`
     /// without a request to the store. It does not wait behind other tasks that want the key.
     ///
-    /// **Bind the guard to a name.** Both lines below release the lock before the next line, so the work after them
-    /// runs unlocked:
+    /// **Prefer [`try_run`](Lock::try_run).** Each line below compiles without a warning, and goes on without the lock:
     ///
     /// ```no_run
     /// # async fn example(lock: lock_core::Lock) -> lock_core::Result<()> {
-    /// if lock.try_acquire().await?.is_some() { /* unlocked */ }
-    /// let _ = lock.try_acquire().await?; // unlocked from here on
+    /// let _guard = lock.try_acquire().await?; // may be `None`
+    /// if lock.try_acquire().await?.is_some() { /* the guard is already dropped */ }
     /// # Ok(())
     /// # }
     /// ```
     ///
-    /// `#![warn(let_underscore_drop)]` makes the compiler report the second line. No lint reports the first, and clippy
-    /// even suggests it in place of `if let Some(_) = ...`. Write instead:
-    ///
-    /// ```no_run
-    /// # async fn example(lock: lock_core::Lock) -> lock_core::Result<()> {
-    /// if let Some(guard) = lock.try_acquire().await? {
-    ///     guard.run(async |_| { /* locked */ }).await?;
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
+    /// If you need the guard, write `if let Some(guard) = lock.try_acquire().await?`.
     ///
     /// # Errors
     ///
@@ -223,7 +213,7 @@ impl Lock {
 
     /// Acquires the lock, runs `body` under it, and releases it: [`acquire`](Lock::acquire) followed by
     /// [`LockGuard::run`], which cancels `body` if the lock is lost. To wait for a limited time, or not at all, call
-    /// `run` on the guard that [`acquire_within`](Lock::acquire_within) or [`try_acquire`](Lock::try_acquire) returns.
+    /// [`run_within`](Lock::run_within) or [`try_run`](Lock::try_run).
     ///
     /// # Errors
     ///
@@ -258,6 +248,67 @@ impl Lock {
         F: AsyncFnOnce(&LockGuard) -> T, // write `async |guard| { ... }`; the compiler points here for other closures
     {
         self.acquire().await?.run(body).await
+    }
+
+    /// Like [`run`](Lock::run), but waits for the lock for at most `limit`. The limit does not apply to `body`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`acquire_within`](Lock::acquire_within) before `body` starts, then as for [`LockGuard::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`run`](Lock::run).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # async fn pay(order: u32) -> u32 { order }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
+    /// let receipt = locks.lock("orders/42")?.run_within(Duration::from_secs(2), async |_| pay(42).await).await?;
+    /// # assert_eq!(receipt, 42);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn run_within<F, T>(&self, limit: Duration, body: F) -> Result<T>
+    where
+        F: AsyncFnOnce(&LockGuard) -> T, // write `async |guard| { ... }`; the compiler points here for other closures
+    {
+        self.acquire_within(limit).await?.run(body).await
+    }
+
+    /// Like [`run`](Lock::run), but returns `None` without running `body` if the lock is held.
+    ///
+    /// # Errors
+    ///
+    /// As for [`try_acquire`](Lock::try_acquire) before `body` starts, then as for [`LockGuard::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`run`](Lock::run).
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// # async fn write_report() {}
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> lock_core::Result<()> {
+    /// # let locks = lock_core::Locks::new(lock_memory::Memory::new());
+    /// if locks.lock("report")?.try_run(async |_| write_report().await).await?.is_none() {
+    ///     println!("another process is writing the report");
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn try_run<F, T>(&self, body: F) -> Result<Option<T>>
+    where
+        F: AsyncFnOnce(&LockGuard) -> T, // write `async |guard| { ... }`; the compiler points here for other closures
+    {
+        let Some(guard) = self.try_acquire().await? else { return Ok(None) };
+        guard.run(body).await.map(Some)
     }
 
     /// Runs `body` whenever this process is the leader, and returns its value when it ends by itself.

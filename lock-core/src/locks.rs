@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::Backend;
-use crate::driver::{Driver, KeeperRef, Shutdown, Worker};
+use crate::driver::{Driver, KeeperRef, Shutdown};
 use crate::{Lock, LockKey, LockSet, Mode, Options, Result};
 
 /// The locks in one store, and the entry point of this crate. Cheap to clone; all clones share one keeper, the
@@ -14,7 +14,7 @@ use crate::{Lock, LockKey, LockSet, Mode, Options, Result};
 ///
 /// The keeper is one task. It runs on the runtime of the first use, or on [`Options::keeper_on`]. It renews leases only
 /// while that runtime is driven: a `current_thread` runtime runs only inside `block_on`. If you use one `Locks` from
-/// several runtimes, set `keeper_on` to a runtime that lives as long as the `Locks` and has timers enabled.
+/// several runtimes, choose [`Options::with_keeper_thread`].
 ///
 /// If the keeper's runtime ends, or does not run the keeper for a second, the next caller that uses these locks or
 /// waits for the loss of a guard starts another keeper on its own runtime. Until then no lease is renewed and no lock
@@ -32,9 +32,7 @@ use crate::{Lock, LockKey, LockSet, Mode, Options, Result};
 /// use lock_memory::Memory;
 ///
 /// let locks = Locks::new(Memory::new());
-/// let lock = locks.lock("orders/42")?;
-/// let guard = lock.acquire().await?;
-/// guard.release().await?;
+/// locks.lock("orders/42")?.run(async |_| println!("paid")).await?;
 /// locks.shutdown().await?;
 /// # Ok(())
 /// # }
@@ -61,8 +59,9 @@ impl Locks {
         Self { handle: Arc::new(KeeperRef { driver: Arc::new(Driver::new(backend, options)) }) }
     }
 
-    /// Returns the lock with this name, but does not acquire it. No I/O. An unused lock needs no memory: nothing is
-    /// stored for a key that no task holds or waits for.
+    /// Names a lock, and **acquires nothing**: call [`run`](Lock::run) on the result to hold it.
+    ///
+    /// No I/O. An unused lock needs no memory: nothing is stored for a key that no task holds or waits for.
     ///
     /// # Errors
     ///
@@ -159,7 +158,8 @@ impl Locks {
     /// The body of [`run`](Lock::run), [`elect`](Lock::elect), [`at_least_once`](crate::Once::at_least_once) or
     /// [a set](LockSet::run) is cancelled at its next `await`, and its lock is released only when it has stopped. The
     /// shutdown waits for that for [`Options::grace`]. It does not wait for a body that its own caller blocks or no
-    /// longer polls. The lock of a bare guard is released at once, because nothing shows whether it guards work.
+    /// longer polls. It waits for the work of [`spawn_blocking`](crate::LockGuard::spawn_blocking) in the same way.
+    /// Any other lock is released at once, because nothing shows whether it guards work.
     ///
     /// It waits as long as the store keeps answering. It gives up if no answer arrives for twice the backend's request
     /// limit ([`Guarantees::request_limit`](crate::backend::Guarantees::request_limit)), but not before one second
@@ -176,7 +176,7 @@ impl Locks {
     /// Cancel safe: the keeper continues what has started, and `shutdown` may be called again. The backend is closed
     /// once.
     pub async fn shutdown(&self) -> Result<()> {
-        self.shut_down_for(Worker::current(), None).await
+        Shutdown::run(&self.handle.driver).await
     }
 
     /// Like [`shutdown`](Locks::shutdown), but waits for at most `limit`: for a program that has limited time after a
@@ -192,14 +192,7 @@ impl Locks {
     ///
     /// As for [`shutdown`](Locks::shutdown).
     pub async fn shutdown_within(&self, limit: Duration) -> Result<()> {
-        self.shut_down_for(Worker::current(), Some(limit)).await
-    }
-
-    pub(crate) async fn shut_down_for(&self, caller: Worker, limit: Option<Duration>) -> Result<()> {
-        match limit {
-            Some(limit) => Shutdown::run_within(&self.handle.driver, caller, limit).await,
-            None => Shutdown::run(&self.handle.driver, caller).await,
-        }
+        Shutdown::run_within(&self.handle.driver, limit).await
     }
 }
 

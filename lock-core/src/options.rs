@@ -34,8 +34,9 @@ pub struct Options {
     /// ever. It does not limit the delay of [`LockGuard::release_after`](crate::LockGuard::release_after).
     /// For a [set](crate::LockSet) it counts from the end of the wait.
     pub max_hold: Option<Duration>,
-    /// How long the body of a [`run`](crate::LockGuard::run) may take to stop after a shutdown or `max_hold`. Default:
-    /// 10 s. For this time a renewed lease is still renewed, and a shutdown waits. Afterwards the lease runs out.
+    /// How long the body of a [`run`](crate::LockGuard::run) or [blocking work](crate::LockGuard::spawn_blocking) may
+    /// take to stop after a shutdown or `max_hold`. Default: 10 s. For this time a renewed lease is still renewed, and
+    /// a shutdown waits. Afterwards the lease runs out.
     pub grace: Duration,
     /// The runtime of the keeper. Default: the runtime of the first use. If this runtime ends, has no timers or is not
     /// driven, the keeper moves to the runtime of a caller.

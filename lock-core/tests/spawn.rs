@@ -27,9 +27,16 @@ impl Service {
         });
         log.extend(lead.await?);
 
+        lock.try_run(async |guard| log.extend(self.step(guard, text).await)).await?;
+        lock.run_within(LONG, async |guard| log.extend(self.step(guard, text).await)).await?;
+        lock.run(async |guard| log.extend(guard.spawn_blocking(|guard| guard.key().as_str().len() + 1).await)).await?;
+
         let set = self.locks.all([lock.clone(), self.locks.lock(text)?])?;
         set.run(async |held| log.extend(self.step(&held.guards()[0], text).await)).await?;
         set.acquire_within(LONG).await?.run(async |held| log.extend(self.step(&held.guards()[1], text).await)).await?;
+        set.try_run(async |held| log.extend(self.step(&held.guards()[0], text).await)).await?;
+        set.run_within(LONG, async |held| log.extend(held.spawn_blocking(|held| held.guards().len() + 1).await))
+            .await?;
         set.try_acquire().await?.expect("it is free").release().await?;
         let held = set.acquire().await?;
         assert!(tokio::time::timeout(Duration::ZERO, held.lost()).await.is_err());
@@ -54,5 +61,5 @@ impl Service {
 async fn bodies_may_borrow_inside_a_spawned_task() {
     let (service, text) = (Service { locks: Locks::new(Memory::new()), name: "ab".to_owned() }, "c".to_owned());
     let log = tokio::spawn(async move { service.serve(&text).await }).await.unwrap().unwrap();
-    assert_eq!(log, [3; 5]);
+    assert_eq!(log, [3; 10]);
 }

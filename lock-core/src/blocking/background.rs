@@ -7,6 +7,7 @@ use futures_util::FutureExt;
 use tokio::runtime::Handle;
 
 use crate::backend::Backend;
+use crate::driver::Worker;
 use crate::process::Process;
 use crate::runtime_thread::{self, RuntimeThread};
 use crate::{Options, Result};
@@ -51,6 +52,7 @@ impl Background {
     pub(super) fn wait<T: Send + 'static>(&self, call: impl Future<Output = Result<T>> + Send + 'static) -> Result<T> {
         self.process.check()?;
         let (sender, receiver) = mpsc::sync_channel(1);
+        let call = Worker::current().scope(call);
         self.runtime.spawn(async move {
             let answer = AssertUnwindSafe(call).catch_unwind().await;
             sender.send(answer).is_ok()

@@ -14,7 +14,7 @@ use super::pending::{OrphanedCall, PendingRelease};
 use super::queue::{Delay, Outage, QueueEntry};
 use super::report::Reporter;
 use super::turn::{try_for_turn, wait_for_turn};
-use super::{Driver, HeldLease, InFlight, LATE, Retries};
+use super::{Driver, HeldLease, InFlight, LATE, Retries, nested};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
 use crate::owner::random_bits;
@@ -71,7 +71,7 @@ impl<'a> Acquisition<'a> {
         consume_budget().await;
         if within.is_some_and(|within| within.is_zero()) {
             let held = Self::try_once(driver, request, "acquire", Duration::ZERO).await?;
-            return held.ok_or_else(|| timed_out(driver, request.key, Duration::ZERO));
+            return held.ok_or_else(|| timed_out(driver, request.key, request.mode, Duration::ZERO));
         }
         let in_flight = InFlight::begin(driver, "acquire")?;
         check(driver, request, "acquire")?;
@@ -173,7 +173,7 @@ impl<'a> Acquisition<'a> {
             if !Box::pin(pause(self.driver, &outage, limits, &mut backoff)).await
                 && let Some(cause) = limits.cause(self.entry().outage(), Delay::Outage(outage))
             {
-                return Err(limits.error(self.driver, &self.claim.key, &cause));
+                return Err(limits.error(self.driver, &self.claim.key, self.claim.mode, &cause));
             }
         }
     }
@@ -192,7 +192,7 @@ impl<'a> Acquisition<'a> {
                     self.call = None;
                     return self.take(answer);
                 }
-                event = Event::next(driver, &self.stop, waiting, limits, outage.as_ref()) => match event {
+                event = Event::next(driver, &self.claim.key, &self.stop, waiting, limits, outage.as_ref()) => match event {
                     Event::Waiting => {
                         driver.report.waiting(&self.claim.key, "another client");
                         let stop = self.stop.clone();
@@ -202,7 +202,7 @@ impl<'a> Acquisition<'a> {
                     Event::Closing => return Err(driver.closed_error("acquire")),
                     Event::LimitReached => {
                         if let Some(cause) = limits.cause(self.entry().outage(), self.entry().delay()) {
-                            return Err(limits.error(driver, &self.claim.key, &cause));
+                            return Err(limits.error(driver, &self.claim.key, self.claim.mode, &cause));
                         }
                     }
                 },
@@ -335,7 +335,14 @@ enum Event {
 
 impl Event {
     /// Waits for the next event. `waiting` means that the event of this name has passed.
-    async fn next(driver: &Arc<Driver>, stop: &Stop, waiting: bool, limits: Limits, outage: Option<&Outage>) -> Self {
+    async fn next(
+        driver: &Arc<Driver>,
+        key: &LockKey,
+        stop: &Stop,
+        waiting: bool,
+        limits: Limits,
+        outage: Option<&Outage>,
+    ) -> Self {
         // In a box, because the future of every acquisition has room for this one.
         Box::pin(async move {
             tokio::select! {
@@ -345,6 +352,7 @@ impl Event {
                 () = limits.reached(outage) => Self::LimitReached,
                 // The waiter may depend on a release that only a keeper sends.
                 never = driver.supervisor().supervise(Some(LATE)), if waiting => match never {},
+                never = nested::warn_of_long_wait(driver, key), if waiting => match never {},
             }
         })
         .await

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::Worker;
 use super::lease_state::{Extended, LeaseState, Phase, PlannedEnd, RenewalId};
 use super::metrics::Gauged;
 use super::queue::{LocalQueue, QueueEntry};
 use super::report::Reporter;
+use super::{GuardState, Worker};
 use crate::backend::{Grant, LossSignal, Renewal};
 use crate::{Effect, Error, LossReason, Moment, Release, Result};
 
@@ -44,6 +44,8 @@ struct HeldState {
     group: Option<NonZeroU32>,
     /// How many releases may have reached the store.
     releases: u8,
+    /// Whether the holder has given up its guard, and the lease goes on only until its jobs have stopped.
+    is_given_up: bool,
 }
 
 /// What follows from the answer to a renewal.
@@ -74,6 +76,7 @@ impl HeldLease {
             ended_at: None,
             group: None,
             releases: 0,
+            is_given_up: false,
         };
         let report = Arc::downgrade(report);
         let held = Arc::new(Self { id, grant, granted_at, state: Mutex::new(state), changed: Notify::new(), report });
@@ -89,6 +92,11 @@ impl HeldLease {
     /// its signal, the lease is lost, whatever a later reply says.
     pub(crate) fn loss(&self) -> Option<LossReason> {
         self.with(|state, _| state.lease.loss())
+    }
+
+    /// Like [`loss`](Self::loss), as the work sees it: a lock counts as released while it waits for its jobs to stop.
+    pub(crate) fn loss_for_work(&self) -> Option<LossReason> {
+        self.with(|state, _| if state.is_given_up { Some(LossReason::Released) } else { state.lease.loss() })
     }
 
     /// When to check again for the loss.
@@ -116,14 +124,52 @@ impl HeldLease {
         let worker = Worker::current();
         let lease = &mut self.state().lease;
         if lease.phase == Phase::Held {
-            lease.worker = Some(worker);
+            lease.work.begin_body(worker);
         }
     }
 
-    /// What runs the body for which the lock is held or kept.
-    pub(crate) fn worker(&self) -> Option<Worker> {
+    /// Whether the lock is held or kept for work whose worker matches.
+    pub(crate) fn has_work(&self, matches: impl Fn(Option<Worker>) -> bool) -> bool {
         let lease = &self.state().lease;
-        lease.worker.filter(|_| !lease.is_over())
+        !lease.is_over() && lease.work.workers().any(matches)
+    }
+
+    /// Adds a job, or records its worker.
+    pub(crate) fn set_job(&self, id: u64, worker: Option<Worker>) {
+        self.state().lease.work.set_job(id, worker);
+    }
+
+    /// Removes a job. If it was the last one, returns the state of the guard.
+    pub(super) fn end_job(&self, id: u64) -> Option<GuardState> {
+        let guard = self.state().lease.work.end_job(id);
+        self.changed.notify_waiters();
+        guard
+    }
+
+    pub(crate) fn has_jobs(&self) -> bool {
+        self.state().lease.work.has_jobs()
+    }
+
+    /// Asks the jobs to stop, because the holder gives up its guard. Returns false if there are none.
+    pub(crate) fn stop_jobs(&self, guard: GuardState) -> bool {
+        let has_jobs = self.with(|state, _| {
+            let has_jobs = state.lease.work.leave_to_jobs(guard);
+            state.is_given_up |= has_jobs && state.lease.loss().is_none();
+            has_jobs
+        });
+        self.changed.notify_waiters();
+        has_jobs
+    }
+
+    /// Whether `worker` holds this lease, and has done so since `since`.
+    pub(super) fn is_held_by(&self, worker: Worker, since: Moment) -> bool {
+        self.granted_at <= since
+            && self.with(|state, _| state.lease.loss().is_none() && state.lease.work.belongs_to(worker))
+    }
+
+    /// Returns true only the first time, so that a holder that waits for itself gets one warning.
+    pub(super) fn take_warning(&self) -> bool {
+        self.state().lease.work.take_warning()
     }
 
     /// Why the last renewal failed, if it did.
@@ -175,12 +221,12 @@ impl HeldLease {
         self.wait_until(|lease| lease.phase != Phase::Held).await;
     }
 
-    /// Waits until the body has stopped, or the lock is no longer kept for it.
-    pub(crate) async fn work_ended(&self) {
-        self.wait_until(LeaseState::is_over).await;
+    /// Waits until [`has_work`](Self::has_work) is false.
+    pub(crate) async fn work_ended(&self, matches: impl Fn(Option<Worker>) -> bool + Send + Sync) {
+        self.wait_until(|lease| lease.is_over() || !lease.work.workers().any(&matches)).await;
     }
 
-    async fn wait_until(&self, is_so: fn(&LeaseState) -> bool) {
+    async fn wait_until(&self, is_so: impl Fn(&LeaseState) -> bool + Send) {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();

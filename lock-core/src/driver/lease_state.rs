@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::backoff::Backoff;
+use super::work::Work;
 use super::{LATE, Worker};
 use crate::backend::{Grant, Renewal};
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result, lease};
@@ -32,8 +33,7 @@ pub(crate) struct LeaseState {
     renewals: u64,
     /// Whether the last renewal is in flight.
     renewing: bool,
-    /// What runs a body under this lease, until the guard is released.
-    pub(crate) worker: Option<Worker>,
+    pub(crate) work: Work,
     rare: Option<Box<Rare>>,
     /// Whether a copy of an acquiring request may still be applied.
     pub(crate) uncertain: bool,
@@ -94,7 +94,7 @@ struct Rare {
     failure: Option<Failure>,
     /// Set when the holder has released a lock that stays held in the store for some time.
     planned_end: Option<PlannedEnd>,
-    /// Until when a lost lease is renewed for a body that has yet to stop.
+    /// Until when a lost lease is renewed for work that has yet to stop.
     grace_ends: Option<Moment>,
 }
 
@@ -143,7 +143,7 @@ impl LeaseState {
             renew_at: grant.sent_at.saturating_add(given / 3),
             renewals: 0,
             renewing: false,
-            worker: None,
+            work: Work::new(Worker::current()),
             rare: None,
             uncertain,
             release_pending: false,
@@ -184,7 +184,7 @@ impl LeaseState {
             self.rare().planned_end = planned_end;
         }
         self.end(Phase::Released);
-        self.changed |= self.worker.take().is_some();
+        self.changed |= self.work.end_body();
         self.finished = true;
     }
 
@@ -281,7 +281,7 @@ impl LeaseState {
     /// Handles a loss. Returns whether a release must be sent, and the extensions that will get no result. The caller
     /// drops these after it has unlocked the mutex.
     ///
-    /// While a body still runs, this only starts its `grace`. The guard releases the lock, or else the entry runs out.
+    /// While work still runs, this only starts its `grace`. The guard releases the lock, or else the entry runs out.
     pub(crate) fn take_loss(
         &mut self,
         has_sessions: bool,
@@ -289,13 +289,13 @@ impl LeaseState {
         now: Moment,
     ) -> Option<(bool, Vec<Extension>)> {
         let Phase::Lost(reason) = self.phase else { return None };
-        if self.worker.is_some() && !self.finished && reason != LossReason::NotHeld && now < self.kept_until {
+        if self.work.is_running() && !self.finished && reason != LossReason::NotHeld && now < self.kept_until {
             self.rare().grace_ends.get_or_insert_with(|| now.saturating_add(grace));
             return None;
         }
         let outlives = match reason {
             LossReason::NotHeld => false,
-            _ if self.worker.is_some() => has_sessions,
+            _ if self.work.is_running() => has_sessions,
             LossReason::Expired => has_sessions || self.deadline < self.kept_until,
             LossReason::MaxHold | LossReason::ShutDown | LossReason::Released => true,
         };
@@ -306,7 +306,7 @@ impl LeaseState {
         Some((needs_release, self.take_extensions()))
     }
 
-    /// The end of the grace, if the lease is lost and its entry is kept for a body that has yet to stop.
+    /// The end of the grace, if the lease is lost and its entry is kept for work that has yet to stop.
     fn grace_ends(&self) -> Option<Moment> {
         self.rare.as_ref()?.grace_ends.filter(|_| !self.finished)
     }
@@ -389,7 +389,7 @@ impl LeaseState {
         }
         let extended = answered.iter().rfind(|extension| !extension.replaced).map(|extension| extension.ttl);
         let (outcome, needs_release) = match (self.loss(), answer) {
-            (Some(reason), answer) if self.worker.is_some() => {
+            (Some(reason), answer) if self.work.is_running() => {
                 self.note_answer_in_grace(answer, now);
                 (Err(Err(reason)), false)
             }

@@ -1,9 +1,9 @@
 use std::time::Duration;
 
-use super::Driver;
 use super::queue::{Delay, Outage};
+use super::{Driver, nested};
 use crate::clock::sleep_until;
-use crate::{Effect, Error, ErrorKind, LockKey, Moment};
+use crate::{Effect, Error, ErrorKind, LockKey, Mode, Moment};
 
 /// The time limits of one acquisition.
 #[derive(Clone, Copy, Debug)]
@@ -56,11 +56,11 @@ impl Limits {
     }
 
     /// Returns the error for a reached limit: contention or failure.
-    pub(super) fn error(self, driver: &Driver, key: &LockKey, cause: &Delay) -> Error {
+    pub(super) fn error(self, driver: &Driver, key: &LockKey, mode: Mode, cause: &Delay) -> Error {
         let limit = self.own.map_or(driver.options.unavailable_after, |(_, within)| within);
         let error = |kind, message: String| driver.error(kind, "acquire", message).with_key(key);
         match cause {
-            Delay::Contended => timed_out(driver, key, limit),
+            Delay::Contended => timed_out(driver, key, mode, limit),
             Delay::Queued => {
                 let message =
                     format!("the store was still admitting other tasks of this process after {limit:?}; wait longer");
@@ -79,10 +79,11 @@ impl Limits {
     }
 }
 
-/// Returns the error for a lock that another client held during all of `limit`, or at the only attempt if `limit` is
-/// zero.
-pub(super) fn timed_out(driver: &Driver, key: &LockKey, limit: Duration) -> Error {
-    let message = if let Some(blocker) = driver.queue.blocker(key) {
+/// Returns the error for a lock that was held during all of `limit`, or at the only attempt if `limit` is zero.
+pub(super) fn timed_out(driver: &Driver, key: &LockKey, mode: Mode, limit: Duration) -> Error {
+    let message = if let Some(message) = nested::explain_timeout(driver, key, mode, limit) {
+        message
+    } else if let Some(blocker) = driver.queue.blocker(key) {
         format!(
             "the lock was not free within {limit:?}, because {blocker} blocks it beyond its lease; try again later, or \
              end that with `force_release`"

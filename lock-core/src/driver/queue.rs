@@ -44,6 +44,16 @@ impl LocalQueue {
         self.slots().get(key)?.blocker()
     }
 
+    /// Returns at most `count` of the leases that hold `key` in this process, or are being released.
+    pub(super) fn holders(&self, key: &LockKey, count: usize) -> Vec<Arc<HeldLease>> {
+        self.slots().get(key).into_iter().flat_map(Slot::holders).take(count).filter_map(Weak::upgrade).collect()
+    }
+
+    /// Whether the holders in this process alone leave no room for a claim with `mode`.
+    pub(super) fn is_filled(&self, key: &LockKey, mode: Mode) -> bool {
+        self.slots().get(key).is_some_and(|slot| slot.is_filled(mode))
+    }
+
     /// Returns a writer's entry that never waits for a turn.
     pub(super) fn bypass(self: &Arc<Self>, key: &LockKey) -> QueueEntry {
         self.enter(self.slots().entry(key.clone()).or_default(), key, Contender::new(Mode::Exclusive, false))

@@ -28,20 +28,20 @@ pub(crate) struct Shutdown<'a> {
 
 impl<'a> Shutdown<'a> {
     /// Ends every lease, waits until every body, call and release has ended, and closes the backend.
-    pub(crate) async fn run(driver: &'a Arc<Driver>, caller: Worker) -> Result<()> {
+    pub(crate) async fn run(driver: &'a Arc<Driver>) -> Result<()> {
         let shutdown = Self::begin(driver).await;
-        let stopped = shutdown.await_work(caller).await;
+        let stopped = shutdown.await_work().await;
         let drained = shutdown.drain().await;
         let closed = Closing::begin(driver).await;
         stopped.and(drained).and(closed)
     }
 
     /// Like `run`, but leaves to the keeper what is not done at the limit.
-    pub(crate) async fn run_within(driver: &'a Arc<Driver>, caller: Worker, limit: Duration) -> Result<()> {
+    pub(crate) async fn run_within(driver: &'a Arc<Driver>, limit: Duration) -> Result<()> {
         let give_up_at = Moment::now().saturating_add(limit);
         tokio::select! {
             biased;
-            answer = Self::run(driver, caller) => answer,
+            answer = Self::run(driver) => answer,
             () = sleep_until(give_up_at) => {
                 let (calls, releases) = count_left(driver);
                 drop(Closing::begin(driver));
@@ -79,14 +79,14 @@ impl<'a> Shutdown<'a> {
         !self.leases.is_empty()
     }
 
-    /// Waits for at most the grace until each body has stopped. Its guard then releases the lock.
-    async fn await_work(&self, caller: Worker) -> Result<()> {
+    /// Waits for at most the grace until all work has stopped. Its guards then release the locks.
+    async fn await_work(&self) -> Result<()> {
         let (driver, grace) = (self.driver, self.driver.options.grace);
-        let (own, others): (Vec<_>, _) = at_work(driver).into_iter().partition(|held| held.worker() == Some(caller));
-        for held in self.still_at_work(own, OWN_WORK).await {
+        let caller = Some(Worker::current());
+        for held in self.still_at_work(|worker| worker == caller, OWN_WORK).await {
             driver.report.kept_for_caller(&held.grant.claim.key);
         }
-        let Some(held) = self.still_at_work(others, grace).await.pop() else { return Ok(()) };
+        let Some(held) = self.still_at_work(|worker| worker != caller, grace).await.pop() else { return Ok(()) };
         let message = format!(
             "the work under this lock has not stopped within {grace:?}, so the lock stays until it stops or the lease \
              ends; let the work await or check its guard more often, or set a longer `grace`"
@@ -95,11 +95,16 @@ impl<'a> Shutdown<'a> {
         Err(error.with_key(&held.grant.claim.key).with_effect(Effect::Unknown))
     }
 
-    /// Returns those of these leases whose work does not end within `limit`.
-    async fn still_at_work(&self, mut leases: Vec<Arc<HeldLease>>, limit: Duration) -> Vec<Arc<HeldLease>> {
+    /// Returns the leases under which the work of matching workers does not end within `limit`.
+    async fn still_at_work(
+        &self,
+        matches: impl Fn(Option<Worker>) -> bool + Send + Sync,
+        limit: Duration,
+    ) -> Vec<Arc<HeldLease>> {
+        let mut leases = at_work(self.driver);
         let ended = async {
             for held in &leases {
-                held.work_ended().await;
+                held.work_ended(&matches).await;
             }
         };
         let is_late = async {
@@ -113,7 +118,7 @@ impl<'a> Shutdown<'a> {
             () = is_late => {}
             never = self.driver.supervisor().supervise(Some(LATE)) => match never {},
         }
-        leases.retain(|held| held.worker().is_some());
+        leases.retain(|held| held.has_work(&matches));
         leases
     }
 
@@ -205,10 +210,10 @@ impl Closing {
     }
 }
 
-/// The leases under which a body runs.
+/// The leases under which work runs.
 fn at_work(driver: &Driver) -> Vec<Arc<HeldLease>> {
     let mut leases = driver.state().schedule.all();
-    leases.retain(|held| held.worker().is_some());
+    leases.retain(|held| held.has_work(|_| true));
     leases
 }
 

@@ -163,12 +163,17 @@ pub(crate) async fn lost(driver: &Weak<Driver>, held: &HeldLease) -> LossReason 
     watch(driver, held, || held.loss().ok_or_else(|| held.next_check())).await
 }
 
+/// Like [`lost`], as [the work sees it](HeldLease::loss_for_work).
+pub(crate) async fn lost_for_work(driver: &Weak<Driver>, held: &HeldLease) -> LossReason {
+    watch(driver, held, || held.loss_for_work().ok_or_else(|| held.next_check())).await
+}
+
 /// Waits until at most `margin` is left of a lease, or the lease is lost. Like `lost`, it needs only the clock.
 pub(crate) async fn expires_within(driver: &Weak<Driver>, held: &HeldLease, margin: Duration) {
     let check = || {
         let now = Moment::now();
         let left = held.deadline().saturating_duration_since(now);
-        if left <= margin || held.loss().is_some() {
+        if left <= margin || held.loss_for_work().is_some() {
             return Ok(());
         }
         Err(held.next_check().min(now.saturating_add(left - margin)))

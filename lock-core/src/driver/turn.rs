@@ -1,11 +1,12 @@
 //! Getting a turn in the local queue.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 
 use super::limits::Limits;
 use super::queue::{Ahead, Outage, QueueEntry, Waiter};
-use super::{Backoff, Driver, LATE, supervision};
+use super::{Backoff, Driver, LATE, nested, supervision};
 use crate::clock::sleep_until;
 use crate::{Effect, LockKey, Mode, Moment, Result};
 
@@ -33,15 +34,22 @@ pub(super) async fn wait_for_turn(
         Err(waiter) => {
             limits.arrived = Some(Moment::now());
             // In a box, because the future of every acquisition would have room for it.
-            Box::pin(wait_behind(driver, key, *limits, waiter)).await
+            Box::pin(wait_behind(driver, key, mode, *limits, waiter)).await
         }
     }
 }
 
 /// Waits behind other tasks of this process.
-async fn wait_behind(driver: &Arc<Driver>, key: &LockKey, limits: Limits, mut waiter: Waiter) -> Result<QueueEntry> {
+async fn wait_behind(
+    driver: &Arc<Driver>,
+    key: &LockKey,
+    mode: Mode,
+    limits: Limits,
+    mut waiter: Waiter,
+) -> Result<QueueEntry> {
     driver.supervisor().ensure_keeper();
     driver.report.waiting(key, "this process");
+    let mut warning = pin!(nested::warn_of_long_wait(driver, key));
     loop {
         driver.check_open("acquire")?;
         let outage = waiter.outage();
@@ -52,10 +60,11 @@ async fn wait_behind(driver: &Arc<Driver>, key: &LockKey, limits: Limits, mut wa
             () = limits.reached(outage.as_ref()) => {
                 if let Some(cause) = limits.cause(waiter.outage(), waiter.delay()) {
                     // This waiter has not sent any request.
-                    return Err(limits.error(driver, key, &cause).with_effect(Effect::None));
+                    return Err(limits.error(driver, key, mode, &cause).with_effect(Effect::None));
                 }
             }
             () = waiter.woken() => {}
+            never = &mut warning => match never {},
             never = hurry_ahead(outage.as_ref(), limits) => match never {},
             never = supervise_ahead(driver, waiter.ahead()) => match never {},
         }

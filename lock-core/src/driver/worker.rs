@@ -2,15 +2,32 @@ use std::thread::{self, ThreadId};
 
 use tokio::task;
 
-/// What runs the body of `run`, or calls a shutdown. If it does both, the body cannot stop while the shutdown waits.
+/// The task or thread that holds a lock, waits for one, or calls a shutdown. It must not wait for itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Worker {
     Task(task::Id),
     Thread(ThreadId),
 }
 
+tokio::task_local! {
+    /// The caller of a blocking method, for which the current task runs.
+    static CALLER: Worker;
+}
+
+thread_local! {
+    /// Cheaper than `thread::current`.
+    static THREAD: ThreadId = thread::current().id();
+}
+
 impl Worker {
     pub(crate) fn current() -> Self {
-        task::try_id().map_or_else(|| Self::Thread(thread::current().id()), Self::Task)
+        let caller = CALLER.try_with(|caller| *caller).ok();
+        caller.or_else(|| task::try_id().map(Self::Task)).unwrap_or_else(|| Self::Thread(THREAD.with(|id| *id)))
+    }
+
+    /// Lets `call` count as this worker, whichever task runs it.
+    #[cfg(feature = "blocking")]
+    pub(crate) fn scope<F: Future>(self, call: F) -> impl Future<Output = F::Output> {
+        CALLER.scope(self, call)
     }
 }

@@ -13,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use super::Lock;
 use crate::clock::sleep_until;
 use crate::driver::{Backoff, KeeperRef};
+use crate::guard::job;
 use crate::{Error, ErrorKind, LockGuard, LossReason, Moment, Release, Result, Watch};
 
 /// Several locks that are acquired together, from [`Locks::all`](crate::Locks::all). Only its guards hold anything.
@@ -25,7 +26,7 @@ use crate::{Error, ErrorKind, LockGuard, LossReason, Moment, Release, Result, Wa
 /// [`max_hold`](crate::Options::max_hold): the set extends them meanwhile, and both start again when it has all locks.
 /// If the store refuses that last extension, or the limit ends first, more than half of each fixed lease is left.
 #[derive(Clone, Debug)]
-#[must_use = "this does not acquire the locks; call `acquire`, `acquire_within`, `try_acquire` or `run`"]
+#[must_use = "this does not acquire the locks; call `run`, `run_within`, `try_run` or `acquire`"]
 pub struct LockSet {
     /// Sorted, and never empty.
     locks: Vec<Lock>,
@@ -129,6 +130,39 @@ impl LockSet {
         F: AsyncFnOnce(&LockSetGuard) -> T, // write `async |held| { ... }`; the compiler points here for other closures
     {
         self.acquire().await?.run(body).await
+    }
+
+    /// Like [`run`](LockSet::run), but waits for all locks for at most `limit`. The limit does not apply to `body`.
+    ///
+    /// # Errors
+    ///
+    /// As for [`acquire_within`](LockSet::acquire_within) before `body` starts, then as for [`LockSetGuard::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`run`](LockSet::run).
+    pub async fn run_within<F, T>(&self, limit: Duration, body: F) -> Result<T>
+    where
+        F: AsyncFnOnce(&LockSetGuard) -> T, // write `async |held| { ... }`; the compiler points here for other closures
+    {
+        self.acquire_within(limit).await?.run(body).await
+    }
+
+    /// Like [`run`](LockSet::run), but returns `None` without running `body` if any lock is held.
+    ///
+    /// # Errors
+    ///
+    /// As for [`try_acquire`](LockSet::try_acquire) before `body` starts, then as for [`LockSetGuard::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// As for [`run`](LockSet::run).
+    pub async fn try_run<F, T>(&self, body: F) -> Result<Option<T>>
+    where
+        F: AsyncFnOnce(&LockSetGuard) -> T, // write `async |held| { ... }`; the compiler points here for other closures
+    {
+        let Some(held) = self.try_acquire().await? else { return Ok(None) };
+        held.run(body).await.map(Some)
     }
 
     async fn wait(&self, limit: Option<Limit>) -> Result<LockSetGuard> {
@@ -316,6 +350,29 @@ impl LockSetGuard {
             value = body(&self) => value,
         };
         self.finish().await.map(|()| value)
+    }
+
+    /// Runs blocking `work` on another thread, and keeps all locks until it has returned.
+    /// [`LockGuard::spawn_blocking`] has the details.
+    ///
+    /// # Errors
+    ///
+    /// As for [`check`](LockSetGuard::check), if any lock is lost before `work` has returned.
+    ///
+    /// # Panics
+    ///
+    /// Outside a tokio runtime. A panic of `work` is propagated.
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, only the result is lost: `work` continues, and keeps the locks.
+    #[must_use = "await the work; otherwise the end of the guard can stop it, or keep it from starting"]
+    pub fn spawn_blocking<F, T>(&self, work: F) -> impl Future<Output = Result<T>> + Send
+    where
+        F: FnOnce(&Self) -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        job::spawn(Self { guards: self.guards.iter().map(LockGuard::for_job).collect() }, Self::guards, work)
     }
 
     /// Releases all locks concurrently. The answer is `NotHeld` if it is that for any of them.

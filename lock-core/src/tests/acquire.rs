@@ -185,10 +185,10 @@ async fn a_limit_of_zero_means_one_attempt() {
     let guard = lock.acquire_within(ms(0)).await.unwrap();
     assert!(guard.is_held());
     // Both cases are contention: this process holds the lock, or another client does.
-    for lock in [&lock, &other.lock("k").unwrap()] {
+    for (lock, says) in [(&lock, "this process holds"), (&other.lock("k").unwrap(), "another client holds the lock")] {
         let error = lock.acquire_within(ms(0)).await.unwrap_err();
         assert_eq!((error.kind(), error.operation()), (ErrorKind::TimedOut, "acquire"), "{error}");
-        assert!(error.to_string().contains("another client holds the lock"), "{error}");
+        assert!(error.to_string().contains(says), "{error}");
     }
     assert_eq!(store.operations(), ["try_acquire", "try_acquire"]);
     // A store that does not answer is a failure, reported at the backend's own limit.

@@ -79,6 +79,21 @@ fn the_methods_do_what_the_async_ones_do() {
 }
 
 #[test]
+fn try_run_and_run_within_start_the_body_only_with_the_lock() {
+    let store = Store::new();
+    let lock = locks(&store).lock("k").unwrap();
+    let nested = || lock.run_within::<()>(ms(1), |_| panic!("it starts")).unwrap_err().to_string();
+    let is_held = lock.try_run(|_| {
+        assert_eq!(lock.try_run::<()>(|_| panic!("it starts")).unwrap(), None);
+        assert!(nested().contains("this task has acquired it"));
+        assert!(!thread::scope(|scope| scope.spawn(nested).join()).unwrap().contains("this task"));
+        store.holds("k")
+    });
+    assert_eq!(is_held.unwrap(), Some(true));
+    assert!(lock.run_within(LONG, |_| store.holds("k")).unwrap() && !store.holds("k"));
+}
+
+#[test]
 fn a_loss_does_not_stop_the_body_and_is_reported_when_it_ends() {
     let store = Store::new();
     let (guard, mut seen) = (locks(&store).lock("k").unwrap().acquire().unwrap(), None);

@@ -2,6 +2,7 @@
 
 mod acquire;
 mod batch;
+mod blocked_worker;
 #[cfg(feature = "blocking")]
 mod blocking;
 mod cancel;
@@ -19,6 +20,7 @@ mod logging;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod modes;
+mod nested;
 mod once;
 mod outage;
 mod release;
@@ -29,6 +31,7 @@ mod secrets;
 mod set;
 mod shutdown;
 mod simulation;
+mod spawn_blocking;
 mod store;
 mod values;
 mod wait;

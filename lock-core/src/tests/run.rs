@@ -151,3 +151,26 @@ async fn a_shutdown_cancels_the_work_and_is_reported() {
     locks.shutdown().await.unwrap();
     assert_eq!(working.await.unwrap().unwrap_err().kind(), ErrorKind::ShutDown);
 }
+
+#[tokio::test(start_paused = true)]
+async fn try_run_and_run_within_start_the_body_only_with_the_lock_and_do_not_limit_it() {
+    let store = Store::new();
+    let locks = locks(&store);
+    let lock = locks.lock("k").unwrap();
+    let set = locks.all([locks.lock("a").unwrap(), lock.clone()]).unwrap();
+    store.seize("k", TTL * 5 / 2);
+    assert_eq!(lock.try_run(async |_| panic!("it starts")).await.unwrap(), None::<()>);
+    assert_eq!(set.try_run(async |_| panic!("it starts")).await.unwrap(), None::<()>);
+    assert_eq!(lock.run_within(TTL, async |_| ()).await.unwrap_err().kind(), ErrorKind::TimedOut);
+    assert_eq!(set.run_within(TTL, async |_| ()).await.unwrap_err().kind(), ErrorKind::TimedOut);
+
+    let work = async || {
+        pass(TTL * 3).await;
+        store.holds("k")
+    };
+    assert!(lock.run_within(TTL, async |_| work().await).await.unwrap());
+    assert!(set.run_within(TTL, async |_| work().await).await.unwrap());
+    assert_eq!(lock.try_run(async |_| work().await).await.unwrap(), Some(true));
+    assert_eq!(set.try_run(async |_| work().await).await.unwrap(), Some(true));
+    assert!(store.is_empty());
+}

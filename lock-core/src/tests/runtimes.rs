@@ -6,13 +6,15 @@ use futures_util::FutureExt;
 use lock_testkit::support::TEST_LIMIT;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
+use tracing::Level;
 
+use super::logging::Log;
 use super::store::{Step, Store};
 use super::{TTL, continuing, first_runtime, locks, locks_with, ms, pass, paused};
 use crate::backend::LossSignal;
 use crate::{ErrorKind, Lease, Locks, Options, Release};
 
-fn current_thread() -> Runtime {
+pub(super) fn current_thread() -> Runtime {
     Builder::new_current_thread().enable_time().build().unwrap()
 }
 
@@ -26,7 +28,7 @@ async fn until(what: &str, mut is_so: impl FnMut() -> bool) {
     timeout(TEST_LIMIT, wait).await.unwrap_or_else(|_| panic!("never: {what}"));
 }
 
-fn workers(count: usize) -> Runtime {
+pub(super) fn workers(count: usize) -> Runtime {
     Builder::new_multi_thread().worker_threads(count).enable_time().build().unwrap()
 }
 
@@ -366,4 +368,40 @@ fn a_release_dropped_between_two_attempts_continues() {
         let next = locks.lock("k").unwrap().acquire_within(TTL * 10).await;
         assert!(next.unwrap_or_else(|error| panic!("{error}")).is_held());
     });
+}
+
+#[test]
+fn calls_that_the_keeper_has_taken_over_end_with_the_runtime_of_their_caller() {
+    let log = Log::new(Level::WARN);
+    let _default = log.start();
+    for has_begun in [false, true] {
+        let (store, main) = (Store::new(), first_runtime());
+        let locks = locks(&store);
+        let lock = |key| locks.lock(key).unwrap().with_lease(Lease::renewed(TTL * 60));
+        let guard = main.block_on(lock("released").acquire()).unwrap();
+        store.script("acquire", [Step::Slow(ms(0), TTL)]);
+        store.script("release", [Step::Slow(TTL, ms(0))]);
+        let (short, acquired) = (continuing(&main), lock("acquired"));
+        let calls = async { tokio::join!(acquired.acquire(), guard.release()) };
+        short.block_on(async { timeout(ms(5), calls).await.unwrap_err() });
+        if has_begun {
+            main.block_on(pass(ms(10)));
+        }
+        assert!(store.holds("acquired") && store.holds("released"));
+        drop(short);
+        main.block_on(pass(ms(10)));
+        assert!(store.is_empty());
+    }
+    assert_eq!(log.take(), [""; 0]);
+}
+
+/// As in a request that several calls share.
+#[test]
+fn the_timeout_of_a_request_outlives_its_runtime() {
+    let first = first_runtime();
+    let mut request = Box::pin(async { crate::backend::timeout(TTL, std::future::pending::<()>()).await });
+    first.block_on(async { timeout(TTL / 2, &mut request).await.unwrap_err() });
+    let second = continuing(&first);
+    drop(first);
+    second.block_on(async { timeout(TTL * 3 / 4, request).await.unwrap().unwrap_err() });
 }

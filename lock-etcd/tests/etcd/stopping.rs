@@ -8,11 +8,12 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use lock_core::backend::Backend;
-use lock_core::{Lease, LockGuard, Locks, Options, Watch, blocking};
+use lock_core::{Lease, LockGuard, LockSetGuard, Locks, Options, Watch, blocking};
 use lock_etcd::{Etcd, EtcdOptions};
 use lock_memory::Memory;
 use lock_testkit::EtcdCluster;
 use lock_testkit::support::{block_until, eventually, soon};
+use tokio::runtime::Handle;
 use tokio::task::{AbortHandle, block_in_place, spawn_blocking};
 use tokio::time::timeout;
 
@@ -32,7 +33,31 @@ enum Work {
     Once,
     Set,
     Blocking,
+    TryRun,
+    RunWithin,
+    SetTryRun,
+    SetRunWithin,
+    BlockingTryRun,
+    BlockingRunWithin,
+    /// `spawn_blocking` in a body, on a bare guard, and in the body of a set.
+    Spawned,
+    SpawnedByGuard,
+    SpawnedBySet,
 }
+
+const IN_TASKS: [Work; 9] = [
+    Work::Run,
+    Work::TryRun,
+    Work::RunWithin,
+    Work::Reader,
+    Work::Elect,
+    Work::Once,
+    Work::Set,
+    Work::SetTryRun,
+    Work::SetRunWithin,
+];
+const SPAWNED: [Work; 3] = [Work::Spawned, Work::SpawnedByGuard, Work::SpawnedBySet];
+const WITHOUT_ASYNC: [Work; 3] = [Work::Blocking, Work::BlockingTryRun, Work::BlockingRunWithin];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Stop {
@@ -60,7 +85,7 @@ async fn on_etcd_a_lock_lasts_as_long_as_its_work() {
 
 async fn play_table(connect: impl AsyncFn() -> Arc<dyn Backend>) {
     let (rival, mut cells) = (Locks::new(connect().await), Vec::new());
-    for work in [Work::Run, Work::Reader, Work::Elect, Work::Once, Work::Set, Work::Blocking] {
+    for work in IN_TASKS.into_iter().chain(SPAWNED).chain(WITHOUT_ASYNC) {
         for stop in [Shutdown, ShutdownWithin, ShutdownInside, Abort, AbortAndShutdown, MaxHold, ShortenedLease] {
             cells.push(Cell::new(work, stop).play(connect().await, &rival));
         }
@@ -91,7 +116,7 @@ impl Cell {
         let lease = if self.stop == ShortenedLease { Lease::fixed(LONG) } else { Lease::renewed(LONG) };
         let mut options = Options::new().with_lease(lease).with_grace(LONG);
         options.max_hold = (self.stop == MaxHold).then_some(SHORT);
-        let start = if self.work == Work::Blocking { Self::start_thread } else { Self::start_task };
+        let start = if WITHOUT_ASYNC.contains(&self.work) { Self::start_thread } else { Self::start_task };
         let (holder, shut_down) = start(Arc::clone(&self), backend, options);
         eventually("the step begins", async || self.watch.get().is_some()).await;
 
@@ -121,22 +146,33 @@ impl Cell {
 
     fn start_task(self: Arc<Self>, backend: Arc<dyn Backend>, options: Options) -> (AbortHandle, ShutDown) {
         let locks = Locks::with_options(backend, options);
-        let (outside, runtime) = (locks.clone(), tokio::runtime::Handle::current());
+        let (outside, runtime) = (locks.clone(), Handle::current());
         let task = tokio::spawn(async move {
             let lock = locks.lock(&self.key)?;
             let body = async |guard: &LockGuard| self.body(&locks, guard).await;
+            let set = locks.all([locks.lock(format!("1-{}", self.key))?, lock.clone()])?;
+            let body_of_set = async |held: &LockSetGuard| self.body(&locks, &held.guards()[1]).await;
+            let (cell, inside) = (Arc::clone(&self), locks.clone());
+            let spawned = move |guard: &LockGuard| cell.spawned(&inside, guard);
             match self.work {
-                Work::Run | Work::Blocking => lock.run(body).await,
+                Work::Run => lock.run(body).await,
+                Work::TryRun => lock.try_run(body).await.map(drop),
+                Work::RunWithin => lock.run_within(LONG, body).await,
                 Work::Reader => lock.shared().run(body).await,
                 Work::Elect => lock.elect(body).await,
                 Work::Once => {
                     let job = async |guard: &LockGuard| self.body(&locks, guard).map(Ok::<_, ()>).await;
                     lock.once("1", LONG)?.at_least_once(job).await.map(drop)
                 }
-                Work::Set => {
-                    let set = locks.all([locks.lock(format!("1-{}", self.key))?, lock])?;
-                    set.run(async |held| self.body(&locks, &held.guards()[1]).await).await
+                Work::Set => set.run(body_of_set).await,
+                Work::SetTryRun => set.try_run(body_of_set).await.map(drop),
+                Work::SetRunWithin => set.run_within(LONG, body_of_set).await,
+                Work::Spawned => lock.run(async |guard| guard.spawn_blocking(spawned).await).await?,
+                Work::SpawnedByGuard => lock.acquire().await?.spawn_blocking(spawned).await,
+                Work::SpawnedBySet => {
+                    set.run(async |held| held.spawn_blocking(move |held| spawned(&held.guards()[1])).await).await?
                 }
+                Work::Blocking | Work::BlockingTryRun | Work::BlockingRunWithin => unreachable!("it has no task"),
             }
         });
         (task.abort_handle(), Box::new(move |limit| runtime.block_on(outside.shutdown_within(limit)).is_ok()))
@@ -151,18 +187,33 @@ impl Cell {
         block_in_place(|| self.step(guard.watch()));
     }
 
+    fn spawned(&self, locks: &Locks, guard: &LockGuard) {
+        match self.stop {
+            ShortenedLease => Handle::current().block_on(guard.extend(SHORT)).unwrap(),
+            ShutdownInside => Handle::current().block_on(locks.shutdown()).unwrap(),
+            _ => {}
+        }
+        self.step(guard.watch());
+    }
+
     fn start_thread(self: Arc<Self>, backend: Arc<dyn Backend>, options: Options) -> (AbortHandle, ShutDown) {
         let locks = blocking::Locks::connect_with(async { Ok(backend) }, options).unwrap();
         let outside = locks.clone();
         let thread = spawn_blocking(move || {
-            let ended = locks.lock(&self.key).unwrap().run(|guard| {
+            let lock = locks.lock(&self.key).unwrap();
+            let body = |guard: &blocking::LockGuard| {
                 match self.stop {
                     ShortenedLease => guard.extend(SHORT).unwrap(),
                     ShutdownInside => locks.shutdown().unwrap(),
                     _ => {}
                 }
                 self.step(guard.watch());
-            });
+            };
+            let ended = match self.work {
+                Work::BlockingTryRun => lock.try_run(body).map(drop),
+                Work::BlockingRunWithin => lock.run_within(LONG, body),
+                _ => lock.run(body),
+            };
             // The last handle would wait for the release for only a second.
             ended.or_else(|_| locks.shutdown())
         });

@@ -155,6 +155,17 @@ impl Slot {
         self.holder.iter().chain(further)
     }
 
+    /// Whether the holders leave no room for a claim with `mode`.
+    pub(super) fn is_filled(&self, mode: Mode) -> bool {
+        let holders = usize::from(self.holder.is_some()) + self.crowd.as_ref().map_or(0, |crowd| crowd.holders.len());
+        match mode {
+            _ if self.writers > 0 => true,
+            Mode::Exclusive => holders > 0,
+            Mode::Shared => false,
+            Mode::Permit { of } => holders >= of.get().into(),
+        }
+    }
+
     pub(super) fn add_waiter(&mut self, ticket: u64, waiter: &Arc<WaiterState>) {
         self.crowd().waiters.insert(ticket, Arc::clone(waiter));
     }

@@ -161,7 +161,15 @@ impl Backend for SimulatedBackend {
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let (owner, id) = (Owner::random(), ClaimId::random());
-        let reader = Claim { key: key.clone(), owner, id, lease: Lease::default(), label: None, mode: Mode::Shared };
+        let reader = Claim {
+            key: key.clone(),
+            owner,
+            id,
+            lease: Lease::default(),
+            label: None,
+            mode: Mode::Shared,
+            keeper_thread: false,
+        };
         Ok(Inspection { held: self.ask(Op::Inspect, &reader, Duration::ZERO).await?.is_ok(), ..Inspection::default() })
     }
 

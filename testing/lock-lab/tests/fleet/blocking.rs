@@ -1,5 +1,6 @@
 //! `lock_core::blocking` with the constructor of each strategy, on a thread without a runtime.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use std::{panic, thread};
@@ -22,10 +23,16 @@ const TOO_SLOW: Duration = Duration::from_millis(250);
 /// On the background threads, whose panics reach no caller.
 static PANICS: AtomicUsize = AtomicUsize::new(0);
 
+thread_local! {
+    /// Includes those that a keeper has caught.
+    pub(crate) static PANICS_OF_THREAD: Cell<usize> = const { Cell::new(0) };
+}
+
 pub(crate) fn count_panics() {
     let print = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
         PANICS.fetch_add(usize::from(thread::current().name() == Some("hasp-locks")), Ordering::Relaxed);
+        PANICS_OF_THREAD.set(PANICS_OF_THREAD.get() + 1);
         print(panic);
     }));
 }

@@ -10,6 +10,7 @@ mod election;
 mod modes;
 mod pace;
 mod records;
+mod runtimes;
 mod sets;
 mod store;
 mod transfers;
@@ -52,11 +53,12 @@ fn main() {
 /// The longest come first, so that the others can run beside them.
 fn trials() -> Vec<Trial> {
     let all = &[WITHOUT_RECORDS, WITH_RECORDS].concat();
-    let tests: [(&str, &[Kind], Test); 11] = [
+    let tests: [(&str, &[Kind], Test); 12] = [
         ("five_candidates_replace_each_leader_in_time_and_never_lead_together", THREE, election::test),
         ("at_least_once_misses_no_run_although_workers_die", THREE, |at| cron::test(at, Method::AtLeastOnce)),
         ("transfers_with_keys_in_any_order_lose_nothing_and_never_stall", THREE, transfers::test),
         ("at_most_once_repeats_no_run_although_workers_die", THREE, |at| cron::test(at, Method::AtMostOnce)),
+        ("locks_survive_a_blocked_worker_and_the_end_of_another_runtime", all, runtimes::test),
         ("a_large_set_is_acquired_and_released", all, sets::large),
         ("a_set_beyond_the_connections_fails_and_holds_nothing", &[Kind::PostgresAdvisory], sets::too_large),
         ("a_free_set_costs_one_request_for_each_key", &[Kind::Token, Kind::Reentrant, Kind::Fair], sets::requests),
@@ -73,7 +75,9 @@ fn trials() -> Vec<Trial> {
     let on_kubernetes = cfg!(feature = "kubernetes").then(|| {
         Trial::test("on_kubernetes::five_candidates_never_lead_together_and_a_job_runs_once", || {
             let servers = Servers::start(Kind::Kubernetes)?;
-            Ok([election::test, records::race, sets::large].iter().try_for_each(|test| test(&servers))?)
+            Ok([election::test, records::race, sets::large, runtimes::test]
+                .iter()
+                .try_for_each(|test| test(&servers))?)
         })
     });
     trials.chain(modes::trials()).chain(on_kubernetes).collect()

@@ -1,0 +1,89 @@
+//! The work that runs under a lease. The lock is not released before it has stopped.
+
+use std::collections::BTreeMap;
+
+use super::Worker;
+
+#[derive(Debug)]
+pub(crate) struct Work {
+    /// What runs the body of `run`, or else has acquired the lock.
+    holder: Worker,
+    has_body: bool,
+    guard: GuardState,
+    /// Whether the holder was warned that it waits for itself.
+    is_warned: bool,
+    /// In a box, because most leases have none.
+    jobs: Option<Box<Jobs>>,
+}
+
+/// The closures of `spawn_blocking` by their ids, with their workers once they have started. Never empty.
+#[derive(Debug, Default)]
+struct Jobs(BTreeMap<u64, Option<Worker>>);
+
+/// What the holder has done with its guard while jobs were running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GuardState {
+    Kept,
+    /// The holder waits for the jobs, and then releases the lock.
+    Releasing,
+    /// The last job releases the lock.
+    Dropped,
+}
+
+impl Work {
+    pub(crate) fn new(holder: Worker) -> Self {
+        Self { holder, has_body: false, guard: GuardState::Kept, is_warned: false, jobs: None }
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.has_body || self.has_jobs()
+    }
+
+    pub(crate) fn has_jobs(&self) -> bool {
+        self.jobs.is_some()
+    }
+
+    /// The worker of the body and of each job; `None` for a job that waits for a thread.
+    pub(crate) fn workers(&self) -> impl Iterator<Item = Option<Worker>> {
+        let jobs = self.jobs.iter().flat_map(|jobs| jobs.0.values().copied());
+        self.has_body.then_some(Some(self.holder)).into_iter().chain(jobs)
+    }
+
+    pub(crate) fn begin_body(&mut self, worker: Worker) {
+        (self.holder, self.has_body) = (worker, true);
+    }
+
+    /// Returns whether there was a body.
+    pub(crate) fn end_body(&mut self) -> bool {
+        std::mem::take(&mut self.has_body)
+    }
+
+    /// Adds a job, or records its worker.
+    pub(crate) fn set_job(&mut self, id: u64, worker: Option<Worker>) {
+        self.jobs.get_or_insert_default().0.insert(id, worker);
+    }
+
+    /// Removes a job. If it was the last one, returns the state of the guard.
+    pub(crate) fn end_job(&mut self, id: u64) -> Option<GuardState> {
+        self.jobs.as_mut()?.0.remove(&id);
+        self.jobs.take_if(|jobs| jobs.0.is_empty()).map(|_| self.guard)
+    }
+
+    /// Records that the holder gives up its guard, if jobs are running. Returns whether they are.
+    pub(crate) fn leave_to_jobs(&mut self, guard: GuardState) -> bool {
+        if self.has_jobs() {
+            (self.guard, self.has_body) = (guard, false);
+        }
+        self.has_jobs()
+    }
+
+    /// Whether `worker` is the holder, and still has its guard.
+    pub(crate) fn belongs_to(&self, worker: Worker) -> bool {
+        self.holder == worker && self.guard == GuardState::Kept
+    }
+
+    /// Returns true only the first time.
+    pub(crate) fn take_warning(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_warned, true)
+    }
+}

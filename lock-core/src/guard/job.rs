@@ -1,0 +1,31 @@
+//! Runs a closure of `spawn_blocking`, which the driver calls a *job*.
+
+use std::panic::resume_unwind;
+
+use super::LockGuard;
+use crate::{Effect, Error, ErrorKind, Result};
+
+/// Starts `work` with guards from [`LockGuard::for_job`]. `held` has them, and `guards` lists them.
+pub(crate) fn spawn<G, F, T>(held: G, guards: fn(&G) -> &[LockGuard], work: F) -> impl Future<Output = Result<T>> + Send
+where
+    G: Send + 'static,
+    F: FnOnce(&G) -> T + Send + 'static,
+    T: Send + 'static,
+{
+    let job = tokio::task::spawn_blocking(move || {
+        let check = || guards(&held).iter().try_for_each(|guard| guard.watched().check_in("spawn_blocking"));
+        guards(&held).iter().for_each(LockGuard::begin_job);
+        check()?;
+        let value = work(&held);
+        check().map(|()| value)
+    });
+    async {
+        job.await.unwrap_or_else(|ended| match ended.try_into_panic() {
+            Ok(panic) => resume_unwind(panic),
+            Err(_cancelled) => {
+                let message = "the work has not started, because its runtime has ended";
+                Err(Error::new(ErrorKind::Unavailable, Effect::None, "lock-core", "spawn_blocking", message))
+            }
+        })
+    }
+}

@@ -1,0 +1,130 @@
+//! Tests of blocking work under a lock.
+
+use std::pin::pin;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use futures_util::poll;
+use lock_testkit::support::{block_until, soon};
+use tokio::runtime::Builder;
+use tokio::sync::oneshot;
+
+use super::store::Store;
+use super::{TTL, locks, locks_with, ms, pass, settle};
+use crate::{ErrorKind, LockGuard, LossReason, Options, Release};
+
+const GRACE: Duration = Duration::from_secs(10);
+
+/// Virtual time does not pass by itself while blocking work runs.
+async fn advance(duration: Duration) {
+    for _ in 0..duration.as_millis() / 100 {
+        tokio::time::advance(ms(100)).await;
+        settle().await;
+    }
+}
+
+/// Starts work that nobody awaits, and that runs until the result is dropped.
+async fn start(guard: &LockGuard) -> mpsc::Sender<()> {
+    let ((end, ended), (begin, begun)) = (mpsc::channel(), oneshot::channel());
+    drop(guard.spawn_blocking(move |_| (begin.send(()), ended.recv())));
+    begun.await.unwrap();
+    end
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_work_gets_the_guard_and_its_value_or_panic_reaches_the_caller() {
+    let store = Store::new();
+    let lock = locks(&store).lock("k").unwrap();
+    let guard = lock.acquire().await.unwrap();
+    let seen = guard.spawn_blocking(|guard| (guard.is_held(), guard.fencing_token())).await.unwrap();
+    assert_eq!(seen, (true, guard.fencing_token()));
+    settle().await;
+    assert!(guard.is_held() && store.holds("k"));
+
+    let task = tokio::spawn(guard.run(async |guard| guard.spawn_blocking::<_, ()>(|_| panic!("of the work")).await));
+    assert_eq!(task.await.unwrap_err().into_panic().downcast_ref(), Some(&"of the work"));
+    settle().await;
+    assert!(store.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_its_guard_the_work_is_asked_to_stop_and_keeps_the_lock_until_all_of_it_has_returned() {
+    let store = Store::new();
+    let locks = locks(&store);
+    let lock = locks.lock("k").unwrap();
+    let body = async |guard: &LockGuard| (start(guard).await, start(guard).await, guard.watch());
+    let (first, second, watch) = lock.run(body).await.unwrap();
+    assert!(!watch.is_held() && watch.check().is_err());
+    assert_eq!(watch.lost().await, LossReason::Released);
+    drop(first);
+    advance(GRACE * 2).await;
+    assert!(store.holds("k") && lock.try_acquire().await.unwrap().is_none());
+    drop(second);
+    pass(ms(1)).await;
+    assert!(store.is_empty() && locks.handle.driver.is_idle());
+    assert_eq!(store.calls("release").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_waits_for_the_work() {
+    for delay in [None, Some(TTL * 5)] {
+        let store = Store::new();
+        let guard = locks(&store).lock("k").unwrap().acquire().await.unwrap();
+        let (work, watch) = (start(&guard).await, guard.watch());
+        let release = match delay {
+            Some(delay) => tokio::spawn(guard.release_after(delay)),
+            None => tokio::spawn(guard.release()),
+        };
+        advance(TTL * 7).await;
+        assert!(store.holds("k") && !watch.is_held() && !release.is_finished());
+        drop(work);
+        assert_eq!(release.await.unwrap().unwrap(), Release::Released);
+        assert_eq!(store.remaining("k"), delay);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_for_the_work_of_its_own_task() {
+    let store = Store::new();
+    let locks = locks(&store);
+    let guard = locks.lock("k").unwrap().acquire().await.unwrap();
+    let (work, mut shutdown) = (start(&guard).await, pin!(locks.shutdown()));
+    tokio::select! {
+        ended = &mut shutdown => panic!("it has not waited: {ended:?}"),
+        () = advance(GRACE / 2) => assert!(store.holds("k") && !guard.is_held()),
+    }
+    drop(work);
+    shutdown.await.unwrap();
+    assert!(store.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_ignores_max_hold_keeps_the_lock_for_the_grace_and_one_lease() {
+    let store = Store::new();
+    let lock = locks_with(&store, Options::new().with_max_hold(TTL)).lock("k").unwrap();
+    let _work = lock.run(start).await.unwrap();
+    advance(TTL + GRACE).await;
+    assert!(store.holds("k"));
+    advance(TTL).await;
+    assert!(!store.holds("k") && store.calls("release").is_empty());
+}
+
+#[test]
+fn a_loss_fails_the_work_that_runs_and_keeps_other_work_from_starting() {
+    let runtime = Builder::new_current_thread().enable_time().start_paused(true).max_blocking_threads(1).build();
+    runtime.unwrap().block_on(async {
+        let store = Store::new();
+        let locks = locks(&store);
+        let held = locks.all(["a", "b"].map(|key| locks.lock(key).unwrap())).unwrap().acquire().await.unwrap();
+        let (begin, begun) = oneshot::channel();
+        let running = held.spawn_blocking(|held| (begin.send(()), block_until("a loss", || held.check().is_err())));
+        let mut queued = pin!(held.spawn_blocking::<_, ()>(|_| panic!("it starts")));
+        begun.await.unwrap();
+        assert!(poll!(&mut queued).is_pending());
+        store.clear("b");
+        advance(TTL).await;
+        for error in [soon(running).await.unwrap_err(), queued.await.unwrap_err()] {
+            assert_eq!((error.kind(), error.key().unwrap().as_str()), (ErrorKind::Lost, "b"));
+        }
+    });
+}
