@@ -51,8 +51,8 @@ groups:
           summary: "{{ $labels.instance }} is too busy to renew its leases on time"
           description: >-
             The task that renews leases runs more than a second late, because other tasks block its runtime. Find the
-            code that blocks, and move it to `spawn_blocking`, or give the locks their own runtime with
-            `Options::with_keeper_on`.
+            code that blocks, and move it to `guard.spawn_blocking`, or give the locks their own thread with
+            `Options::with_keeper_thread`.
 
       - alert: HaspReleasesUnconfirmed
         expr: sum by (job, instance, backend) (increase(hasp_releases_total{outcome="unconfirmed"}[5m])) > 0

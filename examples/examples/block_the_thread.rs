@@ -1,51 +1,63 @@
 //! My work blocks its thread, or has no async. Is my lease still renewed?
 //!
-//! Only if another worker thread of the runtime is free, because the keeper is a task like any other. If your program
-//! may block all of them, give the keeper its own runtime with `Options::with_keeper_on`. A lease that was not renewed
-//! in time is lost, and the guard reports this even after a blocked thread.
+//! Yes, if you pass the work to `guard.spawn_blocking`. The lock is then kept until the work has returned, even if its
+//! caller is cancelled. Nothing can cancel the work itself, so it checks the lock before each effect.
+//!
+//! If a task blocks the runtime itself, leases are renewed while another worker is free. With
+//! `Options::with_keeper_thread` they are renewed even if none is.
 //!
 //! A program without async needs no runtime of its own: `lock_core::blocking` renews its leases on a background thread.
 
-use std::thread::sleep;
+use std::thread::{self, sleep};
 use std::time::Duration;
 
-use lock_core::{Lease, Locks, Options, Result, blocking};
+use lock_core::{ErrorKind, Lease, LockGuard, Locks, Options, Result, blocking};
 use lock_memory::Memory;
-use tokio::runtime::{Builder, Runtime};
+
+const LEASE: Lease = Lease::renewed(Duration::from_secs(3));
 
 /// Longer than the lease.
 const BLOCKED: Duration = Duration::from_millis(3_200);
 
 fn main() -> Result<()> {
-    let lease = Lease::renewed(Duration::from_secs(3));
-    let only = Builder::new_current_thread().enable_all().build().expect("the runtime can be created");
+    let programs = [spawn_the_work, block_the_only_worker, block_beside_the_keeper_thread, without_async];
+    programs.map(thread::spawn).into_iter().try_for_each(|program| program.join().expect("a program has panicked"))
+}
 
-    only.block_on(async {
-        let locks = Locks::new(Memory::new());
-        let guard = locks.lock("report")?.with_lease(lease).acquire().await?;
-        sleep(BLOCKED);
-        assert!(!guard.is_held());
-        println!(
-            "the work blocked the only thread, also for the keeper: the lease was not renewed, and the lock is lost"
-        );
-        Ok(())
-    })?;
+fn export(guard: &LockGuard) -> Result<()> {
+    sleep(BLOCKED);
+    guard.check()
+}
 
-    let keepers = Runtime::new().expect("the runtime can be created");
-    only.block_on(async {
-        let options = Options::new().with_keeper_on(keepers.handle().clone());
-        let locks = Locks::with_options(Memory::new(), options);
-        let guard = locks.lock("report")?.with_lease(lease).acquire().await?;
-        sleep(BLOCKED);
-        assert!(guard.is_held());
-        println!("the keeper has its own runtime: it renewed the lease, and the lock is still held");
-        Ok(())
-    })?;
+#[tokio::main(flavor = "current_thread")]
+async fn spawn_the_work() -> Result<()> {
+    let lock = Locks::new(Memory::new()).lock("report")?.with_lease(LEASE);
+    lock.run(async |guard| guard.spawn_blocking(export).await?).await??;
+    println!("the work had its own thread: the lock was held until its end");
+    Ok(())
+}
 
+#[tokio::main(flavor = "current_thread")]
+async fn block_the_only_worker() -> Result<()> {
+    let lock = Locks::new(Memory::new()).lock("report")?.with_lease(LEASE);
+    let error = lock.run(async |guard| export(guard)).await.expect_err("nothing renews the lease");
+    assert_eq!(error.kind(), ErrorKind::Lost);
+    println!("the work blocked the only worker: the lock was lost");
+    Ok(())
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn block_beside_the_keeper_thread() -> Result<()> {
+    let locks = Locks::with_options(Memory::new(), Options::new().with_keeper_thread());
+    locks.lock("report")?.with_lease(LEASE).run(async |guard| export(guard)).await??;
+    println!("the work blocked the only worker, but the keeper had its own thread: the lock was held");
+    Ok(())
+}
+
+fn without_async() -> Result<()> {
     let locks = blocking::Locks::connect(async { Ok(Memory::new()) })?;
-    locks.lock("report")?.with_lease(lease).run(|guard| {
+    locks.lock("report")?.with_lease(LEASE).run(|guard| {
         sleep(BLOCKED);
-        // Nothing can cancel this work, so it asks before each effect.
         guard.check()?;
         println!("blocking locks have their own thread: the lock is still held");
         Ok(())

@@ -11,10 +11,8 @@ use lock_zookeeper::ZooKeeper;
 
 /// Returns the fencing token of the holder.
 async fn ship(locks: &Locks) -> Result<u64> {
-    let guard = locks.lock("orders/42")?.acquire().await?;
-    let token = guard.fencing_token().expect("both stores have fencing tokens");
-    guard.release().await?;
-    Ok(token.value())
+    let lock = locks.lock("orders/42")?;
+    lock.run(async |guard| guard.fencing_token().expect("both stores have fencing tokens").value()).await
 }
 
 #[tokio::main]

@@ -1,14 +1,13 @@
 //! How do I hold a lock while I work?
 //!
-//! Create one `Locks` for the program and get locks from it by name. `acquire` waits until the lock is free and returns
-//! a guard. While the guard exists, its lease is renewed, so the work may take longer than the lease. `release`
-//! releases the lock and returns whether it was still held. Dropping the guard also releases the lock, but does not
-//! report the result.
+//! Create one `Locks` for the program and get locks from it by name. `run` waits until the lock is free, runs your work,
+//! and releases the lock. Meanwhile the lease is renewed, so the work may take longer than the lease. If the lock is
+//! lost, `run` cancels the work and returns an error.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use lock_core::{Locks, Release, Result};
+use lock_core::{Locks, Result};
 use lock_memory::Memory;
 
 #[tokio::main]
@@ -36,10 +35,11 @@ async fn main() -> Result<()> {
 
 /// Reads and writes in two steps. Without the lock, another worker could write in between.
 async fn count_one_in(locks: &Locks, stock: &AtomicU32) -> Result<()> {
-    let guard = locks.lock("stock/42")?.acquire().await?;
-    let read = stock.load(Ordering::Relaxed);
-    tokio::task::yield_now().await;
-    stock.store(read + 1, Ordering::Relaxed);
-    assert_eq!(guard.release().await?, Release::Released);
-    Ok(())
+    let lock = locks.lock("stock/42")?;
+    lock.run(async |_| {
+        let read = stock.load(Ordering::Relaxed);
+        tokio::task::yield_now().await;
+        stock.store(read + 1, Ordering::Relaxed);
+    })
+    .await
 }

@@ -2,10 +2,11 @@
 //!
 //! Each order has its own lock, so only one request at a time pays an order, even if several instances of the service
 //! run. A request waits for the lock for at most two seconds. The payment is cancelled if the lock is lost, and the
-//! fencing token keeps a late holder from changing an order that the next holder has read.
+//! fencing token keeps a late holder from changing an order that the next holder has read. If the client
+//! disconnects, the payment goes on.
 //!
 //! The service starts while Redis is down. After a SIGTERM it ends within five seconds: it accepts no new requests,
-//! lets the running ones finish, and releases its locks.
+//! lets the running payments finish, and releases its locks.
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -18,13 +19,14 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use lock_core::{ErrorKind, Lazy, LockKey, Locks};
+use lock_core::{ErrorKind, Lazy, Locks};
 use lock_redis::Token;
 use lock_testkit::RedisServer;
 use rusqlite::Connection;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
+use tokio::task::JoinError;
 use tokio::time::{sleep, timeout};
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -32,13 +34,14 @@ type Failure = Box<dyn Error + Send + Sync>;
 struct Orders {
     locks: Locks,
     db: Mutex<Connection>,
+    /// Each running payment has a receiver.
+    payments: watch::Sender<()>,
 }
 
 impl Orders {
     async fn pay(&self, order: u32) -> Result<(), AppError> {
         let lock = self.locks.lock(format!("orders/{order}"))?;
-        let guard = lock.acquire_within(Duration::from_secs(2)).await?;
-        let paying = guard.run(async |guard| {
+        let paying = lock.run_within(Duration::from_secs(2), async |guard| {
             let token = guard.fencing_token().and_then(|token| i64::try_from(token.value()).ok());
             let token = token.expect("each lock on Redis has a token, and it fits into a `BIGINT`");
             // The read stores our token, so that no earlier holder can change the order before our write.
@@ -71,6 +74,7 @@ enum AppError {
     Database(rusqlite::Error),
     /// A later holder of the lock has read the order.
     Overtaken,
+    Panic(JoinError),
 }
 
 impl From<lock_core::Error> for AppError {
@@ -101,6 +105,10 @@ impl IntoResponse for AppError {
                 println!("{error}");
                 StatusCode::INTERNAL_SERVER_ERROR
             }
+            Self::Panic(error) => {
+                println!("{error}");
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
             Self::Overtaken => StatusCode::CONFLICT,
         };
         status.into_response()
@@ -108,7 +116,13 @@ impl IntoResponse for AppError {
 }
 
 async fn pay(State(orders): State<Arc<Orders>>, Path(order): Path<u32>) -> Result<&'static str, AppError> {
-    orders.pay(order).await?;
+    // If the client disconnects, axum drops this handler. A task of its own lets the payment finish.
+    let running = orders.payments.subscribe();
+    let payment = tokio::spawn(async move {
+        let _running = running;
+        orders.pay(order).await
+    });
+    payment.await.map_err(AppError::Panic)??;
     Ok("paid")
 }
 
@@ -124,8 +138,13 @@ async fn serve(listener: TcpListener, orders: Arc<Orders>) -> Result<(), Failure
         terminated.recv().await;
         begun.notify_one();
     });
+    let drained = async {
+        let ended = server.await;
+        orders.payments.closed().await;
+        ended
+    };
     tokio::select! {
-        ended = server.into_future() => ended?,
+        ended = drained => ended?,
         () = async { draining.notified().await; sleep(Duration::from_secs(3)).await } => println!("aborts slow requests"),
     }
     Ok(orders.locks.shutdown_within(Duration::from_secs(2)).await?)
@@ -143,10 +162,11 @@ async fn main() -> Result<(), Failure> {
     }));
     let db = Connection::open_in_memory()?;
     db.execute_batch("CREATE TABLE orders (id, state, fence); INSERT INTO orders VALUES (1, 'new', 0), (2, 'new', 0)")?;
-    db.execute("INSERT INTO orders VALUES (3, 'new', ?1)", [i64::MAX])?;
+    db.execute("INSERT INTO orders VALUES (3, 'new', ?1), (5, 'new', 0)", [i64::MAX])?;
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
-    let service = tokio::spawn(serve(listener, Arc::new(Orders { locks: locks.clone(), db: Mutex::new(db) })));
+    let orders = Arc::new(Orders { locks, db: Mutex::new(db), payments: watch::Sender::new(()) });
+    let service = tokio::spawn(serve(listener, Arc::clone(&orders)));
 
     println!("Redis does not answer yet:");
     assert!(request(address, 1).await?.starts_with("HTTP/1.1 503"));
@@ -159,18 +179,32 @@ async fn main() -> Result<(), Failure> {
     assert!(request(address, 3).await?.starts_with("HTTP/1.1 409"));
     assert!(request(address, 4).await?.starts_with("HTTP/1.1 404"));
 
+    let impatient = tokio::spawn(request(address, 5));
+    until_payment_begins(&orders, 5).await?;
+    impatient.abort();
+    orders.payments.closed().await;
+    assert!(orders.db().query_row("SELECT state = 'paid' FROM orders WHERE id = 5", [], |row| row.get::<_, bool>(0))?);
+    println!("A browser has disconnected during its payment, and the order is paid all the same.");
+
     // A container runtime ends a service with SIGTERM. The running request is still answered.
     let last = tokio::spawn(request(address, 2));
-    let being_paid = LockKey::new("orders/2")?;
-    while !last.is_finished() && !locks.backend().inspect(&being_paid).await?.held {
-        sleep(Duration::from_millis(5)).await;
-    }
+    until_payment_begins(&orders, 2).await?;
     println!("SIGTERM during a payment:");
     Command::new("sh").args(["-c", &format!("kill -TERM {}", std::process::id())]).status()?;
     timeout(Duration::from_secs(5), service).await???;
     assert!(last.await??.starts_with("HTTP/1.1 200"));
     println!("the service has answered the request, released its locks, and ended");
     Ok(())
+}
+
+async fn until_payment_begins(orders: &Orders, order: u32) -> Result<(), Failure> {
+    let begun = async {
+        while orders.db().query_row("SELECT fence = 0 FROM orders WHERE id = ?1", [order], |row| row.get(0))? {
+            sleep(Duration::from_millis(5)).await;
+        }
+        Ok(())
+    };
+    timeout(Duration::from_secs(60), begun).await?
 }
 
 /// Sends a request as a customer's browser does.

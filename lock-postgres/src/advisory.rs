@@ -57,9 +57,7 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(1);
 /// use lock_postgres::Advisory;
 ///
 /// let locks = Locks::new(Advisory::connect("postgres://app:password@db.internal/shop").await?);
-/// if let Some(guard) = locks.lock("report")?.try_acquire().await? {
-///     guard.run(async |_| println!("writing the report")).await?;
-/// }
+/// locks.lock("report")?.try_run(async |_| println!("writing the report")).await?;
 /// # Ok(())
 /// # }
 /// ```

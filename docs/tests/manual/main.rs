@@ -8,3 +8,4 @@ mod guarantees;
 mod links;
 mod repository;
 mod tables;
+mod web_recipe;
