@@ -99,7 +99,13 @@ impl EndpointClient {
         let (limit, mut has_logged_in) = (self.limits.request, false);
         let failure = loop {
             let (round, had_time) = (parts.logins.round(), end.remaining() >= limit / 2);
-            match timeout(end.remaining(), self.exchange(request, parts)).await {
+            let answer = timeout(end.remaining(), self.exchange(request, parts)).await;
+            if matches!(self.source, Source::Provided(_)) {
+                // The end of a request wakes the task of the connection, which tokio reserves for this worker. If the
+                // caller blocks next, that task is stuck, and we cannot replace it. A newer task takes its place.
+                drop(tokio::spawn(async {}));
+            }
+            match answer {
                 Ok(Ok(answer)) => return Ok(answer),
                 // The refusal may be meant for the user that another caller has just replaced.
                 Ok(Err(failure)) if parts.logins.round() != round && failure.is_rejection() && !failure.is_full() => {

@@ -7,7 +7,7 @@ use etcd_client::{Client, ConnectOptions, Permission, PermissionType, RoleRevoke
 use lock_core::backend::{Backend, Renew, Undone};
 use lock_core::{Effect, ErrorKind, Locks, Mode, Release};
 use lock_etcd::{Etcd, EtcdOptions};
-use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, fixed_claim, renewed_claim};
+use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, block_until, fixed_claim, renewed_claim};
 
 use crate::fixture::{admin, builder, etcd, keys, one, patient, revoke, secs};
 
@@ -171,6 +171,24 @@ fn a_loss_is_reported_on_a_second_runtime_too() {
             .await
             .expect("the watch reports the loss");
     });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_provided_client_goes_on_if_a_task_blocks_right_after_a_request() {
+    let cluster = one();
+    let etcd = Etcd::from_client(Client::connect(cluster.urls(), None).await.unwrap(), patient()).await.unwrap();
+    let etcd = Arc::new(etcd);
+    let blocked = tokio::spawn(async move {
+        for _ in 0..10 {
+            etcd.list("").await.unwrap();
+            let (etcd, runtime) = (Arc::clone(&etcd), tokio::runtime::Handle::current());
+            // From another thread, as the watchdog does it.
+            let other = std::thread::spawn(move || runtime.spawn(async move { etcd.list("").await })).join().unwrap();
+            block_until("the other request ends", || other.is_finished());
+            other.await.unwrap().unwrap();
+        }
+    });
+    blocked.await.unwrap();
 }
 
 #[tokio::test]
