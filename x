@@ -46,7 +46,7 @@ main() {
         test) run_tests "$@" ;;
         simulate) setup; simulate "${1:-100000}" ;;
         interop) setup_stores "${STORES[*]}" languages; interop "$@" ;;
-        compat) setup_stores "${STORES[*]}" git; testing/compat/run.sh "$@" ;;
+        compat) stores=$(chosen_stores "$@"); setup_stores "${STORES[*]} $stores" git; testing/compat/run.sh "$@" ;;
         packages) setup_stores redis protoc git; testing/compat/packages.sh "$@"; check_features ;;
         platforms) platforms "$@" ;;
         check) setup_stores "${STORES[*]}" shellcheck jq; check ;;

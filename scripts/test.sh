@@ -95,8 +95,7 @@ test_full() {
     test_libraries
     if $is_whole; then test_tools; else run_command ./x faults --stores "$list"; fi
     if $is_whole; then run_command ./x test --full --stores kubernetes; fi
-    # No release has Kubernetes yet.
-    [ "$list" = kubernetes ] || run_command ./x compat --stores "$list"
+    run_command ./x compat --stores "$list"
     strategies=$(for store in $stores; do sound_strategies_of "$store"; done)
     [ -n "$strategies" ] || return 0
     run_command ./x sweep --strategy "${strategies//$'\n'/,}"

@@ -99,16 +99,18 @@ create_workspace() {
 # Adds a package with the examples of the version $1, which depends on today's crates. Extends `examples`, and
 # `targets` or `earlier_targets`.
 add_examples() {
-    local from=$SCRATCH/$1/examples suffix=${1//./_} package=$WORKSPACE/earlier/examples-$1 file name program
+    local from=$SCRATCH/$1 suffix=${1//./_} package=$WORKSPACE/earlier/examples-$1 file name program
     mkdir -p "$package/examples"
-    sed -e "s/^name = \"lock-examples/&-$suffix/" -e '/^\[lints\]/,$d' "$from/Cargo.toml" >"$package/Cargo.toml"
+    sed -e "s/^name = \"lock-examples/&-$suffix/" -e '/^\[lints\]/,$d' \
+        -e '/^\[dependencies\]/a lock-kubernetes.workspace = true' "$from/examples/Cargo.toml" >"$package/Cargo.toml"
     printf '[lints.rust]\nwarnings = "allow"\n' >>"$package/Cargo.toml"
-    for file in "$from"/examples/*.rs; do
+    for file in "$from"/{examples,lock-kubernetes}/examples/*.rs; do
+        [ -e "$file" ] || continue
         name=$(basename "$file" .rs)
         program=${name}_$suffix
         cp --preserve=timestamps "$file" "$package/examples/$program.rs"
         has_stores_of "$file" || continue
-        if ! cmp --silent "$file" "examples/examples/$name.rs"; then
+        if ! cmp --silent "$file" "${file#"$from"/}"; then
             earlier_targets+=(--example "$program")
             examples+=("$name of $1 $program")
         elif ! $only_latest; then
@@ -122,7 +124,7 @@ add_examples() {
 # Whether all servers that the example $1 starts are among the chosen `stores`.
 has_stores_of() {
     local store
-    for store in "${STORES[@]}"; do
+    for store in "${STORES[@]}" kubernetes; do
         if [[ $stores != *$store* ]] && grep -qiE "$store(Server|Nodes|Cluster|Ensemble)::" "$1"; then return 1; fi
     done
 }
@@ -150,6 +152,12 @@ MANIFEST
     for crate in lock-cli lock-core lock-naive lock-postgres lock-redlock; do
         echo "$crate = { path = \"../../../$1/$crate\" }"
     done >>"$package/Cargo.toml"
+    if [ -d "$SCRATCH/$1/lock-kubernetes" ]; then
+        echo "lock-kubernetes = { path = \"../../../$1/lock-kubernetes\" }"
+        printf '[features]\nkubernetes = ["lock-cli/kubernetes"]\n'
+    else
+        printf '[lints.rust]\nunexpected_cfgs = "allow"\n'
+    fi >>"$package/Cargo.toml"
     earlier_targets+=(--bin "hasp-$suffix" --bin "compat-client-$suffix")
 }
 

@@ -1,8 +1,9 @@
 //! Does with the libraries what `hasp` cannot do. `./x compat` builds this program with today's crates and with those
-//! of each release, so it may use only the API of 0.1.0.
+//! of each release, so it may use only the API of 0.1.0, and for Kubernetes that of 0.1.2.
 //!
 //! `compat-client migrate URL` creates the tables. `compat-client STRATEGY URL KEY` prints `held` or `busy`, and keeps
-//! the lock until its input ends. For each line of input it fences a transaction, and prints the result.
+//! the lock until its input ends. For each line of input it fences a transaction, and prints the result. For
+//! Kubernetes, the URL is the path of a kubeconfig.
 //! `compat-client wait URL KEY` takes a URL of `hasp`, waits for a wake-up, and prints its fencing token.
 
 mod waiter;
@@ -64,6 +65,12 @@ async fn connect(strategy: &str, url: &str) -> Result<Locks, Box<dyn Error>> {
         "postgres-advisory" => Locks::new(Advisory::connect(url).await?),
         "postgres-lease" => Locks::new(Lease::connect_with(url, lease_options()).await?),
         "postgres-pooler" => Locks::new(Lease::connect_with(url, lease_options().with_pooler(true)).await?),
+        #[cfg(feature = "kubernetes")]
+        "kubernetes-library" => {
+            let options =
+                lock_kubernetes::KubernetesOptions::new().with_kubeconfig(url).with_request_limit(REQUEST_LIMIT);
+            Locks::new(lock_kubernetes::Kubernetes::connect_with("default", options).await?)
+        }
         _ => return Err(format!("there is no strategy `{strategy}`").into()),
     })
 }

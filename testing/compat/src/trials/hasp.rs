@@ -18,6 +18,8 @@ type Trial = fn(&SharedLock, &Servers);
 
 /// Each strategy, and each parameter that changes what is stored.
 pub(crate) const STRATEGIES: &[(&str, Url)] = &[
+    // It comes first, because its trials wait longest.
+    ("kubernetes", Servers::kubernetes),
     ("local", Servers::local),
     ("local-prefix", |servers| servers.local() + "?prefix=jobs"),
     ("redis-token", Servers::redis),
@@ -141,12 +143,14 @@ impl SharedLock {
     /// Starts `hasp ARGUMENTS KEY -- COMMAND`.
     pub(crate) fn start(&self, version: Version, arguments: &str, command: &[&str]) -> Running {
         let mut hasp = version.program("hasp");
+        // Long enough for a busy machine.
+        hasp.env("HASP_REQUEST_LIMIT", "10s");
         hasp.env("HASP_STORE", &self.url).args(arguments.split_whitespace()).arg(&self.key).arg("--").args(command);
         Running::start(&mut hasp)
     }
 
-    /// Runs a `hasp` that must change nothing. No option raises its request limit, so it runs again, twice at most, if
-    /// the store has not answered. Every answer counts.
+    /// Runs a `hasp` that must change nothing. Before 0.1.2 no option raises its request limit, so it runs again, twice
+    /// at most, if the store has not answered. Every answer counts.
     fn ask(&self, version: Version, arguments: &str, command: &[&str]) -> Running {
         for _ in 0..2 {
             let mut hasp = self.start(version, arguments, command);

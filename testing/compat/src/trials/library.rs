@@ -8,7 +8,7 @@ use crate::running::Running;
 use crate::servers::Servers;
 use crate::version::Version;
 
-/// The strategies that `hasp` does not offer.
+/// The strategies that `hasp` does not offer, or offers only with a feature.
 pub(crate) const STRATEGIES: &[&str] = &[
     "naive-setnx-expire",
     "naive-getset",
@@ -16,11 +16,17 @@ pub(crate) const STRATEGIES: &[&str] = &[
     "redis-token-watch",
     "redis-token-unfenced",
     "postgres-advisory",
+    "kubernetes-library",
 ];
 
 pub(crate) fn excludes(servers: &Servers, strategy: &str, first: Version, second: Version) {
-    let url = if strategy.starts_with("postgres") { servers.postgres() } else { servers.redis() };
-    let lock = [strategy, &url, &format!("{strategy}/{first}")];
+    let url = match strategy {
+        "postgres-advisory" => servers.postgres(),
+        "kubernetes-library" => servers.kubeconfig(),
+        _ => servers.redis(),
+    };
+    // Kubernetes takes this key as the name of the Lease. It hashes the keys of the other trials.
+    let lock = [strategy, &url, &format!("{strategy}-{first}")];
     let mut holder = client(first, &lock);
     assert_eq!(holder.line(), "held");
     assert_eq!(client(second, &lock).line(), "busy");

@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the whole program is a test")]
 
+mod expiry;
 mod group;
 mod hasp;
 mod library;
@@ -58,6 +59,7 @@ fn trials(release: Version) -> Vec<Trial> {
             }
         }
     }
+    trials.retain(|trial| release.has_kubernetes() || store_of(trial.name()) != "kubernetes");
     trials
 }
 
@@ -68,10 +70,20 @@ fn trials_of_hasp(strategy: &str, first: Version, second: Version) -> Vec<(Strin
     let (store, both_after_0_1_0) = (store_of(strategy), first.is_after_0_1_0() && second.is_after_0_1_0());
     let mut trials = Vec::<(String, HaspTrial)>::new();
     for &(name, trial) in hasp::TRIALS {
-        // Waiters of the local store poll.
-        if store != "local" || (both_after_0_1_0 && name != "wakes") {
+        let applies = match store {
+            // Its waiters poll.
+            "local" => both_after_0_1_0 && name != "wakes",
+            // The API server wakes the waiters itself, and does not show them.
+            "kubernetes" => name != "wakes",
+            _ => true,
+        };
+        if applies {
             trials.push((name.to_owned(), Box::new(trial)));
         }
+    }
+    if store == "kubernetes" {
+        let trial: HaspTrial = Box::new(|lock, _| expiry::takes_over_only_after_a_crash(lock));
+        trials.push(("takes_over_only_after_a_crash".to_owned(), trial));
     }
     // ZooKeeper keeps no lock without its client.
     if both_after_0_1_0 && store != "zookeeper" {
@@ -95,7 +107,7 @@ fn store_of(name: &str) -> &str {
     match name.split(['-', ':']).next().unwrap() {
         "redis" | "cluster" | "sentinel" | "redlock" | "naive" => "redis",
         "postgres" | "pgbouncer" => "postgres",
-        store @ ("local" | "etcd" | "zookeeper") => store,
+        store @ ("local" | "etcd" | "zookeeper" | "kubernetes") => store,
         _ => panic!("the store of `{name}` is unknown"),
     }
 }

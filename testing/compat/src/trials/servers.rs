@@ -1,8 +1,8 @@
 use std::sync::OnceLock;
 
 use lock_testkit::{
-    EtcdCluster, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer, TempFolder,
-    ZooKeeperEnsemble,
+    EtcdCluster, KubernetesCluster, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer,
+    TempFolder, ZooKeeperEnsemble,
 };
 
 /// The servers of all trials. A store starts when the first trial asks for its URL.
@@ -17,6 +17,7 @@ pub(crate) struct Servers {
     zookeeper: OnceLock<ZooKeeperEnsemble>,
     pooler: OnceLock<PgBouncer>,
     postgres: OnceLock<PostgresServer>,
+    kubernetes: OnceLock<KubernetesCluster>,
 }
 
 impl Servers {
@@ -67,6 +68,14 @@ impl Servers {
 
     pub(crate) fn pooler(&self) -> String {
         self.pooler.get_or_init(|| PgBouncer::start(self.database()).unwrap()).url() + "?pooler=true"
+    }
+
+    pub(crate) fn kubernetes(&self) -> String {
+        format!("kubernetes:default?kubeconfig={}", self.kubeconfig())
+    }
+
+    pub(crate) fn kubeconfig(&self) -> String {
+        self.kubernetes.get_or_init(|| KubernetesCluster::start().unwrap()).kubeconfig().display().to_string()
     }
 
     /// The URL of the same locks without a pooler or a sentinel.

@@ -16,6 +16,10 @@ impl Version {
         !matches!(self, Self::Released("0.1.0"))
     }
 
+    pub(crate) fn has_kubernetes(self) -> bool {
+        !matches!(self, Self::Released("0.1.0" | "0.1.1"))
+    }
+
     /// The program of this name in cargo's folder, without the user's variables.
     pub(crate) fn program(self, name: &str) -> Command {
         let file = match self {
