@@ -46,7 +46,8 @@ fn the_folders_of_all_servers_are_removed_when_their_owner_is_killed() {
         thread::sleep(Duration::from_secs(60));
         return;
     }
-    let temporary = TempFolder::new("hasp-killed-").unwrap();
+    // Each server must also start in such a path.
+    let temporary = TempFolder::new("it's \"a\"").unwrap();
     for signal in quick_or_full(vec![Signal::SIGKILL], vec![Signal::SIGKILL, Signal::SIGINT]) {
         // A shell makes its background jobs ignore SIGINT, and this test may run in one.
         let mut owner = Command::new("env")

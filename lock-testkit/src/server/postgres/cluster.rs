@@ -65,10 +65,10 @@ pub(super) fn create(programs: &Programs, folder: &Path) -> io::Result<()> {
 pub(super) fn configure(folder: &Path, port: u16, own: &str) -> io::Result<()> {
     write!(
         OpenOptions::new().append(true).open(data_path(folder).join("postgresql.conf"))?,
-        "\nlisten_addresses = '127.0.0.1'\nport = {port}\nunix_socket_directories = '{}'\n\
+        "\nlisten_addresses = '127.0.0.1'\nport = {port}\nunix_socket_directories = {}\n\
          fsync = off\nfull_page_writes = off\nshared_buffers = 32MB\nmax_connections = 200\nwal_keep_size = 256MB\n\
          dynamic_shared_memory_type = mmap\nlog_checkpoints = off\n{own}",
-        folder.display(),
+        quoted(folder),
     )
 }
 
@@ -96,9 +96,14 @@ impl Tls {
         // The server refuses a key that others may read.
         system::create_private(&key)?.write_all(self.key.as_bytes())?;
         give(&key)?;
-        let (certificate, key) = (certificate.display(), key.display());
-        Ok(format!("ssl = on\nssl_cert_file = '{certificate}'\nssl_key_file = '{key}'\n"))
+        let (certificate, key) = (quoted(&certificate), quoted(&key));
+        Ok(format!("ssl = on\nssl_cert_file = {certificate}\nssl_key_file = {key}\n"))
     }
+}
+
+/// A path as a value of the configuration file.
+fn quoted(path: &Path) -> String {
+    format!("'{}'", path.to_string_lossy().replace('\'', "''"))
 }
 
 fn initialise(programs: &Programs, folder: &Path) -> io::Result<()> {

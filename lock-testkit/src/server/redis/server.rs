@@ -115,7 +115,7 @@ impl RedisServer {
     /// The URL of the Unix socket, with the default user's password if it has one.
     #[must_use]
     pub fn unix_url(&self) -> String {
-        let path = self.unix_socket().display();
+        let path = percent_encoded(&self.unix_socket().to_string_lossy()).replace("%2F", "/");
         match &self.password {
             Some(password) => format!("redis+unix://{path}?pass={}", percent_encoded(password)),
             None => format!("redis+unix://{path}"),
@@ -403,13 +403,13 @@ impl RedisServerBuilder {
             Role::Sentinel => "",
         };
         format!(
-            "bind 127.0.0.1\nport {port}\n{cluster}{tls}unixsocket {socket}\nunixsocketperm 700\n\
+            "bind 127.0.0.1\nport {port}\n{cluster}{tls}unixsocket '{socket}'\nunixsocketperm 700\n\
              user {USER} on >{secret} ~* &* +@all\n\
              daemonize no\n{persistence}{own}",
             port = port.number(),
             cluster = cluster.unwrap_or_default(),
             tls = tls.unwrap_or_default(),
-            socket = admin.socket().display(),
+            socket = admin.socket().to_string_lossy().replace('\'', r"\'"),
             secret = admin.secret(),
             own = self.config,
         )
