@@ -34,8 +34,8 @@ impl Clocks {
     ///
     /// # Errors
     ///
-    /// If the operating system refuses; `InvalidInput` if the path of the temporary folder contains a space or a colon,
-    /// which separate paths in `LD_PRELOAD`.
+    /// If the operating system refuses; `InvalidInput` if the path of the temporary folder contains `:` or `;`,
+    /// which separate paths in `LD_LIBRARY_PATH`.
     pub fn start() -> io::Result<Self> {
         let folder = tempfile::Builder::new().prefix("hasp-clock-").tempdir()?;
         Self::start_with(folder.path().to_owned(), Some(folder))

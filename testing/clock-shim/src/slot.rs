@@ -10,7 +10,7 @@ use nix::sys::time::TimeValLike;
 use nix::time::{ClockId, clock_gettime};
 
 use crate::layout;
-use crate::shared::Shared;
+use crate::shared::{LIBRARY_NAME, Shared};
 
 /// How much the time that a process reports may differ: it may come from a coarse clock and lack fractions of a second.
 const COARSE: Duration = Duration::from_secs(2);
@@ -43,13 +43,15 @@ impl Slot {
     }
 
     /// The environment variables that put a process under the shim. Set them only for the process that is started.
-    /// Libraries in this process's own `LD_PRELOAD` are kept.
+    /// The entries of this process's own `LD_PRELOAD` and `LD_LIBRARY_PATH` are kept.
     ///
     /// The variables become invalid when the `Clocks` and all their slots are dropped.
     #[must_use]
-    pub fn env(&self) -> [(&'static str, OsString); 3] {
+    pub fn env(&self) -> [(&'static str, OsString); 4] {
         [
-            (PRELOAD, before(self.shared.library(), env::var_os(PRELOAD))),
+            // The loader splits this variable at spaces, so the folder has to be in the other one.
+            (PRELOAD, before(LIBRARY_NAME.into(), env::var_os(PRELOAD))),
+            (SEARCH_PATH, before(self.shared.folder.clone(), env::var_os(SEARCH_PATH))),
             (layout::FILE_VARIABLE, self.shared.file().into_os_string()),
             (layout::SLOT_VARIABLE, self.number.to_string().into()),
         ]
@@ -165,6 +167,7 @@ impl Slot {
 }
 
 const PRELOAD: &str = "LD_PRELOAD";
+const SEARCH_PATH: &str = "LD_LIBRARY_PATH";
 
 impl Clock {
     /// The real time of this clock plus `offset` nanoseconds.
@@ -181,9 +184,9 @@ impl Clock {
     }
 }
 
-/// Puts a library before those that are already in `LD_PRELOAD`.
-fn before(library: PathBuf, others: Option<OsString>) -> OsString {
-    let mut all = library.into_os_string();
+/// Puts a path before those that are already in a variable of the loader.
+fn before(path: PathBuf, others: Option<OsString>) -> OsString {
+    let mut all = path.into_os_string();
     if let Some(others) = others.filter(|others| !others.is_empty()) {
         all.push(":");
         all.push(others);

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use lock_clock::{Clock, Clocks};
+use lock_testkit::TempFolder;
 
 use crate::fixture::{DAY, Probe};
 
@@ -127,6 +128,14 @@ fn prove_succeeds_only_for_a_process_under_the_shim() {
         assert!(error.to_string().contains("the clock shim does not reach the process in slot 0"), "{error}");
     }
     assert!(other.prove(Clock::Wall, || Ok(shimmed.read().wall)).is_err(), "this is another slot");
+}
+
+#[test]
+fn the_shim_loads_from_a_folder_with_spaces_and_quotes() {
+    let folder = TempFolder::new("Ann's \"new\" clocks").unwrap();
+    let slot = Clocks::start_in(folder.path()).unwrap().slot().unwrap();
+    let probe = Probe::start(&slot);
+    slot.prove(Clock::Wall, || Ok(probe.read().wall)).unwrap();
 }
 
 #[test]
