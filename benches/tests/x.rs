@@ -38,7 +38,9 @@ struct Ended {
 
 impl Machine {
     fn with(programs: &[&str]) -> Self {
-        let machine = Self { folder: TempFolder::new("machine").unwrap(), messages: String::new(), seconds: 600 };
+        // The scripts must quote each path.
+        let folder = TempFolder::new("Ann's \"new\" machine").unwrap();
+        let machine = Self { folder, messages: String::new(), seconds: 600 };
         let path = std::env::var_os("PATH").unwrap();
         for name in BASICS.split(' ').chain(programs.iter().copied()) {
             let found = std::env::split_paths(&path).map(|folder| folder.join(name)).find(|file| file.exists());
@@ -73,8 +75,12 @@ impl Machine {
     }
 
     fn x(&self, arguments: &str) -> Ended {
+        self.x_with(&arguments.split(' ').collect::<Vec<_>>())
+    }
+
+    fn x_with(&self, arguments: &[&str]) -> Ended {
         let mut x = Command::new(Path::new(ROOT).join("x"));
-        x.args(arguments.split(' ')).stdin(Stdio::null()).env_clear().env("PATH", self.folder.path());
+        x.args(arguments).stdin(Stdio::null()).env_clear().env("PATH", self.folder.path());
         x.env("CARGO_TARGET_DIR", self.file("target")).env("MESSAGES", &self.messages);
         x.env("HASP_PROGRAM_SECONDS", self.seconds.to_string());
         let output = x.env("LOCK_BENCH", env!("CARGO_BIN_EXE_lock-bench")).output().unwrap();
@@ -171,8 +177,8 @@ fn the_list_and_the_report_install_nothing_and_print_only_results() {
     let machine = Machine::with(&[]);
     let file = machine.file("earlier.json");
     fs::write(&file, include_str!("format-1.json")).unwrap();
-    for (arguments, begins) in [("list".to_owned(), "Strategies"), (format!("report {}", file.display()), "Report")] {
-        let run = machine.x(&arguments);
+    for (arguments, begins) in [(vec!["list"], "Strategies"), (vec!["report", file.to_str().unwrap()], "Report")] {
+        let run = machine.x_with(&arguments);
         assert_eq!((run.code, run.packages(), run.features()), (0, "", ""), "{}", run.stderr);
         assert!(run.stdout.starts_with(begins), "{}", run.stdout);
     }
@@ -230,9 +236,9 @@ fn a_program_that_hangs_fails_at_its_time_limit() {
 fn tests_that_compute_run_before_those_that_wait() {
     let mut machine = Machine::with(&["jq"]);
     let log = machine.file("log");
-    let script = format!(r#"[ "$1" = --list ] && echo 'scale::a: test' || echo "${{0##*/}} $*" >>'{}'"#, log.display());
-    machine.program("test", "servers", &script);
-    machine.program("lib", "units", &script);
+    let script = r#"[ "$1" = --list ] && echo 'scale::a: test' || echo "${0##*/} $*" >>"${0%/*}/log""#;
+    machine.program("test", "servers", script);
+    machine.program("lib", "units", script);
     assert_eq!(machine.x("test --stores memory").code, 0);
     let log = fs::read_to_string(log).unwrap();
     let mut calls: Vec<_> = log.lines().collect();

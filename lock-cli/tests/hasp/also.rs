@@ -6,7 +6,7 @@ use lock_testkit::support::block_until;
 use lock_testkit::tier::quick_or_full;
 use lock_testkit::{RedisServer, TempFolder};
 
-use crate::program::{HASP, Running, hasp, outcome, run, status};
+use crate::program::{Running, hasp, outcome, run, status};
 
 #[test]
 fn commands_that_name_their_keys_in_any_order_exclude_each_other_and_end() {
@@ -56,7 +56,7 @@ fn a_busy_key_is_named_and_the_others_are_released() {
 fn the_loss_of_any_key_stops_the_command_before_the_others_are_released() {
     let server = RedisServer::start().unwrap();
     let store = server.url();
-    let script = format!("trap '{HASP} status --exit-code a >&2; echo $?; exit' TERM; echo started; sleep 60 & wait");
+    let script = "trap 'hasp status --exit-code a >&2; echo $?; exit' TERM; echo started; sleep 60 & wait";
     let mut running = Running::start(hasp(&store, "run --ttl 9s a --also b -c").arg(script));
     assert_eq!(running.line(), "started");
     assert_eq!(run(&store, "unlock --force --yes b").code, 0);
@@ -83,7 +83,7 @@ fn the_earliest_deadline_stops_the_command() {
 fn min_hold_and_an_enclosing_run_cover_all_keys() {
     let server = RedisServer::start().unwrap();
     let store = server.url();
-    let ended = run(&store, &format!("run --min-hold 10m a --also b -- {HASP} run -n c --also b -- true"));
+    let ended = run(&store, "run --min-hold 10m a --also b -- hasp run -n c --also b -- true");
     assert!(ended.code == 75 && ended.messages.contains("an enclosing `hasp run` holds `b`"), "{ended:?}");
     assert!(["a", "b"].iter().all(|key| status(&store, key)["held"] == true));
 }

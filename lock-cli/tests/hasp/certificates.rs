@@ -5,8 +5,8 @@ use std::fs;
 use lock_testkit::{Certificates, PostgresServer, RedisCluster, RedisSentinel, RedisServer, TempFolder};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 
-use crate::program::{HASP, Outcome, hasp, outcome};
-use crate::servers::quick_etcd;
+use crate::program::{Outcome, hasp, outcome};
+use crate::servers::{quick_etcd, quoted};
 
 /// A folder with `ca.crt`, `own.crt` and `own.key`, and the same files of an `other` authority. The certificate of a
 /// server is also valid for a client.
@@ -58,7 +58,7 @@ impl Files {
     fn check(&self, store: &str) {
         let complete = format!("{store}sslrootcert=ca.crt&sslcert=own.crt&sslkey=own.key");
         self.expect(&complete, 0, "");
-        let elsewhere = self.hasp(&complete, &format!("run job -- env --chdir=/ {HASP} status job"));
+        let elsewhere = self.hasp(&complete, "run job -- env --chdir=/ hasp status job");
         assert!(!elsewhere.messages.contains("cannot use the file"), "{elsewhere:?}");
         let doctor = self.hasp(&complete, "doctor --json");
         let report: serde_json::Value = serde_json::from_str(&doctor.output).expect(&doctor.messages);
@@ -72,7 +72,7 @@ impl Files {
 fn a_redis_and_a_redlock_take_a_private_authority_and_a_client_certificate() {
     let files = Files::new();
     let builder = RedisServer::builder().tls(files.own.server(), files.own.key());
-    let server = builder.config("tls-ca-cert-file", &files.path("ca.crt")).config("tls-auth-clients", "yes");
+    let server = builder.config("tls-ca-cert-file", &quoted(&files.path("ca.crt"))).config("tls-auth-clients", "yes");
     let server = server.start().unwrap();
     let url = server.tls_url().unwrap();
     files.check(&format!("{url}?"));

@@ -84,7 +84,7 @@ fn completions_offer_the_visible_commands() {
 fn each_visible_command_has_a_manual_page() {
     let folder = TempFolder::new("man").unwrap();
     let man1 = folder.path().join("share/man1");
-    assert_eq!(run("", &format!("man --write {}", man1.display())).code, 0);
+    assert_eq!(outcome(hasp("", "man --write").arg(&man1)).code, 0);
     let mut written: Vec<_> =
         fs::read_dir(&man1).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
     written.sort();

@@ -5,7 +5,7 @@ use std::fs;
 use lock_testkit::TempFolder;
 use lock_testkit::support::block_until;
 
-use crate::program::{Running, run};
+use crate::program::{Running, hasp, outcome, run};
 use crate::servers::{ZOOKEEPER, quick_etcd};
 
 #[tokio::test]
@@ -18,15 +18,14 @@ async fn on_etcd_a_replaced_password_file_is_read_again() {
     root.update_user(Some(("root".into(), "first".into()))).await.unwrap();
     let (store, file) = (cluster.urls()[0].replace("http://", "etcd://root@"), folder.path().join("password"));
     fs::write(&file, "first").unwrap();
-    let arguments = format!("--ttl 10m --password-file {} job", file.display());
-    let (holder, input) = Running::hold(&store, &arguments);
+    let (holder, input) = Running::hold_with(hasp(&store, "hold job --ttl 10m --password-file").arg(&file));
 
     root.user_change_password("root", "second").await.unwrap();
     fs::write(&file, "second").unwrap();
     drop(input);
     let ended = holder.end();
     assert_eq!((ended.code, &*ended.messages), (0, ""));
-    assert_eq!(run(&store, &format!("run -n {arguments} -- true")).code, 0);
+    assert_eq!(outcome(hasp(&store, "run -n job --password-file").arg(&file).args(["--", "true"])).code, 0);
 }
 
 #[test]
@@ -35,7 +34,7 @@ fn on_zookeeper_private_locks_follow_a_replaced_password_file() {
     let folder = TempFolder::new("hasp-password-").unwrap();
     let file = folder.path().join("password");
     fs::write(&file, "first").unwrap();
-    let (holder, input) = Running::hold(&store("app@"), &format!("--password-file {} job", file.display()));
+    let (holder, input) = Running::hold_with(hasp(&store("app@"), "hold job --password-file").arg(&file));
     let try_as = |login| run(&store(login), "run -n job -- true").code;
     assert_eq!(["app:first@", "app:second@", ""].map(try_as), [75, 69, 64]);
 

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use lock_testkit::{RedisServer, TempFolder};
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
 
-use crate::program::{HASP, outcome, program};
+use crate::program::{outcome, program};
 
 /// The root of the repository.
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -104,11 +104,10 @@ fn run(block: &Block) -> Result<(), String> {
     }
     let script = block.script.replace("redis://localhost", &redis.url());
     let script = script.replace("redis-cli", &format!("redis-cli -e -u {}", redis.url()));
-    let script = script.replace("/tmp", folder.path().to_str().unwrap());
-    let path = format!("{}:{}", Path::new(HASP).parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let script = script.replace("/tmp", ".");
     let mut command = program("timeout");
     command.args(["60", "bash", "-e", "-c", &script]).current_dir(folder.path());
-    command.env("PATH", path).env("HASP_STORE", redis.url()).stdin(Stdio::null());
+    command.env("HASP_STORE", redis.url()).stdin(Stdio::null());
     let ended = outcome(&mut command);
     if ended.code == 0 { Ok(()) } else { Err(format!("exit code {}\n{}{}", ended.code, ended.output, ended.messages)) }
 }

@@ -7,7 +7,7 @@ use lock_testkit::{PostgresServer, RedisNodes, RedisServer, TempFolder};
 use serde_json::json;
 
 use crate::program::{Outcome, Running, hasp, outcome, run};
-use crate::servers::{ZOOKEEPER, quick_etcd};
+use crate::servers::{ZOOKEEPER, quick_etcd, quoted};
 
 fn succeeds(command: &mut Command) -> Outcome {
     let ended = outcome(command);
@@ -21,7 +21,7 @@ fn each_form_of_a_store_meets_the_lock_of_the_clean_one() {
     let (zookeeper, postgres) = (&*ZOOKEEPER, PostgresServer::start().unwrap());
     let folder = TempFolder::new("hasp-input-").unwrap();
     let (redis, socket) = (nodes[0].addr(), postgres.unix_socket());
-    let (socket, port) = (socket.parent().unwrap().display(), postgres.port());
+    let (socket, port) = (socket.parent().unwrap().to_str().unwrap(), postgres.port());
     for (clean, others) in [
         (format!("local:{}", folder.path().display()), vec![format!("local://{}/", folder.path().display())]),
         (format!("redis://{redis}/1"), vec![format!("redis://{redis}?db=1")]),
@@ -35,7 +35,7 @@ fn each_form_of_a_store_meets_the_lock_of_the_clean_one() {
                     + "?connect_timeout=10&target_session_attrs=read-write&options=-c%20search_path%3Dpublic",
                 postgres.url() + "?pgbouncer=true",
                 format!("postgresql://hasp@/hasp?host={socket}&port={port}"),
-                format!("host={socket} port={port} user=hasp dbname='hasp' sslmode=require"),
+                format!("host={} port={port} user=hasp dbname='hasp' sslmode=require", quoted(socket)),
             ],
         ),
     ] {

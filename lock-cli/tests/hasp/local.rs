@@ -5,7 +5,7 @@ use std::fs;
 use lock_testkit::TempFolder;
 use nix::sys::signal::Signal;
 
-use crate::program::{HASP, Running, hasp, outcome, run, status};
+use crate::program::{Running, hasp, outcome, run, status};
 use crate::servers::local_store;
 
 #[test]
@@ -40,7 +40,7 @@ fn a_lock_outlives_its_program_for_min_hold_until_it_is_taken_away() {
 fn a_relative_folder_stays_the_same_for_a_command_that_leaves_it() {
     let folder = TempFolder::new("hasp-local?%41 ").unwrap();
     let mut command = hasp("local:locks", "run job -c");
-    let ended = outcome(command.arg(format!("cd / && {HASP} status --exit-code job")).current_dir(folder.path()));
+    let ended = outcome(command.arg("cd / && hasp status --exit-code job").current_dir(folder.path()));
     assert_eq!(ended.code, 0, "{ended:?}");
     assert!(folder.path().join("locks").is_dir());
 }

@@ -4,7 +4,7 @@ use lock_testkit::TempFolder;
 use rustix::fs::{XattrFlags, setxattr};
 use serde_json::Value;
 
-use crate::program::{HASP, Outcome, outcome, program, run};
+use crate::program::{Outcome, outcome, program, run};
 
 /// Ann has no group in common with Bob and Cat, who are in the group 61000. Only root can act as them, so for another
 /// user all three are that user.
@@ -31,7 +31,7 @@ struct Machine(TempFolder);
 impl Machine {
     fn new() -> Self {
         let machine = Self(TempFolder::new("hasp-users-").unwrap());
-        machine.must(&format!("chmod 755 . && install '{HASP}' hasp"));
+        machine.must(r#"chmod 755 . && install "$(command -v hasp)" hasp"#);
         machine
     }
 

@@ -3,7 +3,7 @@
 use lock_testkit::support::block_until;
 use lock_testkit::{PgBouncer, PostgresServer, RedisNodes, RedisServer, TempFolder};
 
-use crate::program::{HASP, Running, hasp, run, status};
+use crate::program::{Running, hasp, run, status};
 use crate::servers::{ZOOKEEPER, quick_etcd};
 
 #[test]
@@ -55,11 +55,11 @@ fn permits_limit_the_commands_and_unlock_ends_them_all() {
 fn the_mode_applies_to_the_first_key_only() {
     let server = RedisServer::start().unwrap();
     let store = server.url() + "?strategy=fair";
-    let inner = |key| run(&store, &format!("run -s m --also a -- {HASP} run -n -s {key} -- true"));
+    let inner = |key| run(&store, &format!("run -s m --also a -- hasp run -n -s {key} -- true"));
     let beside = inner("m");
     assert_eq!((beside.code, &*beside.messages), (0, ""));
     assert_eq!(inner("a").code, 75);
-    let writer = run(&store, &format!("run -s m -- {HASP} run -n m -- true"));
+    let writer = run(&store, "run -s m -- hasp run -n m -- true");
     assert!(writer.code == 75 && writer.messages.contains("an enclosing `hasp run` holds `m`"), "{writer:?}");
 }
 

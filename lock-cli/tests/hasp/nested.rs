@@ -2,7 +2,7 @@
 
 use lock_testkit::{RedisNodes, RedisServer};
 
-use crate::program::{HASP, Running, hasp, run};
+use crate::program::{Running, hasp, run};
 
 const OWN: &str = "an enclosing `hasp run` holds `job` already";
 
@@ -13,12 +13,12 @@ fn waiting_for_the_lock_of_an_enclosing_run_is_reported() {
         let store = format!("{}?strategy={strategy}", server.url());
         // Another spelling of the store, and another lock in between.
         let same = store.replace("redis:", "valkey:");
-        let nested = format!("run job -- {HASP} run {strategy} -- {HASP} run -q --store {same} job -- true");
+        let nested = format!("run job -- hasp run {strategy} -- hasp run -q --store {same} job -- true");
         let waiting = Running::start(&mut hasp(&store, &nested));
         waiting.wait_for_message(OWN);
         drop(waiting);
 
-        let ended = run(&store, &format!("run job -- {HASP} run {limit} job -- true"));
+        let ended = run(&store, &format!("run job -- hasp run {limit} job -- true"));
         assert!(ended.code == 75 && ended.messages.contains(OWN) && !ended.messages.contains("--wait"), "{ended:?}");
         assert_eq!(ended.messages.matches(OWN).count(), 1, "{ended:?}");
     }
@@ -28,7 +28,7 @@ fn waiting_for_the_lock_of_an_enclosing_run_is_reported() {
 fn the_same_key_on_another_store_is_another_lock() {
     let server = RedisServer::start().unwrap();
     let (first, second) = (server.url(), format!("{}/1", server.url()));
-    let nested = format!("run job -- {HASP} run -n --store {second} job -- true");
+    let nested = format!("run job -- hasp run -n --store {second} job -- true");
     assert_eq!(run(&first, &nested).messages, "");
     let _holder = Running::hold(&second, "job");
     assert!(run(&first, &nested).messages.contains("held by hasp hold"));
@@ -38,6 +38,6 @@ fn the_same_key_on_another_store_is_another_lock() {
 fn a_lock_without_tokens_does_not_pass_on_the_token_of_another() {
     let nodes = RedisNodes::start(3).unwrap();
     let plain = format!("redlock:{}?strategy=plain", nodes.urls().join(","));
-    let ended = run(&nodes[0].url(), &format!("run a -- {HASP} run --store {plain} b -- env"));
+    let ended = run(&nodes[0].url(), &format!("run a -- hasp run --store {plain} b -- env"));
     assert!(ended.output.contains("HASP_KEY=b\n") && !ended.output.contains("HASP_FENCING_TOKEN"), "{ended:?}");
 }

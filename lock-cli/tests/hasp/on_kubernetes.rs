@@ -74,8 +74,9 @@ fn the_supervisor_leaves_a_login_plug_in_to_its_client() {
     let (namespace, folder) = (CLUSTER.new_namespace().unwrap(), TempFolder::new("hasp-kubeconfig-").unwrap());
     let [kubeconfig, logins] = ["kubeconfig", "logins"].map(|name| folder.path().join(name));
     let credential = json!({ "status": { "token": CLUSTER.token(), "expirationTimestamp": "2001-01-01T00:00:00Z" } });
-    let script = format!("echo '{credential}'; echo >>'{}'; sleep 0.05 &", logins.display());
-    let exec = json!({ "apiVersion": "client.authentication.k8s.io/v1", "command": "sh", "args": ["-c", script] });
+    let script = format!(r#"echo '{credential}'; echo >>"$0"; sleep 0.05 &"#);
+    let exec =
+        json!({ "apiVersion": "client.authentication.k8s.io/v1", "command": "sh", "args": ["-c", script, logins] });
     fs::write(&kubeconfig, CLUSTER.kubeconfig_text(&CLUSTER.servers()[0].url(), &json!({ "exec": exec }))).unwrap();
     // A file that does not exist is left out, as kubectl does.
     let paths = format!("{}/none:{}", folder.path().display(), kubeconfig.display());

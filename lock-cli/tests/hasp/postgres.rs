@@ -106,7 +106,7 @@ fn a_holder_among_several_hosts_reads_its_password_again() {
     assert!(code == 69 && messages.contains("larger than 4 MiB"), "{messages}");
 
     fs::write(&file, "5µm").unwrap();
-    let (holder, input) = Running::hold(&store, &format!("k --ttl 5m --password-file {}", file.display()));
+    let (holder, input) = Running::hold_with(hasp(&store, "hold k --ttl 5m --password-file").arg(&file));
     fs::write(&file, "second").unwrap();
     server.query("ALTER ROLE app PASSWORD 'second'").unwrap();
     let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'";

@@ -1,15 +1,14 @@
 //! The recipes for shells, as the manual and the help print them, beside a rival.
 
+use std::fs;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::{Command, Stdio};
-use std::{env, fs};
 
 use lock_testkit::TempFolder;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 
-use crate::program::{HASP, Running, outcome, program, run};
+use crate::program::{Running, outcome, program, run};
 use crate::servers::local_store;
 
 /// The first block of code below a heading of the recipes.
@@ -20,9 +19,8 @@ fn recipe(heading: &str) -> String {
 }
 
 fn bash(folder: &TempFolder, store: &str, script: &str) -> Command {
-    let path = format!("{}:{}", Path::new(HASP).parent().unwrap().display(), env::var("PATH").unwrap());
     let mut bash = program("bash");
-    bash.args(["-c", script]).current_dir(folder.path()).env("PATH", path).env("HASP_STORE", store);
+    bash.args(["-c", script]).current_dir(folder.path()).env("HASP_STORE", store);
     bash.stdin(Stdio::piped()).process_group(0);
     bash
 }

@@ -9,6 +9,7 @@ use lock_testkit::{Certificates, RedisServer, TempFolder};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
 
 use crate::program::{Running, hasp, outcome, run};
+use crate::servers::quoted;
 
 fn write(folder: &TempFolder, name: &str, text: &str) -> String {
     let path = folder.path().join(name);
@@ -27,7 +28,7 @@ fn a_holder_and_a_standby_outlive_a_late_password_and_certificate() {
         let folder = TempFolder::new("hasp-secrets-").unwrap();
         let write = |name, text: &str| write(&folder, name, text);
         let server = RedisServer::builder().tls(old.server(), old.key()).config("tls-auth-clients", "yes");
-        let server = server.config("tls-ca-cert-file", &write("ca", old.authority())).start().unwrap();
+        let server = server.config("tls-ca-cert-file", &quoted(&write("ca", old.authority()))).start().unwrap();
         send(&server, "ACL SETUSER app on >first ~* &* +@all");
         // A Redlock of two needs both nodes, and this one has a password of its own.
         let other = RedisServer::start().unwrap();
@@ -49,7 +50,7 @@ fn a_holder_and_a_standby_outlive_a_late_password_and_certificate() {
 
         write("password", "");
         write("client", &new.server()[..100]);
-        send(&server, &format!("CONFIG SET tls-ca-cert-file {}", write("new-ca", new.authority())));
+        server.command::<()>(&["CONFIG", "SET", "tls-ca-cert-file", &write("new-ca", new.authority())]).unwrap();
         for line in ["ACL SETUSER app resetpass >second", "ACL LOG RESET", "CLIENT KILL USER app"] {
             send(&server, line);
         }
@@ -126,8 +127,8 @@ fn a_space_after_a_new_password_is_reported() {
     let (server, folder) = (RedisServer::start().unwrap(), TempFolder::new("hasp-secrets-").unwrap());
     send(&server, "ACL SETUSER app on >first ~* &* +@all");
     let store = format!("redis://app@{}", server.addr());
-    let arguments = format!("--ttl 10m --password-file {} job", write(&folder, "password", "first"));
-    let (holder, input) = Running::hold(&store, &arguments);
+    let file = write(&folder, "password", "first");
+    let (holder, input) = Running::hold_with(hasp(&store, "hold job --ttl 10m --password-file").arg(file));
     write(&folder, "password", "second ");
     server.command::<()>(&["ACL", "SETUSER", "app", "resetpass", ">second "]).unwrap();
     send(&server, "CLIENT KILL USER app");

@@ -48,13 +48,12 @@ fn the_exit_code_says_what_happened() {
         assert_eq!((ended.code, &*ended.messages), (code, ""), "{command}");
     }
     let folder = TempFolder::new("text").unwrap();
-    let text = folder.path().join("text");
-    fs::write(&text, "text").unwrap();
+    fs::write(folder.path().join("text"), "text").unwrap();
     let (holder, _input) = Running::hold(&url, "held");
     let closed = WrongAddress::closed().unwrap();
     for (arguments, code, message) in [
         ("run k -- no-such-program".to_owned(), 127, "`no-such-program` does not exist; check"),
-        (format!("run k -- {}", text.display()), 126, "is it an executable file?"),
+        ("run k -- ./text".to_owned(), 126, "is it an executable file?"),
         ("run held --no-wait -- true".to_owned(), 75, "to wait for it, use --wait 5m"),
         ("run k true".to_owned(), 64, "`--`"),
         ("run k --".to_owned(), 64, "COMMAND"),
@@ -65,7 +64,7 @@ fn the_exit_code_says_what_happened() {
         (format!("run k --store redis://{closed} --connect-limit 2s -- true"), 69, "check that the server is up"),
         ("run k --shell -- a b".to_owned(), 64, "in quotes"),
     ] {
-        let ended = run(&url, &arguments);
+        let ended = outcome(hasp(&url, &arguments).current_dir(folder.path()));
         assert_eq!(ended.code, code, "{arguments}: {}", ended.messages);
         assert!(ended.messages.contains(message), "{arguments}: {}", ended.messages);
         assert_eq!(ended.messages.trim_end().lines().count(), 1, "{arguments}: {}", ended.messages);
@@ -297,9 +296,10 @@ fn many_commands_run_one_after_the_other() {
     let journal = folder.path().join("journal");
     File::create(&journal).unwrap();
     // A killed command writes no end. So the next one writes a begin after a begin, and nothing is in between.
-    let command = format!("echo begin $$ >> {0}; sleep 0.02; echo end $$ >> {0}", journal.display());
+    let command = "echo begin $$ >> journal; sleep 0.02; echo end $$ >> journal";
     let count = quick_or_full(15, 50);
-    let mut running: Vec<_> = (0..count).map(|_| Running::start(&mut script(&server.url(), &command))).collect();
+    let mut running: Vec<_> =
+        (0..count).map(|_| Running::start(script(&server.url(), command).current_dir(folder.path()))).collect();
     let killed: Vec<_> = (0..count).step_by(5).collect();
     for index in &killed {
         running[*index].signal(Signal::SIGKILL);

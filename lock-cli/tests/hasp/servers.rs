@@ -24,3 +24,8 @@ pub(crate) fn local_store() -> (TempFolder, String) {
     let store = format!("local:{}", folder.path().join("locks").display());
     (folder, store)
 }
+
+/// A path as one value in a configuration of Redis, or in a connection string of PostgreSQL.
+pub(crate) fn quoted(path: &str) -> String {
+    format!("'{}'", path.replace('\'', r"\'"))
+}

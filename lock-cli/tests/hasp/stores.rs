@@ -14,6 +14,7 @@ use lock_testkit::{
     Certificates, EtcdMember, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer,
     TempFolder,
 };
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 
 use crate::program::{HASP, Running, program};
@@ -154,7 +155,8 @@ fn postgres_is_reached_with_a_password_tls_and_a_socket() {
     let tls = server.url() + "?sslmode=verify-full";
     succeeds(hold(&tls).env("SSL_CERT_FILE", authority));
     fails(&mut hold(&tls), UNAVAILABLE);
-    let folder = server.unix_socket().parent().unwrap().display().to_string().replace('/', "%2F");
+    let socket = server.unix_socket();
+    let folder = utf8_percent_encode(socket.parent().unwrap().to_str().unwrap(), NON_ALPHANUMERIC);
     succeeds(&mut hold(&format!("postgres://hasp@{folder}:{}/hasp", server.port())));
 }
 

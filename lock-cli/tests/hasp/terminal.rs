@@ -32,10 +32,8 @@ impl Shell {
         let server = RedisServer::start().unwrap();
         let pty = openpty(None, None).unwrap();
         let side = || Stdio::from(pty.slave.try_clone().unwrap());
-        let folder = env!("CARGO_BIN_EXE_hasp").strip_suffix("/hasp").unwrap();
         let process = program("setsid")
             .args(["--ctty", "--wait", "bash", "--norc", "--noprofile", "-i"])
-            .env("PATH", format!("{folder}:{}", std::env::var("PATH").unwrap()))
             .env("HASP_STORE", server.url())
             .env("PS1", "$ ")
             .env("TERM", "dumb")

@@ -70,11 +70,12 @@ impl Hosted {
         Self { psql: Path::new(programs[0][0].as_ref().unwrap()).join("psql"), server, folder, authority }
     }
 
+    /// Returns the path, escaped for a quoted value of a connection string.
     fn write(&self, name: &str, text: &str) -> String {
         let path = self.folder.path().join(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-        path.display().to_string()
+        path.to_str().unwrap().replace('\'', r"\'")
     }
 
     fn value(&self, sql: &str) -> String {
@@ -153,7 +154,7 @@ async fn a_certificate_that_is_exchanged_after_the_first_connection_is_refused()
         hosted.present(&issue(&other, "server", &[name], 4000));
         assert!(!hosted.verdict(&string).await);
         // A file that goes away does not turn the check off.
-        fs::remove_file(&trusted).unwrap();
+        fs::remove_file(hosted.folder.path().join("trusted")).unwrap();
         proxy.cut_connections();
         let error = lease.list("").await.unwrap_err();
         assert!(error.to_string().contains("certificate of the server is not accepted"), "{error}");

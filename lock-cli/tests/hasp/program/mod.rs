@@ -2,7 +2,9 @@
 
 pub(crate) mod terminal;
 
+use std::env;
 use std::io::{BufRead, BufReader, Read};
+use std::path::Path;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
@@ -35,15 +37,19 @@ impl Outcome {
 /// children inherit that.
 ///
 /// Each `hasp` among its processes has limits that outlast a stall of a busy machine. A test that waits for the end
-/// of one sets it shorter.
+/// of one sets it shorter. The name `hasp` finds the program under test.
 pub(crate) fn program(name: &str) -> Command {
     let mut command = Command::new("env");
     command.args(["--default-signal", name]).env("HASP_CONNECT_LIMIT", "45s").env("HASP_REQUEST_LIMIT", "10s");
+    command.env("PATH", format!("{}:{}", Path::new(HASP).parent().unwrap().display(), env::var("PATH").unwrap()));
     command
 }
 
 /// `hasp` with these arguments, separated by spaces, and without standard input.
 pub(crate) fn hasp(store: &str, arguments: &str) -> Command {
+    for path in [HASP, env::temp_dir().to_str().unwrap()] {
+        assert!(!arguments.contains(path), "a path may contain spaces, so pass it with `arg`: {arguments}");
+    }
     let mut command = program(HASP);
     command.args(arguments.split_whitespace()).env("HASP_STORE", store).stdin(Stdio::null());
     command
@@ -101,7 +107,12 @@ impl Running {
 
     /// Starts `hasp hold` with an open standard input, and waits until it has the lock.
     pub(crate) fn hold(store: &str, arguments: &str) -> (Self, ChildStdin) {
-        let mut holder = Self::start(hasp(store, &format!("hold {arguments}")).stdin(Stdio::piped()));
+        Self::hold_with(&mut hasp(store, &format!("hold {arguments}")))
+    }
+
+    /// As [`hold`](Self::hold), for a whole command.
+    pub(crate) fn hold_with(command: &mut Command) -> (Self, ChildStdin) {
+        let mut holder = Self::start(command.stdin(Stdio::piped()));
         let input = holder.child.stdin.take().expect("it is piped");
         let line = holder.line();
         assert!(line.ends_with(&format!(" {}", holder.pid())), "{line:?}: {}", holder.messages());

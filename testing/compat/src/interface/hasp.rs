@@ -118,7 +118,11 @@ fn urls(hasp: impl Fn() -> Command) -> Result<Vec<String>> {
     std::fs::write(folder.path().join("kubeconfig"), cluster + "\ncontexts: [{name: a, context: {cluster: a}}]")?;
     let mut running = Vec::new();
     for form in URLS.lines() {
-        let url = form.replace("HOST", &closed.to_string()).replace("/PATH", &folder.path().to_string_lossy());
+        let mut path = folder.path().display().to_string();
+        if form.starts_with("host=") {
+            path = format!("'{}'", path.replace('\'', r"\'"));
+        }
+        let url = form.replace("HOST", &closed.to_string()).replace("/PATH", &path);
         running.push((form, hasp().args(["status", "a", "--store", &url]).stderr(Stdio::null()).spawn()?));
     }
     let mut lines = Vec::new();
