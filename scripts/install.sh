@@ -48,7 +48,7 @@ apt_install() {
     kept=$policy.kept-by-hasp
     # Debian's package also creates a database, unless this folder has a file that says otherwise (pg_createcluster(1)).
     clusters=/etc/postgresql-common/createcluster.d
-    # shellcheck disable=SC2317 # the trap calls it
+    # shellcheck disable=SC2317,SC2329 # the trap calls it
     restore() {
         rm -f "$log" "$clusters/hasp.conf"
         rmdir "$clusters" "${clusters%/*}" 2>/dev/null || true
