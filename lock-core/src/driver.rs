@@ -61,6 +61,7 @@ use self::schedule::Schedule;
 use self::shutdown::Closing;
 pub(crate) use self::shutdown::Shutdown;
 use self::supervision::{KeeperState, Supervisor};
+pub(crate) use self::watchdog::Dependant;
 use self::watchdog::Watchdog;
 pub(crate) use self::work::GuardState;
 pub(crate) use self::worker::Worker;
@@ -174,8 +175,24 @@ impl Driver {
 
     /// Hands the release of a dropped guard to the keeper. Neither blocks nor spawns.
     pub(crate) fn drop_guard(&self, held: &Arc<HeldLease>) {
+        self.release_in_background(held, None);
+    }
+
+    /// Does the same for a guard that has had jobs. A delayed release may have been cancelled while it waited for them.
+    pub(crate) fn drop_guard_after_jobs(&self, held: &Arc<HeldLease>) {
+        let Some(delay) = held.release_delay().filter(|_| held.loss().is_none()) else { return self.drop_guard(held) };
+        match PlannedEnd::after(delay, self.granted_guarantees()) {
+            Some(end) => self.release_in_background(held, Some(end)),
+            None => {
+                held.keep(Some(Moment::now().saturating_add(delay)));
+                self.reschedule(held);
+            }
+        }
+    }
+
+    fn release_in_background(&self, held: &Arc<HeldLease>, planned_end: Option<PlannedEnd>) {
         let _blocks_shutdown = InFlight::of(self);
-        self.end_hold(held, None);
+        self.end_hold(held, planned_end);
         if held.mark_release_pending() {
             self.add_pending_release(PendingRelease::of_lease(held));
         }
@@ -192,7 +209,7 @@ impl Driver {
     pub(crate) fn end_job(&self, held: &Arc<HeldLease>, id: u64) {
         let _blocks_shutdown = InFlight::of(self);
         match held.end_job(id) {
-            Some(GuardState::Dropped) => self.drop_guard(held),
+            Some(GuardState::Dropped) => self.drop_guard_after_jobs(held),
             Some(GuardState::Kept | GuardState::Releasing) => _ = self.finish_if_lost(held),
             None => {}
         }
@@ -258,6 +275,7 @@ impl Driver {
     fn wake_keeper_at(&self, state: &mut DriverState, at: Moment) {
         state.active = true;
         if !state.keeper.runs() {
+            state.watchdog.expect_keeper(at);
             self.keeper_wanted.notify_waiters();
         } else if state.keeper.planned.is_none_or(|planned| at < planned) {
             state.plan_keeper(Some(at));
@@ -377,6 +395,14 @@ impl DriverState {
             active: false,
             handles_gone: false,
         }
+    }
+
+    /// When the keeper has to run next, or when a new one is needed.
+    fn keeper_due(&self) -> Option<Moment> {
+        if self.keeper.runs() {
+            return self.keeper.planned;
+        }
+        self.schedule.next_due().into_iter().chain(self.pending_releases.next_due()).min()
     }
 
     /// Records when the keeper has to run next.

@@ -151,6 +151,7 @@ impl LockGuard {
     /// Runs `body` under the lock, then releases the lock. If the lock is lost, `body` is dropped at its next `await`.
     /// Tasks that `body` has spawned continue: give them a [`watch`](LockGuard::watch) and let them
     /// [`check`](Watch::check) it. For blocking work, call [`spawn_blocking`](LockGuard::spawn_blocking) on the guard.
+    /// If such work outlives `body`, `run` returns, and the lock is released when that work has returned too.
     ///
     /// After a shutdown or `max_hold`, the lock is kept until `body` has stopped, within the limit of
     /// [`Options::grace`](crate::Options::grace).
@@ -226,6 +227,8 @@ impl LockGuard {
     /// - After this guard is dropped or released, as when `run` is cancelled. The lease is still renewed, and the lock is
     ///   released when `work` has returned.
     ///
+    /// Renewals end with the runtime, so call [`Locks::shutdown`](crate::Locks::shutdown) before `main` returns.
+    ///
     /// # Errors
     ///
     /// As for [`check`](LockGuard::check), if the lock is lost before `work` has returned; its value is then dropped.
@@ -259,7 +262,7 @@ impl LockGuard {
     /// # Ok(())
     /// # }
     /// ```
-    #[must_use = "await the work; otherwise the end of the guard can stop it, or keep it from starting"]
+    #[must_use = "await the work; otherwise its checks fail as soon as this guard is gone"]
     pub fn spawn_blocking<F, T>(&self, work: F) -> impl Future<Output = Result<T>> + Send
     where
         F: FnOnce(&Self) -> T + Send + 'static,
@@ -274,7 +277,7 @@ impl LockGuard {
     ///
     /// If the store does not answer, the release is repeated for
     /// [`Options::unavailable_after`](crate::Options::unavailable_after), but not beyond the end of the lease, and at
-    /// least once. The call returns in bounded time even if every node is down.
+    /// least once. The retries end in bounded time even if every node is down.
     ///
     /// # Errors
     ///
@@ -285,7 +288,7 @@ impl LockGuard {
     ///
     /// If the future is dropped, only the result is lost: the keeper continues with the release.
     pub async fn release(mut self) -> Result<Release> {
-        self.stop_jobs().await;
+        self.stop_jobs(Duration::ZERO).await;
         let driver = &self.handle.driver;
         match self.watch.take() {
             Some(Watch { held, .. }) => {
@@ -306,7 +309,7 @@ impl LockGuard {
     /// [`Guarantees::outlives_client`](crate::backend::Guarantees::outlives_client) says, or if `delay` is below its
     /// minimum ttl, then this call keeps and renews the lock for `delay`, releases it, and returns only then. A `delay`
     /// of zero is a [`release`](LockGuard::release). [`Options::max_hold`](crate::Options::max_hold) does not limit
-    /// `delay`.
+    /// `delay`. The delay begins when the work of [`spawn_blocking`](LockGuard::spawn_blocking) has returned.
     ///
     /// The result is `NotHeld` if the lock was lost: it is never acquired again. If the store does not answer, the
     /// request is repeated as for [`release`](LockGuard::release).
@@ -351,7 +354,7 @@ impl LockGuard {
         let driver = &self.handle.driver;
         lease::check_ttl(delay, Duration::ZERO, driver.backend.name(), "release_after")
             .map_err(|error| error.with_key(self.key()))?;
-        self.stop_jobs().await;
+        self.stop_jobs(delay).await;
         let guarantees = driver.guarantees();
         match self.watch.take() {
             Some(Watch { held, .. }) => driver::release_lease_after(driver, held, delay, guarantees, patience).await,
@@ -386,9 +389,10 @@ impl LockGuard {
     }
 
     /// Asks the jobs to stop, and waits until the lock is no longer kept for them.
-    async fn stop_jobs(&self) {
+    async fn stop_jobs(&self, release_delay: Duration) {
         let held = &self.watched().held;
         if self.has_jobs() && held.stop_jobs(GuardState::Releasing) {
+            held.set_release_delay(release_delay);
             held.work_ended(|_| true).await;
         }
     }
@@ -403,8 +407,9 @@ impl Drop for LockGuard {
         let Some(Watch { held, .. }) = &self.watch else { return };
         match self.job {
             Some(id) => self.handle.driver.end_job(held, id),
-            None if self.has_jobs() && held.stop_jobs(GuardState::Dropped) => {}
-            None => self.handle.driver.drop_guard(held),
+            None if !self.has_spawned.load(Ordering::Relaxed) => self.handle.driver.drop_guard(held),
+            None if held.stop_jobs(GuardState::Dropped) => {}
+            None => self.handle.driver.drop_guard_after_jobs(held),
         }
     }
 }

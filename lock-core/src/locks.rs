@@ -158,7 +158,7 @@ impl Locks {
     /// The body of [`run`](Lock::run), [`elect`](Lock::elect), [`at_least_once`](crate::Once::at_least_once) or
     /// [a set](LockSet::run) is cancelled at its next `await`, and its lock is released only when it has stopped. The
     /// shutdown waits for that for [`Options::grace`]. It does not wait for a body that its own caller blocks or no
-    /// longer polls. It waits for the work of [`spawn_blocking`](crate::LockGuard::spawn_blocking) in the same way.
+    /// longer polls. The work of [`spawn_blocking`](crate::LockGuard::spawn_blocking) gets the same grace as a body.
     /// Any other lock is released at once, because nothing shows whether it guards work.
     ///
     /// It waits as long as the store keeps answering. It gives up if no answer arrives for twice the backend's request

@@ -115,6 +115,7 @@ impl Options {
     ///
     /// A program that hangs then keeps its locks too, unless it sets [`max_hold`](Self::max_hold). A client that you
     /// pass to a backend, as to `from_manager` or `from_client`, still needs its own runtime; use `connect` instead.
+    /// The first renewal during a block may time out and reconnect, so keep the ttl above three request timeouts.
     #[must_use]
     pub fn with_keeper_thread(mut self) -> Self {
         self.keeper_thread = true;

@@ -161,6 +161,15 @@ impl HeldLease {
         has_jobs
     }
 
+    /// Records the delay of a release that waits for jobs.
+    pub(crate) fn set_release_delay(&self, delay: Duration) {
+        self.state().lease.work.set_release_delay(delay);
+    }
+
+    pub(super) fn release_delay(&self) -> Option<Duration> {
+        self.state().lease.work.release_delay()
+    }
+
     /// Whether `worker` holds this lease, and has done so since `since`.
     pub(super) fn is_held_by(&self, worker: Worker, since: Moment) -> bool {
         self.granted_at <= since

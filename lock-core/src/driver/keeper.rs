@@ -37,6 +37,8 @@ pub(super) struct KeeperTask {
     driver: Arc<Driver>,
     number: u64,
     releases: Arc<Semaphore>,
+    /// Each batch of renewals in flight has a clone.
+    renewals: Arc<()>,
 }
 
 /// The work that is due now.
@@ -61,7 +63,12 @@ enum NextStep {
 
 impl KeeperTask {
     pub(super) fn new(driver: &Arc<Driver>, number: u64) -> Self {
-        Self { driver: Arc::clone(driver), number, releases: Arc::new(Semaphore::new(RELEASES)) }
+        Self {
+            driver: Arc::clone(driver),
+            number,
+            releases: Arc::new(Semaphore::new(RELEASES)),
+            renewals: Arc::default(),
+        }
     }
 
     pub(super) async fn run(self) {
@@ -157,7 +164,9 @@ impl KeeperTask {
         }
         driver.reschedule_all(&work.leases, now);
         if !due.is_empty() {
-            calls.push(Box::pin(RenewalBatch { driver: Arc::clone(driver), leases: due }.renew()));
+            let batch =
+                RenewalBatch { driver: Arc::clone(driver), leases: due, _in_flight: Arc::clone(&self.renewals) };
+            calls.push(Box::pin(batch.renew()));
         }
         for (id, pending, permit) in work.pending_releases {
             let (attempt, driver) = (self.attempt(id), Arc::clone(driver));
@@ -202,6 +211,10 @@ impl KeeperTask {
         let at_once = has_more.then(Moment::now);
         let next = at_once.or(due).or_else(|| was_active.then(|| Moment::now().saturating_add(TICK)));
         state.plan_keeper(next);
+        state.keeper.is_renewing = Arc::strong_count(&self.renewals) > 1;
+        if state.keeper.is_renewing {
+            state.watchdog.expect_keeper(Moment::now());
+        }
         NextStep::Sleep(next)
     }
 
@@ -227,6 +240,7 @@ impl Drop for KeeperTask {
 struct RenewalBatch {
     driver: Arc<Driver>,
     leases: Vec<(Arc<HeldLease>, RenewalId, Duration)>,
+    _in_flight: Arc<()>,
 }
 
 impl RenewalBatch {

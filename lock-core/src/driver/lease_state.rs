@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 use super::backoff::Backoff;
 use super::work::Work;
 use super::{LATE, Worker};
-use crate::backend::{Grant, Renewal};
+use crate::backend::{Grant, Guarantees, Renewal};
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result, lease};
 
 #[derive(Debug)]
@@ -74,6 +74,12 @@ pub(crate) struct PlannedEnd {
 }
 
 impl PlannedEnd {
+    /// The end after `delay`, if the store can keep a lock for that time.
+    pub(crate) fn after(delay: Duration, guarantees: &Guarantees) -> Option<Self> {
+        let (at, min_ttl) = (Moment::now().saturating_add(delay), guarantees.min_ttl);
+        (guarantees.outlives_client && delay >= min_ttl).then_some(Self { at, min_ttl })
+    }
+
     /// The ttl with which the store ends the lock on time; `None` if it has to be released now.
     pub(crate) fn ttl(self) -> Option<Duration> {
         Some(self.at.remaining()).filter(|left| !left.is_zero()).map(|left| left.max(self.min_ttl))

@@ -22,7 +22,8 @@ pub(super) fn explain_timeout(driver: &Driver, key: &LockKey, mode: Mode, limit:
         ", and this task has acquired it; release it first, or for re-entry use one owner (`with_owner`) on a \
          re-entrant strategy"
     } else {
-        "; try again later or wait longer; if the holder waits for this call, re-entry needs `with_owner`"
+        "; try again later or wait longer; if the holder waits for this call, re-entry needs `with_owner` and a \
+         re-entrant strategy"
     };
     let waited = if limit.is_zero() { String::new() } else { format!("the lock was not free within {limit:?}: ") };
     (is_own || driver.queue.is_filled(key, mode)).then(|| format!("{waited}this process holds the key{advice}"))

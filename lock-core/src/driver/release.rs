@@ -169,13 +169,12 @@ pub(crate) async fn release_lease_after(
     guarantees: Guarantees,
     patience: Duration,
 ) -> Result<Release> {
-    let (at, min_ttl) = (Moment::now().saturating_add(delay), guarantees.min_ttl);
     if delay.is_zero() {
         release_lease(driver, held, None, patience).await
-    } else if guarantees.outlives_client && delay >= min_ttl {
-        release_lease(driver, held, Some(PlannedEnd { at, min_ttl }), patience).await
+    } else if let Some(end) = PlannedEnd::after(delay, &guarantees) {
+        release_lease(driver, held, Some(end), patience).await
     } else {
-        keep_until(driver, held, at).await
+        keep_until(driver, held, Moment::now().saturating_add(delay)).await
     }
 }
 

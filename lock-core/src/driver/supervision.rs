@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::backoff::Backoff;
 use super::keeper::KeeperTask;
-use super::watchdog::Watchdog;
+use super::watchdog::{Dependant, Watchdog};
 use super::{Driver, HeldLease, LATE};
 use crate::backend::{LossSignal, MovableTask};
 use crate::clock::sleep_until;
@@ -101,7 +101,7 @@ impl Supervisor<'_> {
         }
         state.keeper.task = Some(Arc::new(task));
         drop(state);
-        Watchdog::serve(self.driver, runtime.clone());
+        Watchdog::start(self.driver, runtime);
         true
     }
 
@@ -113,9 +113,7 @@ impl Supervisor<'_> {
     }
 
     async fn supervise_in_place(self, every: Option<Duration>) -> Infallible {
-        if let Ok(runtime) = Handle::try_current() {
-            Watchdog::serve(self.driver, runtime);
-        }
+        let _dependant = Dependant::current(self.driver);
         loop {
             let mut wanted = pin!(self.driver.keeper_wanted.notified());
             wanted.as_mut().enable();
@@ -215,6 +213,8 @@ pub(super) struct KeeperState {
     starting: bool,
     /// When the keeper runs next, by its own plan or because it was woken.
     pub(super) planned: Option<Moment>,
+    /// Whether the keeper had a renewal in flight when it made that plan.
+    pub(super) is_renewing: bool,
     /// Since when the keeper is late. `Instant` does not count suspend, because after a suspend every keeper is late.
     late_since: Option<Instant>,
     /// After a failed start, no keeper is started before this moment.
@@ -234,6 +234,7 @@ impl Default for KeeperState {
             started: 0,
             starting: false,
             planned: None,
+            is_renewing: false,
             late_since: None,
             no_start_before: None,
             pause: Backoff::of_outage(),
@@ -266,6 +267,7 @@ impl KeeperState {
     /// Records that the keeper has ended.
     pub(super) fn end(&mut self) {
         (self.running, self.task, self.planned, self.late_since) = (None, None, None, None);
+        self.is_renewing = false;
     }
 
     fn begin(&mut self) -> u64 {

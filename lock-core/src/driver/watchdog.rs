@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::Driver;
+use super::{Driver, LATE};
 use crate::{Moment, runtime_thread};
 
 /// How late a keeper may be. The watchdog checks a busy keeper at most once in this time.
@@ -29,23 +29,25 @@ pub(super) struct Watchdog {
     wake: Arc<Notify>,
     /// The next check follows this moment by `TOLERANCE`.
     due: Option<Moment>,
-    /// The runtime of the last task that has depended on the keeper. That task cannot replace a keeper while it blocks.
-    users_runtime: Option<Handle>,
+    /// The runtimes of the [`Dependant`]s, and how many each has.
+    dependants: Vec<(Handle, usize)>,
 }
 
 impl Watchdog {
-    /// Notes that a task on `runtime` depends on the keeper, and starts the watchdog if that runtime needs one.
-    pub(super) fn serve(driver: &Arc<Driver>, runtime: Handle) {
-        if !has_workers(&runtime) || driver.options.keeper_thread {
+    /// Starts the watchdog, unless it runs or `runtime` needs none.
+    pub(super) fn start(driver: &Arc<Driver>, runtime: &Handle) {
+        if !is_needed(driver, runtime) || driver.state().watchdog.task.is_some() {
             return;
         }
-        let mut state = driver.state();
-        let _dropped_after_the_mutex = state.watchdog.users_runtime.replace(runtime);
-        let is_started = state.watchdog.task.is_some();
-        state.watchdog.task.get_or_insert_default();
-        drop(state);
-        if !is_started {
-            Self::start(driver);
+        let thread = runtime_thread::shared().inspect_err(|error| {
+            tracing::warn!(%error, "cannot start the watchdog's thread; blocking code can stop renewals");
+        });
+        let Self { task, wake, .. } = &mut driver.state().watchdog;
+        let task = task.get_or_insert_default();
+        if let Ok(thread) = thread
+            && task.is_empty()
+        {
+            task.spawn_on(watch(Arc::downgrade(driver), Arc::clone(wake)), thread);
         }
     }
 
@@ -56,15 +58,37 @@ impl Watchdog {
             self.wake.notify_one();
         }
     }
+}
 
-    fn start(driver: &Arc<Driver>) {
-        match runtime_thread::shared() {
-            Ok(thread) => {
-                let Self { task, wake, .. } = &mut driver.state().watchdog;
-                task.get_or_insert_default().spawn_on(watch(Arc::downgrade(driver), Arc::clone(wake)), thread);
-            }
-            Err(error) => tracing::warn!(%error, "cannot start the watchdog's thread; blocking code can stop renewals"),
+/// A task or job that depends on the keeper, but cannot replace it while it blocks. Until this is dropped, the watchdog
+/// lets another worker of its runtime do that.
+pub(crate) struct Dependant {
+    driver: Arc<Driver>,
+    runtime: Id,
+}
+
+impl Dependant {
+    pub(crate) fn current(driver: &Arc<Driver>) -> Option<Self> {
+        let handle = Handle::try_current().ok().filter(|runtime| is_needed(driver, runtime))?;
+        Watchdog::start(driver, &handle);
+        let (state, runtime) = (&mut *driver.state(), handle.id());
+        match state.watchdog.dependants.iter_mut().find(|(known, _)| known.id() == runtime) {
+            Some((_, count)) => *count += 1,
+            None => state.watchdog.dependants.push((handle, 1)),
         }
+        if let Some(due) = state.keeper_due().filter(|_| state.watchdog.due.is_none()) {
+            state.watchdog.expect_keeper(due);
+        }
+        Some(Self { driver: Arc::clone(driver), runtime })
+    }
+}
+
+impl Drop for Dependant {
+    fn drop(&mut self) {
+        self.driver.state().watchdog.dependants.retain_mut(|(runtime, count)| {
+            *count -= usize::from(runtime.id() == self.runtime);
+            *count > 0
+        });
     }
 }
 
@@ -78,31 +102,33 @@ async fn watch(driver: Weak<Driver>, wake: Arc<Notify>) {
     }
 }
 
-/// Spawns a [`rescue`] if the keeper is late. Returns the new [`Watchdog::due`].
+/// Spawns a [`rescue`] if the keeper is late, or if the reply to a renewal may lie unread in its socket.
+/// Returns the new [`Watchdog::due`].
 fn check(driver: &Arc<Driver>, rescues: &mut Vec<(Id, AbortHandle)>) -> Option<Moment> {
     let (mut state, now) = (driver.state(), Moment::now());
     if now.saturating_duration_since(state.watchdog.due?) < TOLERANCE {
         return state.watchdog.due;
     }
-    state.watchdog.due = if state.keeper.runs() { state.keeper.planned } else { state.schedule.next_due() };
+    state.watchdog.due = state.keeper_due();
     let late = now.saturating_duration_since(state.watchdog.due?);
-    if late < TOLERANCE {
+    if late < TOLERANCE && !state.keeper.is_renewing {
         return state.watchdog.due;
     }
-    // The pauses grow, because the runtime may have ended.
-    let due = *state.watchdog.due.insert(now.saturating_add(late / 4));
-    let keepers_runtime = state.keeper.task.as_ref().map(|task| task.runtime.clone()).filter(has_workers);
-    let runtimes = [keepers_runtime, state.watchdog.users_runtime.clone()];
+    let of_keeper = state.keeper.task.iter().map(|task| &task.runtime).filter(|runtime| is_needed(driver, runtime));
+    let runtimes: Vec<_> =
+        of_keeper.chain(state.watchdog.dependants.iter().map(|(runtime, _)| runtime)).cloned().collect();
+    let due = (!runtimes.is_empty()).then(|| now.saturating_add(late.min(LATE) / 4));
+    state.watchdog.due = due;
     drop(state);
     rescues.retain(|(_, task)| !task.is_finished());
-    for runtime in runtimes.into_iter().flatten() {
+    for runtime in runtimes {
         // One at a time, or they would pile up on a runtime that is wholly blocked.
         if rescues.iter().all(|(busy, _)| *busy != runtime.id()) {
             let driver = Arc::clone(driver);
             rescues.push((runtime.id(), runtime.spawn(async move { rescue(&driver) }).abort_handle()));
         }
     }
-    Some(due)
+    due
 }
 
 /// Runs on a free worker.
@@ -114,6 +140,37 @@ fn rescue(driver: &Arc<Driver>) {
     }
 }
 
-fn has_workers(runtime: &Handle) -> bool {
-    runtime.runtime_flavor() != RuntimeFlavor::CurrentThread
+fn is_needed(driver: &Driver, runtime: &Handle) -> bool {
+    !driver.options.keeper_thread && runtime.runtime_flavor() != RuntimeFlavor::CurrentThread
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::runtime::Handle;
+    use tokio::time::sleep;
+
+    use super::{TOLERANCE, check};
+    use crate::Locks;
+    use crate::tests::store::{Step, Store};
+
+    /// The test takes the place of the watchdog's task, in virtual time.
+    #[tokio::test(start_paused = true)]
+    async fn a_worker_is_woken_during_a_slow_renewal_and_not_between_renewals() {
+        let store = Store::new();
+        store.always("renew", Step::Slow(Duration::ZERO, TOLERANCE * 10));
+        let locks = Locks::new(store);
+        let (driver, _guard) = (&locks.handle.driver, locks.lock("k").unwrap().acquire().await.unwrap());
+        driver.state().watchdog.dependants.push((Handle::current(), 1));
+        let mut count = 0;
+        // For one and a half intervals of the default lease.
+        for _ in 0..300 {
+            sleep(TOLERANCE).await;
+            let mut rescues = Vec::new();
+            check(driver, &mut rescues);
+            count += rescues.len();
+        }
+        assert!((9..=10).contains(&count), "{count}");
+    }
 }

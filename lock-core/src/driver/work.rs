@@ -1,6 +1,7 @@
 //! The work that runs under a lease. The lock is not released before it has stopped.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::Worker;
 
@@ -16,9 +17,14 @@ pub(crate) struct Work {
     jobs: Option<Box<Jobs>>,
 }
 
-/// The closures of `spawn_blocking` by their ids, with their workers once they have started. Never empty.
+/// The closures of `spawn_blocking`.
 #[derive(Debug, Default)]
-struct Jobs(BTreeMap<u64, Option<Worker>>);
+struct Jobs {
+    /// By their ids, with their workers once they have started.
+    running: BTreeMap<u64, Option<Worker>>,
+    /// The delay of the release that waits for them.
+    release_delay: Duration,
+}
 
 /// What the holder has done with its guard while jobs were running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,12 +46,12 @@ impl Work {
     }
 
     pub(crate) fn has_jobs(&self) -> bool {
-        self.jobs.is_some()
+        self.jobs.as_ref().is_some_and(|jobs| !jobs.running.is_empty())
     }
 
     /// The worker of the body and of each job; `None` for a job that waits for a thread.
     pub(crate) fn workers(&self) -> impl Iterator<Item = Option<Worker>> {
-        let jobs = self.jobs.iter().flat_map(|jobs| jobs.0.values().copied());
+        let jobs = self.jobs.iter().flat_map(|jobs| jobs.running.values().copied());
         self.has_body.then_some(Some(self.holder)).into_iter().chain(jobs)
     }
 
@@ -60,13 +66,13 @@ impl Work {
 
     /// Adds a job, or records its worker.
     pub(crate) fn set_job(&mut self, id: u64, worker: Option<Worker>) {
-        self.jobs.get_or_insert_default().0.insert(id, worker);
+        self.jobs.get_or_insert_default().running.insert(id, worker);
     }
 
     /// Removes a job. If it was the last one, returns the state of the guard.
     pub(crate) fn end_job(&mut self, id: u64) -> Option<GuardState> {
-        self.jobs.as_mut()?.0.remove(&id);
-        self.jobs.take_if(|jobs| jobs.0.is_empty()).map(|_| self.guard)
+        self.jobs.as_mut()?.running.remove(&id);
+        (!self.has_jobs()).then_some(self.guard)
     }
 
     /// Records that the holder gives up its guard, if jobs are running. Returns whether they are.
@@ -75,6 +81,14 @@ impl Work {
             (self.guard, self.has_body) = (guard, false);
         }
         self.has_jobs()
+    }
+
+    pub(crate) fn set_release_delay(&mut self, delay: Duration) {
+        self.jobs.get_or_insert_default().release_delay = delay;
+    }
+
+    pub(crate) fn release_delay(&self) -> Option<Duration> {
+        self.jobs.as_ref().map(|jobs| jobs.release_delay).filter(|delay| !delay.is_zero())
     }
 
     /// Whether `worker` is the holder, and still has its guard.

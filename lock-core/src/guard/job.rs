@@ -3,6 +3,7 @@
 use std::panic::resume_unwind;
 
 use super::LockGuard;
+use crate::driver::Dependant;
 use crate::{Effect, Error, ErrorKind, Result};
 
 /// Starts `work` with guards from [`LockGuard::for_job`]. `held` has them, and `guards` lists them.
@@ -12,10 +13,15 @@ where
     F: FnOnce(&G) -> T + Send + 'static,
     T: Send + 'static,
 {
+    let dependant = Dependant::current(&guards(&held)[0].handle.driver);
     let job = tokio::task::spawn_blocking(move || {
+        let _dependant = dependant;
         let check = || guards(&held).iter().try_for_each(|guard| guard.watched().check_in("spawn_blocking"));
         guards(&held).iter().for_each(LockGuard::begin_job);
-        check()?;
+        // It starts even if its caller is gone, so that this does not depend on the speed of the thread.
+        if guards(&held).iter().any(|guard| guard.watched().held.loss().is_some()) {
+            check()?;
+        }
         let value = work(&held);
         check().map(|()| value)
     });

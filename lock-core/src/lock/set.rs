@@ -366,7 +366,7 @@ impl LockSetGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, only the result is lost: `work` continues, and keeps the locks.
-    #[must_use = "await the work; otherwise the end of the guard can stop it, or keep it from starting"]
+    #[must_use = "await the work; otherwise its checks fail as soon as this guard is gone"]
     pub fn spawn_blocking<F, T>(&self, work: F) -> impl Future<Output = Result<T>> + Send
     where
         F: FnOnce(&Self) -> T + Send + 'static,

@@ -59,6 +59,19 @@ fn a_free_worker_replaces_a_keeper_whose_runtime_is_idle_or_ends() {
 }
 
 #[test]
+fn the_runtime_of_blocking_work_replaces_an_idle_keeper_whichever_runtime_came_last() {
+    let (store, idle, runtime) = (Store::new(), current_thread(), workers(2));
+    let locks = locks(&store, Options::new());
+    let [guard, dropped] = ["k", "dropped"].map(|key| idle.block_on(locks.lock(key).unwrap().acquire()).unwrap());
+    let work = move |_: &LockGuard| {
+        workers(1).block_on(locks.lock("other").unwrap().run(async |_| ())).unwrap();
+        drop(dropped);
+        block_until("a keeper sends the release", || !store.holds("dropped"));
+    };
+    runtime.block_on(async { guard.spawn_blocking(work).await }).unwrap();
+}
+
+#[test]
 fn the_leases_of_a_runtime_without_a_free_worker_run_out() {
     for runtime in [current_thread(), workers(1)] {
         let store = Store::new();

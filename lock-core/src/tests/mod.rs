@@ -32,7 +32,7 @@ mod set;
 mod shutdown;
 mod simulation;
 mod spawn_blocking;
-mod store;
+pub(crate) mod store;
 mod values;
 mod wait;
 

@@ -84,6 +84,24 @@ async fn a_release_waits_for_the_work() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_delayed_release_that_is_cancelled_during_the_work_keeps_its_delay() {
+    for (outlives_client, work_ends_first) in [(true, false), (true, true), (false, false)] {
+        let store = Store::new().with_guarantees(|store| store.outlives_client = outlives_client);
+        let guard = locks(&store).lock("k").unwrap().acquire().await.unwrap();
+        let (work, mut release) = (start(&guard).await, Box::pin(guard.release_after(TTL * 5)));
+        assert!(poll!(&mut release).is_pending());
+        let release = work_ends_first.then_some(release);
+        drop(work);
+        pass(ms(1)).await;
+        drop(release);
+        pass(TTL * 4).await;
+        assert!(store.holds("k"));
+        pass(TTL * 2).await;
+        assert!(store.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_shutdown_waits_for_the_work_of_its_own_task() {
     let store = Store::new();
     let locks = locks(&store);

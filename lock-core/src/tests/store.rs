@@ -14,7 +14,7 @@ use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Moment, Owner
 /// A scripted store in memory: each call takes the next step of the script for its operation. Without a step it answers
 /// at once.
 #[derive(Clone, Debug)]
-pub(super) struct Store(Arc<Inner>);
+pub(crate) struct Store(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -54,7 +54,7 @@ struct Entry {
 
 /// The outcome of one call.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Answer,
     /// Applied after the first pause, answered after the second.
     Slow(Duration, Duration),
@@ -108,7 +108,7 @@ pub(super) const GUARANTEES: Guarantees = Guarantees {
 };
 
 impl Store {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let state = StoreState {
             guarantees: GUARANTEES,
             yields: 0,
@@ -153,7 +153,7 @@ impl Store {
     }
 
     /// Sets the step of every call of `operation` that has no step in the script.
-    pub(super) fn always(&self, operation: &'static str, step: Step) {
+    pub(crate) fn always(&self, operation: &'static str, step: Step) {
         self.state().default_steps.insert(operation, step);
     }
 
