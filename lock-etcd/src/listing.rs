@@ -92,6 +92,12 @@ pub(crate) async fn force_release(
     if holders.is_empty() || seen.is_some_and(|seen| !describe(&queue, &holders).has_grant_of(seen)) {
         return Ok(Release::NotHeld);
     }
+    // Every client attaches its entry to a lease.
+    if holders.iter().any(|kv| kv.lease() == 0) {
+        let message = "a key under this name has no lease, so it is data of another program and not a lock; \
+                       use another name or prefix, or delete that key with `etcdctl`";
+        return Err(Error::new(ErrorKind::Rejected, Effect::None, NAME, "force_release", message).with_key(key));
+    }
     let (oldest, others) = holders.split_at(1);
     let mut has_deleted = false;
     // The oldest hold goes last, because a repetition after a failure knows the group by it.

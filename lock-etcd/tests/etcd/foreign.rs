@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::Backend;
-use lock_core::{Mode, Release};
+use lock_core::{Effect, ErrorKind, Mode, Release};
 use lock_etcd::{Etcd, Names};
 use lock_testkit::EtcdCluster;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_claim};
@@ -81,6 +81,21 @@ async fn our_release_wakes_a_waiting_etcdctl() {
     assert_eq!(etcd.release(&held).await.unwrap(), Release::Released);
     wait_for_lock(&mut theirs).await;
     assert!(etcd.try_acquire(&renewed_claim(NAME, secs(600))).await.unwrap().is_none());
+}
+
+#[tokio::test]
+async fn a_forced_release_ends_the_lock_of_etcdctl_and_spares_data() {
+    let cluster = one();
+    let (etcd, mut admin, key) = (ours(&cluster).await, admin(&cluster).await, renewed_claim(NAME, secs(600)).key);
+    let mut theirs = etcdctl(&cluster, secs(600));
+    wait_for_lock(&mut theirs).await;
+    admin.put("/it/one/plan", "gold", None).await.unwrap();
+    assert_eq!(etcd.force_release(&key).await.unwrap(), Release::Released);
+
+    let error = etcd.force_release(&key).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
+    assert!(error.to_string().contains("not a lock") && !error.to_string().contains("gold"), "{error}");
+    assert_eq!(keys(&admin, "/it/one/plan").await.len(), 1);
 }
 
 /// A killed process cannot delete its key. Its lease ends, and then the lock is ours.
