@@ -28,6 +28,8 @@ pub(crate) enum Failure {
     Limit(Duration),
     /// A client with the other naming contends for the lock. Neither side sees the other's nodes.
     OtherNaming { child: String, naming: Naming },
+    /// The first node of the queue is persistent, so a forced release leaves it.
+    NoLock,
     /// The path at the end of the connect string does not exist.
     NoChroot,
     /// Another client deleted the paths above the lock each time that they were created.
@@ -71,7 +73,7 @@ impl Failure {
     pub(crate) fn is_answer(&self) -> bool {
         match self {
             Self::Client(error) => is_answer(error),
-            Self::OtherNaming { .. } | Self::NoZxid | Self::Overflow => true,
+            Self::OtherNaming { .. } | Self::NoLock | Self::NoZxid | Self::Overflow => true,
             _ => false,
         }
     }
@@ -212,6 +214,14 @@ pub(crate) fn explain_as(
                 naming.other().client(),
                 naming.client()
             ),
+            None,
+        ),
+        Failure::NoLock => (
+            K::Rejected,
+            E::None,
+            "the first node under this name is persistent, so it is data of another program and not a lock; \
+             use another name or prefix"
+                .to_owned(),
             None,
         ),
         Failure::NoChroot => (

@@ -8,7 +8,7 @@ use zookeeper_client::Error as ClientError;
 use crate::error::{Failure, released};
 use crate::recipe::{Queue, delete};
 use crate::sessions::Session;
-use crate::{ZooKeeperOptions, path};
+use crate::{Naming, ZooKeeperOptions, path};
 
 /// How many queues are read at once when locks are listed.
 const LISTED_AT_ONCE: usize = 256;
@@ -90,6 +90,9 @@ pub(crate) async fn force_release(
     {
         return Ok(Release::NotHeld);
     }
+    if is_data(session, options, oldest).await? {
+        return Err(Failure::NoLock);
+    }
     let mut any = false;
     // The oldest hold goes last, because a repetition after a failure knows the group by it.
     for holders in others.chunks(DELETED_AT_ONCE).chain([&holders[..1]]) {
@@ -102,6 +105,16 @@ pub(crate) async fn force_release(
         }
     }
     released(Ok(any))
+}
+
+/// Whether a node only has the name of a contender, as `block-0000000001` has. The nodes of a lock are ephemeral.
+async fn is_data(session: &Session, options: &ZooKeeperOptions, node: &str) -> Result<bool, Failure> {
+    // Data does not have such names by accident, so they need no request.
+    if options.naming == Naming::Kazoo || path::split(node).1.starts_with("_c_") {
+        return Ok(false);
+    }
+    let call = session.call().await?;
+    Ok(call.reply(call.client().check_stat(node)).await?.is_some_and(|stat| stat.ephemeral_owner == 0))
 }
 
 /// Whether this node is the holder that an inspection has shown.

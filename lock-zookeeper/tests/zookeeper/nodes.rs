@@ -112,6 +112,21 @@ async fn other_children_are_ignored() {
     assert_eq!(ours.force_release(&grant.claim.key).await.unwrap(), Release::NotHeld);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_release_spares_data_that_is_named_like_a_contender() {
+    let fixture = Fixture::new().await;
+    let (ours, admin, key) = (fixture.direct().await, fixture.admin().await, claim("chain").key);
+    let [lock, data] = [CreateMode::Ephemeral, CreateMode::Persistent].map(|mode| mode.with_acls(Acls::anyone_all()));
+    admin.mkdir("/hasp/chain", &data).await.unwrap();
+    admin.create("/hasp/chain/lock-0000000000", b"", &lock).await.unwrap();
+    admin.create("/hasp/chain/block-0000000001", b"gold", &data).await.unwrap();
+    assert_eq!(ours.force_release(&key).await.unwrap(), Release::Released);
+
+    let error = ours.force_release(&key).await.unwrap_err();
+    assert!(error.kind() == ErrorKind::Rejected && error.to_string().contains("not a lock"), "{error}");
+    assert_eq!(admin.list_children("/hasp/chain").await.unwrap(), ["block-0000000001"]);
+}
+
 /// On a real server, all keys are separate locks at the same time, and the list returns each of them.
 #[tokio::test(flavor = "multi_thread")]
 async fn hostile_keys_are_separate_locks() {
