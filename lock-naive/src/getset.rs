@@ -156,6 +156,10 @@ impl Backend for GetSet {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
+        if let Some(value) = self.get("force_release", key).await? {
+            // This fails for a value without a stamp, which is not a lock.
+            self.remaining("force_release", key, &value)?;
+        }
         let getdel = cmd("GETDEL").arg(self.redis.wire_key(key)).to_owned();
         let deleted: Option<Vec<u8>> = self.redis.ask("force_release", key, &getdel).await?;
         let held = deleted.and_then(|value| self.clock.until(stamp::parse(&value)?)).is_some();

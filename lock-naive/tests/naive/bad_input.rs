@@ -205,3 +205,13 @@ async fn a_key_that_another_program_has_replaced_is_not_deleted() {
         assert!(server.command::<bool>(&["EXISTS", &wire_key]).unwrap(), "{}", backend.name());
     }
 }
+
+#[tokio::test]
+async fn a_forced_release_of_getset_spares_a_text_without_a_stamp() {
+    let server = RedisServer::start().unwrap();
+    let backend = strategies(&server.url()).await.into_iter().find(|backend| backend.name() == "naive-getset").unwrap();
+    server.command::<()>(&["SET", "hasp:naive-getset:a", "theirs"]).unwrap();
+    let error = backend.force_release(&LockKey::new("a").unwrap()).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
+    assert!(server.command::<bool>(&["EXISTS", "hasp:naive-getset:a"]).unwrap());
+}
