@@ -10,6 +10,7 @@
 //! reply counts once. And step 1 creates a fencing token, which a re-entry keeps. Unlike in Redisson, a re-entry never
 //! shortens the ttl, and a release that leaves other holds does not change it.
 
+mod clash;
 pub(crate) mod layout;
 pub(crate) mod options;
 
@@ -19,7 +20,7 @@ use lock_core::backend::wait::Attempt;
 use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
 use lock_core::{Effect, Error, FencingToken, LockKey, Moment, Release, Result};
 
-use self::layout::{Names, id, label, owner};
+use self::layout::{Names, Reader, id, label, owner};
 use self::options::ReentrantOptions;
 use crate::connection::{Call, Calls, Channel, Connection, Script, Ttl, guarantees};
 use crate::error::{Failure, explain};
@@ -33,6 +34,7 @@ pub struct Reentrant {
     connection: Connection,
     options: ReentrantOptions,
     channel: Channel,
+    reader: Reader,
     pub(crate) scripts: Scripts<Script>,
 }
 
@@ -91,6 +93,10 @@ impl Reentrant {
         let names = Names::new(key, "force_release")?;
         let read = force::read::<Vec<Vec<u8>>>(&self.connection, "HKEYS", key.as_str()).await;
         let (last, fields) = read.map_err(|failure| explain(failure).with_effect(Effect::None))?;
+        // The script would refuse it too, but a large hash would keep the server busy for long.
+        if fields.iter().filter(|field| !field.starts_with(clash::CLAIM.as_bytes())).count() > 1 {
+            return Err(clash::error("force_release", key));
+        }
         let fields = fields.iter().map(|field| (String::from_utf8_lossy(field).into_owned(), String::new()));
         let found = layout::inspection(fields, last.filter(|last| last.value() > 0));
         let owner = found.holder.as_deref().filter(|_| seen.is_none_or(|seen| found.has_grant_of(seen)));
@@ -147,13 +153,13 @@ impl Backend for Reentrant {
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        layout::inspect(&self.connection, &self.channel, key).await
+        self.reader.inspect(&self.connection, &self.channel, key).await
     }
 
     /// Lists the held locks that have a fencing token, so not those that only Redisson uses. These cannot be
     /// distinguished from other hashes.
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        layout::list(&self.connection, prefix).await
+        self.reader.list(&self.connection, prefix).await
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
@@ -177,7 +183,11 @@ impl Reentrant {
 
     /// The texts of the scripts.
     pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
-        acquire: concat!(include_str!("mint.lua"), include_str!("reentrant/acquire.lua")),
+        acquire: concat!(
+            include_str!("mint.lua"),
+            include_str!("reentrant/clash.lua"),
+            include_str!("reentrant/acquire.lua")
+        ),
         renew: concat!(include_str!("fence.lua"), include_str!("replica.lua"), include_str!("reentrant/renew.lua")),
         release: concat!(include_str!("fence.lua"), include_str!("replica.lua"), include_str!("reentrant/release.lua")),
         force_release: concat!(

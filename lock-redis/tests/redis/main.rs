@@ -6,6 +6,7 @@ mod access;
 mod address_map;
 mod batches;
 mod bounds;
+mod clash;
 mod cluster;
 mod credentials;
 mod demoted;
@@ -16,6 +17,8 @@ mod fair_server;
 mod fencing;
 mod fixture;
 mod force;
+#[path = "../scripts/hashes.rs"]
+mod hashes;
 mod holds;
 mod holds_mutants;
 mod holds_random;

@@ -50,7 +50,7 @@ async fn a_refused_notification_does_not_prevent_the_release() {
 #[tokio::test]
 async fn each_missing_command_is_named_at_connect() {
     let of_token = ["eval", "get", "set", "del", "pttl", "pexpire", "time"];
-    let of_reentrant = ["hset", "hmget", "pttl", "pexpire", "time", "del", "set"];
+    let of_reentrant = ["hset", "hmget", "pttl", "pexpire", "time", "set"];
     for (commands, is_reentrant) in [(&of_token[..], false), (&of_reentrant[..], true)] {
         for command in commands {
             let (server, url) = server_for(&format!("~* &* +@all -{command}"));

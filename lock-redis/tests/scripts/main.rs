@@ -6,6 +6,7 @@
 mod batch;
 mod data;
 mod fair;
+mod hashes;
 mod reentrant;
 mod server;
 mod token;

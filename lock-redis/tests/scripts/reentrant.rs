@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use lock_redis::lab::REENTRANT_SCRIPTS as SCRIPTS;
 
 use crate::batch;
-use crate::data::{Data, FENCE, LOCK, Value, WakeUp};
+use crate::data::{Data, FENCE, LOCK, NO_END, Value, WakeUp};
+use crate::hashes::{DATA, LOCKS};
 use crate::server::{Request, Server, play};
 use crate::token::{busy, last_token, mint, random_token};
 
@@ -128,10 +129,40 @@ fn a_refused_command_is_an_error_and_changes_no_hold() {
 
 #[test]
 fn a_forced_release_refuses_a_hash_that_is_no_lock() {
-    let (mut data, (owner, _)) = (Data::new(), HOLDS[0]);
-    data.keys.insert(LOCK.into(), (Value::hash(&[(owner, "1"), ("other", "1")]), data.now()));
+    let (mut server, mut data, (owner, claim)) = (Server::start(), Data::new(), HOLDS[0]);
     let request = Request::new(SCRIPTS.force_release, &[LOCK], &[&"", &"PUBLISH", &owner]);
-    Server::start().compare(&mut data, &request, |_| "WRONGTYPE".into());
+    let two_owners = [(owner, "1"), (HOLDS[3].0, "1")];
+    for fields in
+        [&[(owner, "1"), ("other", "1")][..], &two_owners, &[("other", "1")], &[(owner, "x")], &[(claim, "1")]]
+    {
+        data.keys.insert(LOCK.into(), (Value::hash(fields), data.now()));
+        server.compare(&mut data, &request, |_| "WRONGTYPE".into());
+    }
+}
+
+#[test]
+fn an_acquisition_refuses_a_hash_that_is_recognisably_no_lock() {
+    let (mut server, mut data, request) = (Server::start(), Data::new(), acquisition(HOLDS[0], 30));
+    for (samples, is_data) in [(LOCKS, false), (DATA, true)] {
+        for sample in samples {
+            let end = if sample.has_ttl { data.now() + 10 } else { NO_END };
+            data.keys.insert(LOCK.into(), (Value::Hash(sample.fields()), end));
+            server.compare(&mut data, &request, |data| if is_data { "WRONGTYPE".into() } else { busy(data) });
+        }
+    }
+    server.compare(&mut data, &request.refusing(&["acl_check_cmd"]), |_| "WRONGTYPE".into());
+    server.compare(&mut data, &request.refusing(&["acl_check_cmd", "HSCAN"]), |data| busy(data));
+    let without_right = server.run(&data, &request.refusing(&["HSCAN"]));
+    assert_eq!((without_right.answer, without_right.commands.len()), (busy(&data), 2));
+}
+
+#[test]
+fn the_last_release_costs_two_commands_and_needs_no_right_to_hdel() {
+    let (mut server, (owner, claim)) = (Server::start(), HOLDS[0]);
+    let held = server.after(&[&acquisition(HOLDS[0], 30)]);
+    let release = Request::new(SCRIPTS.release, &[LOCK], &[&owner, &claim, &"", &"PUBLISH"]);
+    assert_eq!(server.run(&held, &release).commands.len(), 2);
+    assert!(!server.run(&held, &release.refusing(&["HDEL"])).data.has(LOCK));
 }
 
 #[test]

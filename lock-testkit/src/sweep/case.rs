@@ -68,7 +68,7 @@ impl Position {
 
     /// Whether this is a request that may acquire, renew, release or fence.
     pub(super) fn is_essential(&self) -> bool {
-        const REDIS: &str = "CLIENT CLUSTER GET HELLO HGETALL HKEYS MULTI PING PTTL PUBSUB SSUBSCRIBE SUBSCRIBE \
+        const REDIS: &str = "CLIENT CLUSTER GET HELLO HGETALL HKEYS HSCAN MULTI PING PTTL PUBSUB SSUBSCRIBE SUBSCRIBE \
                              SUNSUBSCRIBE UNSUBSCRIBE UNWATCH WATCH ZRANGE";
         const ETCD: &str = "LeaseGrant LeaseTimeToLive Range Watch";
         const ZOOKEEPER: &str = "closeSession connect getChildren getData ping removeWatches sync";

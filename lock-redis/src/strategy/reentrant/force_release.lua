@@ -7,17 +7,19 @@
 local lock, fence = unpack(KEYS) -- The fence comes only if it was read.
 local channel, publish, owner, token = unpack(ARGV)
 
--- Added: other data with this name stays (S10). A lock's fields are an owner (a uuid and a number) and its claims.
-local has_owner = false
-for _, field in ipairs(redis.call('HKEYS', lock)) do
-  if field == owner then has_owner = true end
-  local is_owner = string.find(field, '^%x+%-%x+%-%x+%-%x+%-%x+:%d+$')
-  if not is_owner and not string.find(field, '^claim:%x+$') then
-    return redis.error_reply('WRONGTYPE This hash is not a lock')
+-- Added: other data with this name stays (S10). A lock has one owner (a uuid and a number) with a count, and claims.
+local NO_LOCK = 'WRONGTYPE This hash is not a lock'
+local fields, holder = redis.call('HKEYS', lock), nil
+for _, field in ipairs(fields) do
+  if not string.find(field, '^claim:%x+$') then
+    if holder or not string.find(field, '^%x+%-%x+%-%x+%-%x+%-%x+:%d+$') then return redis.error_reply(NO_LOCK) end
+    holder = field
   end
 end
+local has_count = holder and string.find(redis.call('HMGET', lock, holder)[1], '^%d+$')
+if #fields > 0 and not has_count then return redis.error_reply(NO_LOCK) end
 -- Added: only the grant that the client has read ends, so a late request frees no later holder's lock (S18).
-if not has_owner or is_interrupted(fence, token) then return replica_error(lock) or 0 end
+if holder ~= owner or is_interrupted(fence, token) then return replica_error(lock) or 0 end
 redis.call('DEL', lock)
 local sent = channel == '' or redis.pcall(publish, channel, '0')
 return type(sent) == 'table' and 2 or 1

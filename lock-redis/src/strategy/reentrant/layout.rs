@@ -1,19 +1,22 @@
 //! The keys, the fields and the channel of a lock in Redisson's format, and how they are read back.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use lock_core::backend::{Claim, Inspection};
 use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Result};
-use redis::{Pipeline, RedisResult};
+use redis::{Pipeline, RedisResult, Value};
 
+use super::clash::{self, CLAIM, Read, has_owner_id};
 use super::{NAME, explain_key};
 use crate::connection::{Channel, Connection, listing};
-use crate::error::{Failure, explain};
+use crate::error::{Failure, explain, is_about_key};
 use crate::strategy::{answer, keys};
 
 /// The prefix of Redisson's channel for a plain lock.
 pub(super) const CHANNEL: &str = "redisson_lock__channel";
 
-/// The fields of claims begin with this.
-const CLAIM: &str = "claim:";
+/// How many locks one pipeline of a listing reads.
+const AT_ONCE: usize = 256;
 
 /// The names of the additional keys and the channel of a lock.
 pub(crate) struct Names {
@@ -55,21 +58,89 @@ pub(crate) fn label(claim: &Claim) -> &str {
     claim.label.as_deref().unwrap_or_default()
 }
 
-pub(super) async fn inspect(connection: &Connection, channel: &Channel, key: &LockKey) -> Result<Inspection> {
-    let names = Names::new(key, "inspect")?;
-    let mut pipeline = redis::pipe();
-    pipeline.cmd("HGETALL").arg(key.as_str()).cmd("PTTL").arg(key.as_str());
-    pipeline.cmd("GET").arg(&names.fence).cmd("PUBSUB").arg(channel.count()).arg(&names.channel);
-    type Found =
-        (RedisResult<Vec<(String, String)>>, RedisResult<i64>, RedisResult<Option<u64>>, RedisResult<(String, u64)>);
-    let found: Result<Found, Failure> = connection.transport().pipeline(pipeline.ignore_errors()).await;
-    let (fields, remaining, token, waiters) = found.map_err(|failure| explain_key(&failure, "inspect", key))?;
-    let fields = fields.map_err(|error| explain_key(&Failure::from(error).at(&connection.server()), "inspect", key))?;
-    let mut inspection = inspection(fields.into_iter(), token.ok().flatten().map(FencingToken::new));
-    // Waiters that poll cannot be counted.
-    inspection.waiters = waiters.ok().filter(|_| channel.pushes()).map(|(_, waiters)| waiters);
-    inspection.remaining = remaining.ok().filter(|_| inspection.held).and_then(answer::remaining);
-    Ok(inspection)
+/// Inspects and lists locks. A name may be that of a very large hash, so it begins with one page if the user may.
+#[derive(Debug, Default)]
+pub(super) struct Reader {
+    is_scan_refused: AtomicBool,
+}
+
+impl Reader {
+    pub(super) async fn inspect(
+        &self,
+        connection: &Connection,
+        channel: &Channel,
+        key: &LockKey,
+    ) -> Result<Inspection> {
+        type Found = (RedisResult<Value>, RedisResult<i64>, RedisResult<Option<u64>>, RedisResult<(String, u64)>);
+
+        let explain = |failure: Failure| explain_key(&failure.at(&connection.server()), "inspect", key);
+        let names = Names::new(key, "inspect")?;
+        let mut read = self.first_read();
+        let (page, remaining, token, waiters) = loop {
+            let mut pipeline = redis::pipe();
+            pipeline.add_command(read.command(key)).cmd("PTTL").arg(key.as_str());
+            pipeline.cmd("GET").arg(&names.fence).cmd("PUBSUB").arg(channel.count()).arg(&names.channel);
+            let (page, remaining, token, waiters): Found =
+                connection.transport().pipeline(pipeline.ignore_errors()).await.map_err(explain)?;
+            let remaining = remaining.ok();
+            match read.page(page) {
+                Ok(page) if page.is_data(remaining) => return Err(clash::error("inspect", key)),
+                Ok(page) if page.is_whole => break (page, remaining, token, waiters),
+                Err(failure) if !self.gives_up_scan(read, &failure) => return Err(explain(failure)),
+                _ => read = Read::Whole,
+            }
+        };
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let fields = page.fields.iter().map(|(field, value)| (text(field), text(value)));
+        let mut inspection = inspection(fields, token.ok().flatten().map(FencingToken::new));
+        // Waiters that poll cannot be counted.
+        inspection.waiters = waiters.ok().filter(|_| channel.pushes()).map(|(_, waiters)| waiters);
+        inspection.remaining = remaining.filter(|_| inspection.held).and_then(answer::remaining);
+        Ok(inspection)
+    }
+
+    /// The held locks that have a fence.
+    pub(super) async fn list(&self, connection: &Connection, prefix: &str) -> Result<Vec<LockKey>> {
+        let mut held = Vec::new();
+        for names in hashes(connection, prefix).await?.chunks(AT_ONCE) {
+            let locks = self.without_data(connection, names).await;
+            held.extend(locks.map_err(|failure| explain(&failure, NAME, "list"))?);
+        }
+        Ok(held)
+    }
+
+    /// Leaves out the hashes that are no locks. One that cannot be read counts as a lock.
+    async fn without_data(&self, connection: &Connection, names: &[LockKey]) -> Result<Vec<LockKey>, Failure> {
+        'read: loop {
+            let (read, mut pipeline) = (self.first_read(), redis::pipe());
+            for name in names {
+                pipeline.add_command(read.command(name)).cmd("PTTL").arg(name.as_str());
+            }
+            let replies: Vec<RedisResult<Value>> = connection.transport().pipeline(pipeline.ignore_errors()).await?;
+            let mut locks = Vec::new();
+            for (name, replies) in names.iter().zip(replies.chunks_exact(2)) {
+                let pttl = if let Ok(Value::Int(pttl)) = replies[1] { Some(pttl) } else { None };
+                match read.page(replies[0].clone()) {
+                    Ok(page) if page.is_data(pttl) => {}
+                    Err(failure) if self.gives_up_scan(read, &failure) => continue 'read,
+                    _ => locks.push(name.clone()),
+                }
+            }
+            return Ok(locks);
+        }
+    }
+
+    fn first_read(&self) -> Read {
+        if self.is_scan_refused.load(Ordering::Relaxed) { Read::Whole } else { Read::FirstPage }
+    }
+
+    /// Whether the server has refused HSCAN. It is then not sent again, so that it does not fill the ACL log.
+    fn gives_up_scan(&self, read: Read, failure: &Failure) -> bool {
+        let is_refused =
+            read == Read::FirstPage && failure.is_command_missing() && !failure.refusal().is_some_and(is_about_key);
+        self.is_scan_refused.fetch_or(is_refused, Ordering::Relaxed);
+        is_refused
+    }
 }
 
 /// What the fields of a lock and the last token say about its holder.
@@ -80,7 +151,7 @@ pub(super) fn inspection(fields: impl Iterator<Item = (String, String)>, token: 
         if field.starts_with(CLAIM) {
             inspection.label = Some(value).filter(|label| !label.is_empty());
             inspection.fencing_token = token;
-        } else {
+        } else if has_owner_id(&field) || !inspection.holder.as_deref().is_some_and(has_owner_id) {
             inspection.holder = Some(field);
         }
     }
@@ -88,8 +159,8 @@ pub(super) fn inspection(fields: impl Iterator<Item = (String, String)>, token: 
     inspection
 }
 
-/// The held locks that have a fence.
-pub(super) async fn list(connection: &Connection, prefix: &str) -> Result<Vec<LockKey>> {
+/// The hashes that have a fence.
+async fn hashes(connection: &Connection, prefix: &str) -> Result<Vec<LockKey>> {
     let explain = |failure| explain(&failure, NAME, "list");
     let fences = format!("{}:{{", keys::FENCE);
     let found = listing::strings(connection.transport(), &fences).await.map_err(explain)?;
@@ -100,7 +171,7 @@ pub(super) async fn list(connection: &Connection, prefix: &str) -> Result<Vec<Lo
         .collect();
     let mut held = Vec::new();
     // A fence outlives its lock. Locks of other strategies are no hashes.
-    for names in names.chunks(256) {
+    for names in names.chunks(AT_ONCE) {
         let mut pipeline = Pipeline::with_capacity(names.len());
         for name in names {
             pipeline.cmd("TYPE").arg(name.as_str());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind, Lease, Result};
 
-use super::layout::CHANNEL;
+use super::layout::{CHANNEL, Reader};
 use super::{NAME, Reentrant};
 use crate::connection::{Channel, Connection, Script, Ttl};
 use crate::error::CONNECT;
@@ -59,11 +59,11 @@ impl ReentrantOptions {
         let channel = Channel::probe(&connection, &keys::redisson(CHANNEL, "hasp-probe"), NAME).await?;
         let scripts = Reentrant::SCRIPTS.map(Script::new);
         if connection.options().quick_start {
-            return Ok(Reentrant { connection, options: self, channel, scripts });
+            return Ok(Reentrant { connection, options: self, channel, reader: Reader::default(), scripts });
         }
         // The fence of the test lock expires at once, and the test lock does not wait for replicas.
         let options = Self { min_replicas: None, fence_outlives: Duration::ZERO };
-        let mut reentrant = Reentrant { connection, options, channel, scripts };
+        let mut reentrant = Reentrant { connection, options, channel, reader: Reader::default(), scripts };
         probe::rehearse(&reentrant, false).await?;
         let Scripts { acquire, renew, release, .. } = &mut reentrant.scripts;
         reentrant.connection.enable_batches("", &mut [acquire, renew, release]).await;

@@ -30,7 +30,9 @@ if count ~= '1' then
   if answer ~= 1 then redis.call('HSET', lock, owner, count) end
   return answer
 end
-redis.call('DEL', lock)
+-- Added: HDEL spares the fields that an application has written into the hash. Without any, it deletes the key. DEL is
+-- for a user who never re-enters, and has no right to HDEL.
+if redis.pcall('HDEL', lock, owner, claim) ~= 2 then redis.call('DEL', lock) end
 -- Added: the message is only a hint, so a refusal does not fail the release (S26d).
 local sent = channel == '' or redis.pcall(publish, channel, '0')
 return type(sent) == 'table' and 2 or 1

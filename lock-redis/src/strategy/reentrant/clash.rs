@@ -1,0 +1,103 @@
+//! Recognises a hash of the application that has the name of a lock. `clash.lua` does the same for an acquisition.
+//!
+//! In doubt, a hash is a held lock. So it counts as data only if no field of its first page is one of these:
+//!
+//! | field | value | whose it is |
+//! | --- | --- | --- |
+//! | contains `<uuid>:<number>` | a count | an owner of Redisson or of this crate |
+//! | contains `:<number>`, and more pages follow | a count | one of many readers with ids of another form |
+//! | the only one, if it has a digit or the hash has a ttl | a count | an owner with an id of another form |
+//! | `claim:<32 hex digits>` | any | a hold of this crate |
+//! | `mode` | `read` or `write` | Redisson's read-write lock |
+//! | any | contains `<uuid>:<number>` | Redisson's multi-lock |
+
+use lock_core::{Effect, Error, ErrorKind, LockKey};
+use redis::{Cmd, RedisResult, Value};
+
+use super::NAME;
+use crate::error::Failure;
+use crate::wire::request::typed;
+
+/// The fields of claims begin with this.
+pub(super) const CLAIM: &str = "claim:";
+
+/// How many bytes of a field and of its value the rules read.
+const EXAMINED: usize = 256;
+
+/// How a hash is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Read {
+    /// Cheap for a hash of any size, but the right to HSCAN is optional.
+    FirstPage,
+    Whole,
+}
+
+impl Read {
+    pub(super) fn command(self, key: &LockKey) -> Cmd {
+        match self {
+            Self::FirstPage => redis::cmd("HSCAN").arg(key.as_str()).arg(0).arg("COUNT").arg(32).to_owned(),
+            Self::Whole => redis::cmd("HGETALL").arg(key.as_str()).to_owned(),
+        }
+    }
+
+    pub(super) fn page(self, reply: RedisResult<Value>) -> Result<Page, Failure> {
+        let reply = reply.map_err(Failure::from);
+        match self {
+            Self::FirstPage => {
+                typed(reply).map(|(cursor, fields): (String, _)| Page { fields, is_whole: cursor == "0" })
+            }
+            Self::Whole => typed(reply).map(|fields| Page { fields, is_whole: true }),
+        }
+    }
+}
+
+/// Fields of a hash, with their values.
+pub(super) struct Page {
+    pub(super) fields: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(super) is_whole: bool,
+}
+
+impl Page {
+    /// Whether the hash is recognisably no lock. `pttl` is the reply to PTTL, if there is one.
+    pub(super) fn is_data(&self, pttl: Option<i64>) -> bool {
+        let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
+        let may_be_owner = |field: &str| {
+            has_owner_id(field)
+                || (!self.is_whole && before_numbers(field).next().is_some())
+                || (self.fields.len() == 1 && (pttl != Some(-1) || has_digit(field)))
+        };
+        let may_be_of_lock = |(field, value): &(Vec<u8>, Vec<u8>)| {
+            let [field, value] = [field, value].map(|all| String::from_utf8_lossy(&all[..all.len().min(EXAMINED)]));
+            (is_count(&value) && may_be_owner(&field))
+                || field.strip_prefix(CLAIM).is_some_and(|id| id.len() == 32 && is_hex(id))
+                || (field == "mode" && (value == "read" || value == "write"))
+                || has_owner_id(&value)
+        };
+        !self.fields.is_empty() && !self.fields.iter().any(may_be_of_lock)
+    }
+}
+
+/// Whether the text contains `<uuid>:<number>`.
+pub(super) fn has_owner_id(text: &str) -> bool {
+    before_numbers(text).any(|id| id.matches('-').count() >= 4 && id.rsplit('-').take(4).all(is_hex))
+}
+
+/// The error for such a hash. It has the words of the scripts' refusal, so that the manual explains both at once.
+pub(super) fn error(operation: &'static str, key: &LockKey) -> Error {
+    let message = "WRONGTYPE This hash is not a lock; the key holds data of another program, so use another name";
+    Error::new(ErrorKind::Rejected, Effect::None, NAME, operation, message).with_key(key)
+}
+
+/// Each part of the text that a colon and a digit follow.
+fn before_numbers(text: &str) -> impl Iterator<Item = &str> {
+    let pairs = text.split(':').zip(text.split(':').skip(1));
+    pairs.filter(|(_, next)| next.starts_with(|c: char| c.is_ascii_digit())).map(|(part, _)| part)
+}
+
+fn is_count(text: &str) -> bool {
+    matches!(text.as_bytes(), [b'1'..=b'9', rest @ ..] if rest.iter().all(u8::is_ascii_digit))
+}
+
+fn is_hex(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
