@@ -70,8 +70,12 @@ pub(crate) struct Dependant {
 impl Dependant {
     pub(crate) fn current(driver: &Arc<Driver>) -> Option<Self> {
         let handle = Handle::try_current().ok().filter(|runtime| is_needed(driver, runtime))?;
-        Watchdog::start(driver, &handle);
-        let (state, runtime) = (&mut *driver.state(), handle.id());
+        let (mut state, runtime) = (driver.state(), handle.id());
+        if state.watchdog.task.is_none() {
+            drop(state);
+            Watchdog::start(driver, &handle);
+            state = driver.state();
+        }
         match state.watchdog.dependants.iter_mut().find(|(known, _)| known.id() == runtime) {
             Some((_, count)) => *count += 1,
             None => state.watchdog.dependants.push((handle, 1)),
