@@ -224,8 +224,8 @@ impl LockGuard {
     /// - After a loss.
     /// - After a shutdown or `max_hold`. The lease is still renewed for [`Options::grace`](crate::Options::grace), and
     ///   then runs out.
-    /// - After this guard is dropped or released, as when `run` is cancelled. The lease is still renewed, and the lock is
-    ///   released when `work` has returned.
+    /// - After this guard is dropped or released, as when `run` is cancelled. The lease is still renewed, and the lock
+    ///   is released when `work` has returned.
     ///
     /// Renewals end with the runtime, so call [`Locks::shutdown`](crate::Locks::shutdown) before `main` returns.
     ///

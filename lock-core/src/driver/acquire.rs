@@ -186,15 +186,16 @@ impl<'a> Acquisition<'a> {
         loop {
             let outage = if limits.are_set() && !waiting { self.entry().outage() } else { None };
             let call = self.call.as_mut().expect("the call is removed only after it has ended");
+            let key = &self.claim.key;
             tokio::select! {
                 biased;
                 answer = call => {
                     self.call = None;
                     return self.take(answer);
                 }
-                event = Event::next(driver, &self.claim.key, &self.stop, waiting, limits, outage.as_ref()) => match event {
+                event = Event::next(driver, key, &self.stop, waiting, limits, outage.as_ref()) => match event {
                     Event::Waiting => {
-                        driver.report.waiting(&self.claim.key, "another client");
+                        driver.report.waiting(key, "another client");
                         let stop = self.stop.clone();
                         self.entry_mut().note_waiting(&stop);
                         waiting = true;

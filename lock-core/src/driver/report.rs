@@ -43,7 +43,11 @@ impl Reporter {
     /// Reports a task that has long waited for a lock which it has acquired itself.
     pub(super) fn waits_for_itself(&self, key: &LockKey) {
         let (key, backend) = (self.key(key), self.backend.name());
-        tracing::warn!(%key, backend, "a task waits for a lock that it has acquired itself; re-entry needs `with_owner`");
+        tracing::warn!(
+            %key,
+            backend,
+            "a task waits for a lock that it has acquired itself; re-entry needs `with_owner`"
+        );
     }
 
     /// Counts a lock as held until the result is dropped.

@@ -16,6 +16,7 @@ const UNREACHABLE: &[&str] = &[
     "`lock_postgres::Lease`",
     "`Locks::shutdown`",
     "`try_acquire`",
+    "`try_run`",
     "`at_most_once`",
     "`release_after`",
     "named variable",
