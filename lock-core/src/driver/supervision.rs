@@ -100,6 +100,10 @@ impl Supervisor<'_> {
             return false;
         }
         state.keeper.task = Some(Arc::new(task));
+        // If the start was slow, the watchdog has found no task to move, and has stopped checking.
+        if let Some(planned) = state.keeper.planned {
+            state.watchdog.expect_keeper(planned);
+        }
         drop(state);
         Watchdog::start(self.driver, runtime);
         true
