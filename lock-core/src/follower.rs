@@ -11,9 +11,11 @@ use crate::{LockKey, Moment, Result};
 /// How many locks are read at once.
 const READ_AT_ONCE: usize = 64;
 
-/// A pause is at least this many times as long as the reading before it, so that a store with many locks is not kept
-/// busy.
+/// With many locks, a pause is at least this many times as long as a reading, so that the store is not kept busy.
 const PAUSE_PER_READING: u32 = 10;
+
+/// The quickest of this many readings shows their cost. The others may have waited for a store that stood still.
+const READINGS: usize = 16;
 
 /// Follows who holds locks, without taking part. [`Lock::follow`](crate::Lock::follow) makes one for a single lock.
 ///
@@ -53,6 +55,8 @@ pub struct Follower {
     /// The last successful reading.
     known: BTreeMap<LockKey, Inspection>,
     has_failed: bool,
+    /// How long the last successful readings took.
+    durations: VecDeque<Duration>,
     /// What [`changed`](Self::changed) has still to return.
     changes: VecDeque<Sighting>,
 }
@@ -88,10 +92,20 @@ impl Follower {
 
     fn of(backend: Arc<dyn Backend>, selection: Selection) -> Self {
         let (interval, known, changes) = (Duration::from_secs(1), BTreeMap::new(), VecDeque::new());
-        Self { backend, selection, interval, next_reading: None, known, has_failed: false, changes }
+        Self {
+            backend,
+            selection,
+            interval,
+            next_reading: None,
+            known,
+            has_failed: false,
+            durations: VecDeque::new(),
+            changes,
+        }
     }
 
-    /// Sets the pause between two readings. It is always at least ten times as long as a successful reading took.
+    /// Sets the pause between two readings. For a prefix or more than 64 locks, it is at least ten times as long as the
+    /// quickest of the last readings took.
     pub const fn with_interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self
@@ -135,9 +149,8 @@ impl Follower {
         let began = Moment::now();
         let states = self.states().await;
         self.has_failed = states.is_err();
-        // A reading that has waited for a store that is down says nothing about the work of one.
-        let took = if self.has_failed { Duration::ZERO } else { Moment::now().saturating_duration_since(began) };
-        let pause = self.interval.max(took.saturating_mul(PAUSE_PER_READING)).max(Duration::from_millis(1));
+        let cost = if self.has_failed { Duration::ZERO } else { self.cost(began) };
+        let pause = self.interval.max(cost.saturating_mul(PAUSE_PER_READING)).max(Duration::from_millis(1));
         self.next_reading = Some(Moment::now().saturating_add(pause));
 
         let states = states?;
@@ -145,6 +158,15 @@ impl Follower {
         let gone = known.keys().filter(|key| !self.known.contains_key(*key));
         let states = states.into_iter().chain(gone.map(|key| (key.clone(), Inspection::default())));
         Ok(states.map(|(key, state)| Sighting { before: known.get(&key).cloned(), key, state }).collect())
+    }
+
+    /// Returns for how long a reading keeps the store busy, now that one which `began` then has succeeded.
+    fn cost(&mut self, began: Moment) -> Duration {
+        self.durations.truncate(READINGS - 1);
+        self.durations.push_front(Moment::now().saturating_duration_since(began));
+        let is_cheap = matches!(&self.selection, Selection::Keys(keys) if keys.len() <= READ_AT_ONCE);
+        let quickest = self.durations.iter().copied().min();
+        quickest.filter(|_| !is_cheap && self.durations.len() > 1).unwrap_or_default()
     }
 
     async fn states(&self) -> Result<Vec<(LockKey, Inspection)>> {

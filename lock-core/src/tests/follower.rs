@@ -40,14 +40,27 @@ async fn after_an_error_it_pauses_and_reports_the_state_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_reading_lengthens_the_pause() {
-    let store = Store::new();
-    let mut follower = locks(&store).lock("a").unwrap().follow();
-    store.script("inspect", [Step::Slow(ms(200), ms(200))]);
-    follower.read().await.unwrap();
-    let read = Moment::now();
-    follower.read().await.unwrap();
-    assert_eq!(since(read), ms(4_000));
+async fn only_costly_readings_lengthen_the_pause_and_a_stall_does_not() {
+    let pauses = async |is_prefix: bool, readings: [u64; 3]| {
+        let (store, mut pauses) = (Store::new(), Vec::new());
+        store.seize("a", TTL * 999);
+        store.script("inspect", readings.map(|took| Step::Slow(ms(0), ms(took))));
+        let mut follower = if is_prefix {
+            Follower::of_prefix(std::sync::Arc::new(store.clone()), "")
+        } else {
+            locks(&store).lock("a").unwrap().follow()
+        };
+        follower.read().await.unwrap();
+        for _ in readings {
+            let read = Moment::now();
+            follower.read().await.unwrap();
+            pauses.push(store.calls("inspect").last().unwrap().at.saturating_duration_since(read).as_secs());
+        }
+        pauses
+    };
+    assert_eq!(pauses(true, [400; 3]).await, [1, 4, 4]);
+    assert_eq!(pauses(true, [7_000, 1, 7_000]).await, [1; 3]);
+    assert_eq!(pauses(false, [3_000; 3]).await, [1; 3]);
 }
 
 #[tokio::test(start_paused = true)]
