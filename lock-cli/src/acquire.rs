@@ -1,5 +1,7 @@
 //! How a command acquires its lock, and what it says while it waits.
 
+mod outage;
+
 use std::ffi::OsStr;
 use std::iter;
 use std::sync::Arc;
@@ -35,7 +37,8 @@ pub(crate) struct AcquireOptions {
     /// How long the lock outlives a crash: it is renewed at every third of this time.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = TtlParser)]
     ttl: Ttl,
-    /// Wait at most this long for the lock, then exit with 75. Without it, wait until the lock is free.
+    /// Wait at most this long for the lock, then exit with 75. Without it, wait until the lock is free, also through
+    /// an outage of up to 3 minutes.
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// As --wait, but a number without a unit means seconds, as for flock.
@@ -139,7 +142,7 @@ impl AcquireOptions {
         let acquired = async {
             match limit {
                 Some(limit) => set.acquire_within(limit).await,
-                None => set.acquire().await,
+                None => outage::outlast(async || set.acquire().await).await,
             }
         };
         let error = tokio::select! {
