@@ -25,7 +25,7 @@
 //!     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
 //!         self.0.try_acquire(claim).await
 //!     }
-//! // and so on: only `supports` and `force_release_seen` have defaults
+//! // and so on: only a few methods have defaults
 //! #   fn guarantees(&self) -> Guarantees { self.0.guarantees() }
 //! #   async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> { self.0.acquire(claim, stop).await }
 //! #   async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> { self.0.renew(batch).await }
@@ -40,8 +40,8 @@
 //!
 //! # Versions
 //!
-//! A default that is wrong for a store would go unnoticed. So only [`Backend::supports`] and
-//! [`Backend::force_release_seen`] have one, which refuses and so is safe for every store. Later releases keep a
+//! A default that is wrong for a store would go unnoticed. So a method has one only if that is safe for every store,
+//! as the refusals of [`Backend::supports`] and [`Backend::force_release_seen`] are. Later releases keep a
 //! backend working, so a method that they add must have a default too, and [`Guarantees`] gets no further field. A new
 //! variant of a `#[non_exhaustive]` enum breaks no backend.
 
@@ -49,6 +49,7 @@ pub mod batch;
 mod claim;
 mod grant;
 mod guarantees;
+mod request_limit;
 mod shared;
 mod task;
 mod timeout;
@@ -65,6 +66,7 @@ pub use async_trait::async_trait;
 pub use self::claim::{Claim, ClaimId};
 pub use self::grant::{Grant, LossSignal, Renew, Renewal};
 pub use self::guarantees::{Exclusion, Expiry, Fencing, Guarantees, NodeFailure, OwnerCheck, WakeUp};
+pub use self::request_limit::RequestLimit;
 pub use self::task::MovableTask;
 pub use self::timeout::{Elapsed, timeout};
 pub use self::yielding::yielding;
@@ -116,6 +118,12 @@ pub trait Backend: Debug + Send + Sync + 'static {
     ///   [`force_release`](Backend::force_release) ends them all.
     fn supports(&self, mode: Mode) -> bool {
         mode.is_exclusive()
+    }
+
+    /// Returns the limit of a request while it has [grown](RequestLimit) because the store is slow. The driver then
+    /// waits longer, too. No I/O. By default it is `None`. A backend that wraps another one should forward this call.
+    fn grown_request_limit(&self) -> Option<Duration> {
+        None
     }
 
     /// Tries once to acquire the lock.

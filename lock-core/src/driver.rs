@@ -321,6 +321,11 @@ impl Driver {
         self.guarantees.get().copied().unwrap_or_else(|| self.ask_for_guarantees())
     }
 
+    /// How long the backend now waits for one request.
+    pub(crate) fn request_limit(&self) -> Duration {
+        self.backend.grown_request_limit().unwrap_or_else(|| self.guarantees().request_limit)
+    }
+
     /// Returns the guarantees after a grant.
     fn granted_guarantees(&self) -> &Guarantees {
         self.guarantees.get_or_init(|| self.ask_for_guarantees())

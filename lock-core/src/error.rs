@@ -18,6 +18,7 @@ struct Inner {
     kind: ErrorKind,
     effect: Effect,
     is_temporary: bool,
+    follows_wait: bool,
     backend: Box<str>,
     operation: &'static str,
     key: Option<LockKey>,
@@ -38,7 +39,17 @@ impl Error {
     ) -> Self {
         let (backend, message) = (backend.into(), message.into().into_boxed_str());
         let is_temporary = kind == ErrorKind::Unavailable;
-        Self(Arc::new(Inner { kind, effect, is_temporary, backend, operation, key: None, message, source: None }))
+        Self(Arc::new(Inner {
+            kind,
+            effect,
+            is_temporary,
+            follows_wait: false,
+            backend,
+            operation,
+            key: None,
+            message,
+            source: None,
+        }))
     }
 
     /// Adds the key that the error is about.
@@ -114,6 +125,16 @@ impl Error {
         self.0.key.as_ref()
     }
 
+    /// Records whether the acquisition had waited for a busy lock, so that its requests are known to work.
+    pub(crate) fn after_wait(mut self, has_waited: bool) -> Self {
+        Arc::make_mut(&mut self.0).follows_wait = has_waited;
+        self
+    }
+
+    pub(crate) fn follows_wait(&self) -> bool {
+        self.0.follows_wait
+    }
+
     /// The message without backend, operation and key, for an error that quotes this one.
     pub(crate) fn message(&self) -> &str {
         &self.0.message
@@ -182,7 +203,7 @@ pub enum ErrorKind {
     /// This client no longer holds the lock, and another client may hold it. Stop the work that the lock guards and do
     /// not commit it. The work may be repeated from the start, under a new guard.
     Lost,
-    /// The store cannot be reached, or cannot answer now. `acquire` retries only this kind, so when you see it, the
+    /// The store cannot be reached, or cannot answer now. `acquire` retries this kind, so when you see it, the
     /// caller's limit or [`Options::unavailable_after`](crate::Options::unavailable_after) has passed. Refuse the work
     /// for now, such as with HTTP 503, and try again later.
     Unavailable,
@@ -197,7 +218,8 @@ pub enum ErrorKind {
     /// or another call.
     Unsupported,
     /// The backend does not understand the store's answer: the store has an unknown version, or there is a bug. Treat
-    /// it like `Unavailable` and report it.
+    /// it like `Unavailable` and report it. A waiter or candidate whose requests have worked before takes it for
+    /// an outage.
     Backend,
     /// [`Locks::shutdown`](crate::Locks::shutdown) has started: no lock can be acquired any more, and every held lock
     /// is lost. Stop or refuse the work, such as with HTTP 503, and let another process do it.

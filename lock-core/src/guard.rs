@@ -195,7 +195,7 @@ impl LockGuard {
             // The body has stopped waiting for its blocking work, which releases the lock when it returns.
             return Ok(value);
         }
-        let limit = self.handle.driver.guarantees().request_limit.max(LATE);
+        let limit = self.handle.driver.request_limit().max(LATE);
         match tokio::time::timeout(limit, self.release()).await {
             // After the deadline, `NotHeld` does not show whether the lock was held before it.
             Ok(Ok(Release::NotHeld)) if !deadline.remaining().is_zero() => {

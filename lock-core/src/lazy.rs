@@ -171,6 +171,10 @@ impl Backend for Lazy {
         self.backend.get().is_none_or(|backend| backend.supports(mode))
     }
 
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.backend.get()?.grown_request_limit()
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         self.backend_to_grant(claim).await?.try_acquire(claim).await
     }

@@ -327,9 +327,9 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// `ShutDown` after [`Locks::shutdown`](crate::Locks::shutdown). `Rejected`, `InvalidInput`, `Unsupported` and
-    /// `Backend` end the election too, and are also logged. It never returns `Lost`, `TimedOut` or an error that [is
-    /// temporary](crate::Error::is_temporary).
+    /// `ShutDown` after [`Locks::shutdown`](crate::Locks::shutdown). `Rejected`, `InvalidInput` and `Unsupported` end
+    /// the election too, and are also logged. So does `Backend`, unless the candidate has led or waited before. It
+    /// never returns `Lost`, `TimedOut` or an error that [is temporary](crate::Error::is_temporary).
     ///
     /// # Panics
     ///

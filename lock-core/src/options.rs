@@ -26,7 +26,8 @@ pub struct Options {
     /// The lease of locks that do not set their own. Default: renewed, 30 s.
     pub lease: Lease,
     /// How long `acquire` and `release` retry while the store cannot be reached, before they fail. Default: 5 s.
-    /// It counts from the start of the outage or of the call, whichever is later, also behind other tasks.
+    /// It counts from the start of the outage or of the call, whichever is later, also behind other tasks. Unless it is
+    /// set, it is longer while the store is [only slow](crate::backend::RequestLimit).
     pub unavailable_after: Duration,
     /// The maximum time that a lock is held, counted from its grant. Default: no limit. Minimum:
     /// [`MIN_MAX_HOLD`](Self::MIN_MAX_HOLD). After this time the lock is lost with
@@ -56,6 +57,7 @@ pub struct Options {
     ///
     /// It does not change the errors that calls return. They contain the key.
     pub hashed_keys: bool,
+    pub(crate) is_unavailable_after_set: bool,
 }
 
 impl Options {
@@ -66,18 +68,21 @@ impl Options {
     /// minimum ttl.
     pub const MIN_MAX_HOLD: Duration = Duration::from_millis(10);
 
+    const UNAVAILABLE_AFTER: Duration = Duration::from_secs(5);
+
     /// Returns the default options.
     #[must_use]
     pub fn new() -> Self {
         Self {
             lease: Lease::default(),
-            unavailable_after: Duration::from_secs(5),
+            unavailable_after: Self::UNAVAILABLE_AFTER,
             max_hold: None,
             grace: Duration::from_secs(10),
             keeper_on: None,
             keeper_thread: false,
             label: None,
             hashed_keys: false,
+            is_unavailable_after_set: false,
         }
     }
 
@@ -92,6 +97,7 @@ impl Options {
     #[must_use]
     pub fn with_unavailable_after(mut self, limit: Duration) -> Self {
         self.unavailable_after = limit;
+        self.is_unavailable_after_set = true;
         self
     }
 
@@ -143,6 +149,10 @@ impl Options {
     pub fn with_hashed_keys(mut self, hashed: bool) -> Self {
         self.hashed_keys = hashed;
         self
+    }
+
+    pub(crate) fn has_default_unavailable_after(&self) -> bool {
+        !self.is_unavailable_after_set && self.unavailable_after == Self::UNAVAILABLE_AFTER
     }
 }
 

@@ -1,4 +1,5 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
 use crate::{LockKey, Mode, Release, Result};
@@ -17,6 +18,10 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
 
     fn supports(&self, mode: Mode) -> bool {
         (**self).supports(mode)
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        (**self).grown_request_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

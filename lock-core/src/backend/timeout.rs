@@ -22,12 +22,12 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 ///
 /// Dropping the returned future drops `future`, and nothing else happens.
 pub fn timeout<F: Future>(limit: Duration, future: F) -> impl Future<Output = Result<F::Output, Elapsed>> {
-    Timeout { future, timer: sleep(limit), runtime: Handle::current().id(), limit, is_extended: false }
+    Timeout::new(limit, future)
 }
 
 pin_project! {
     // The future of an `async fn` would be twice as large as `F`.
-    struct Timeout<F> {
+    pub(super) struct Timeout<F> {
         #[pin]
         future: F,
         #[pin]
@@ -51,6 +51,28 @@ impl fmt::Display for Elapsed {
 }
 
 impl std::error::Error for Elapsed {}
+
+impl<F> Timeout<F> {
+    pub(super) fn new(limit: Duration, future: F) -> Self {
+        Self { future, timer: sleep(limit), runtime: Handle::current().id(), limit, is_extended: false }
+    }
+
+    pub(super) const fn limit(&self) -> Duration {
+        self.limit
+    }
+
+    /// How much of the limit is used up.
+    pub(super) fn waited(&self) -> Duration {
+        self.limit.saturating_sub(self.timer.deadline().saturating_duration_since(Instant::now()))
+    }
+
+    /// Continues after the end of the limit, for the rest of a longer one.
+    pub(super) fn raise_limit(self: Pin<&mut Self>, limit: Duration) {
+        let this = self.project();
+        this.timer.reset(Instant::now() + limit.saturating_sub(*this.limit));
+        (*this.limit, *this.is_extended) = (limit, false);
+    }
+}
 
 impl<F: Future> Future for Timeout<F> {
     type Output = Result<F::Output, Elapsed>;

@@ -36,6 +36,8 @@ pub(crate) struct Acquisition<'a> {
     uncertain: bool,
     /// Whether a request of any claim of this acquisition may have been applied.
     has_effect: bool,
+    /// Whether the store has answered that the lock is busy, to this task or to one ahead of it.
+    has_waited: bool,
     /// Counts this acquisition as running until it is dropped.
     _blocks_shutdown: InFlight<'a>,
 }
@@ -75,15 +77,16 @@ impl<'a> Acquisition<'a> {
         }
         let in_flight = InFlight::begin(driver, "acquire")?;
         check(driver, request, "acquire")?;
-        let mut limits = Limits::new(driver, within);
+        let mut limits = Limits::new(within);
         let entry = match request.owner {
             None => wait_for_turn(driver, request.key, request.mode, &mut limits).await?,
             // Two tasks of one owner would wait for each other.
             Some(_) => driver.queue.bypass(request.key),
         };
         let mut acquisition = Self::new(driver, in_flight, request, entry);
+        acquisition.has_waited = limits.arrived.is_some() && acquisition.entry().was_ever_answered();
         let held = acquisition.wait(limits).await;
-        held.map_err(|error| acquisition.with_effect(error))
+        held.map_err(|error| acquisition.with_effect(error).after_wait(acquisition.has_waited))
     }
 
     /// Gets one answer, and retries for `patience` until then. Needs no request if a holder in this process excludes the
@@ -134,6 +137,7 @@ impl<'a> Acquisition<'a> {
             entry: Some(entry),
             uncertain: false,
             has_effect: false,
+            has_waited: false,
             _blocks_shutdown: in_flight,
         }
     }
@@ -142,7 +146,7 @@ impl<'a> Acquisition<'a> {
         let mut backoff = Backoff::of_outage();
         // The first call may take as long as the backend allows, even in an outage that other tasks have already seen,
         // because the store may be back.
-        let mut call_limits = Limits { outage_limit: None, ..limits };
+        let mut call_limits = Limits { has_outage_limit: false, ..limits };
         loop {
             self.driver.check_open("acquire")?;
             let since = Moment::now();
@@ -154,8 +158,13 @@ impl<'a> Acquisition<'a> {
                 },
                 Err(error) => error,
             };
-            // Retry only if the store may answer later and no limit is reached.
-            if error.kind() != ErrorKind::Unavailable || self.call.is_some() {
+            self.has_waited |= self.stop.is_waiting();
+            // Proxies report their outages with all kinds of codes. If the same requests have worked before, an unknown
+            // error is one of those.
+            let may_pass =
+                error.kind() == ErrorKind::Unavailable || error.kind() == ErrorKind::Backend && self.has_waited;
+            // A call that is still running has reached a limit.
+            if !may_pass || self.call.is_some() {
                 return Err(error);
             }
             limits.arrived.get_or_insert(since);
@@ -171,7 +180,7 @@ impl<'a> Acquisition<'a> {
             let outage = self.entry_mut().note_failure(since, &error);
             // In a box, because outages are rare.
             if !Box::pin(pause(self.driver, &outage, limits, &mut backoff)).await
-                && let Some(cause) = limits.cause(self.entry().outage(), Delay::Outage(outage))
+                && let Some(cause) = limits.cause(self.driver, self.entry().outage(), Delay::Outage(outage))
             {
                 return Err(limits.error(self.driver, &self.claim.key, self.claim.mode, &cause));
             }
@@ -202,7 +211,7 @@ impl<'a> Acquisition<'a> {
                     }
                     Event::Closing => return Err(driver.closed_error("acquire")),
                     Event::LimitReached => {
-                        if let Some(cause) = limits.cause(self.entry().outage(), self.entry().delay()) {
+                        if let Some(cause) = limits.cause(driver, self.entry().outage(), self.entry().delay()) {
                             return Err(limits.error(driver, &self.claim.key, self.claim.mode, &cause));
                         }
                     }
@@ -315,12 +324,12 @@ impl<'a> Acquisition<'a> {
 
 /// Waits between two attempts. Returns false if a limit is reached first.
 async fn pause(driver: &Driver, outage: &Outage, limits: Limits, backoff: &mut Backoff) -> bool {
-    let next = backoff.next_before(limits.end(Some(outage)).unwrap_or(Moment::NEVER));
+    let next = backoff.next_before(limits.end(driver, Some(outage)).unwrap_or(Moment::NEVER));
     let hurried = join(outage.retry.notified(), tokio::time::sleep(Backoff::HURRIED));
     tokio::select! {
         biased;
         () = driver.closing.raised() => true,
-        () = limits.reached(Some(outage)) => false,
+        () = limits.reached(driver, Some(outage)) => false,
         () = sleep_until(next) => true,
         _ = hurried => true,
     }
@@ -350,7 +359,7 @@ impl Event {
                 biased;
                 () = stop.waiting(), if !waiting => Self::Waiting,
                 () = driver.closing.raised() => Self::Closing,
-                () = limits.reached(outage) => Self::LimitReached,
+                () = limits.reached(driver, outage) => Self::LimitReached,
                 // The waiter may depend on a release that only a keeper sends.
                 never = driver.supervisor().supervise(Some(LATE)), if waiting => match never {},
                 never = nested::warn_of_long_wait(driver, key), if waiting => match never {},

@@ -10,54 +10,57 @@ use crate::{Effect, Error, ErrorKind, LockKey, Mode, Moment};
 pub(super) struct Limits {
     /// The caller's limit: the instant at which it ends, and the duration that was passed.
     pub(super) own: Option<(Moment, Duration)>,
-    /// How long an outage is retried. Only set if the caller has not set a limit.
-    pub(super) outage_limit: Option<Duration>,
+    /// Whether a long outage ends the acquisition. Only if the caller has not set a limit.
+    pub(super) has_outage_limit: bool,
     /// When the task began to wait. An earlier part of an outage does not count against it.
     pub(super) arrived: Option<Moment>,
 }
 
 impl Limits {
-    pub(super) fn new(driver: &Driver, within: Option<Duration>) -> Self {
+    pub(super) fn new(within: Option<Duration>) -> Self {
         Self {
             // A limit beyond the clock's range means no limit.
             own: within.and_then(|within| Some((Moment::now().checked_add(within)?, within))),
-            outage_limit: within.is_none().then_some(driver.options.unavailable_after),
+            has_outage_limit: within.is_none(),
             arrived: None,
         }
     }
 
     pub(super) fn are_set(self) -> bool {
-        self.own.is_some() || self.outage_limit.is_some()
+        self.own.is_some() || self.has_outage_limit
     }
 
     /// Returns when the task gives up, unless the `outage` ends before.
-    pub(super) fn end(self, outage: Option<&Outage>) -> Option<Moment> {
+    pub(super) fn end(self, driver: &Driver, outage: Option<&Outage>) -> Option<Moment> {
         match self.own {
             Some((end, _)) => Some(end),
-            None => self.arrived.max(Some(outage?.since))?.checked_add(self.outage_limit?),
+            None if self.has_outage_limit => self.arrived.max(Some(outage?.since))?.checked_add(outage_limit(driver)),
+            None => None,
         }
     }
 
     /// Waits until a limit is reached.
-    pub(super) async fn reached(self, outage: Option<&Outage>) {
-        match self.end(outage) {
+    pub(super) async fn reached(self, driver: &Driver, outage: Option<&Outage>) {
+        match self.end(driver, outage) {
             Some(moment) => sleep_until(moment).await,
             None => std::future::pending().await,
         }
     }
 
     /// Returns why the wait ends after [`reached`](Self::reached), given what is known by now. It is `None` if the
-    /// caller has no limit of its own, and the store has answered meanwhile.
-    pub(super) fn cause(self, outage: Option<Outage>, delay: Delay) -> Option<Delay> {
+    /// caller has no limit of its own, and the store has answered meanwhile, if only late.
+    pub(super) fn cause(self, driver: &Driver, outage: Option<Outage>, delay: Delay) -> Option<Delay> {
         if self.own.is_some() {
             return Some(delay);
         }
-        outage.filter(|outage| self.end(Some(outage)).is_some_and(|end| end <= Moment::now())).map(Delay::Outage)
+        outage
+            .filter(|outage| self.end(driver, Some(outage)).is_some_and(|end| end <= Moment::now()))
+            .map(Delay::Outage)
     }
 
     /// Returns the error for a reached limit: contention or failure.
     pub(super) fn error(self, driver: &Driver, key: &LockKey, mode: Mode, cause: &Delay) -> Error {
-        let limit = self.own.map_or(driver.options.unavailable_after, |(_, within)| within);
+        let limit = self.own.map_or_else(|| outage_limit(driver), |(_, within)| within);
         let error = |kind, message: String| driver.error(kind, "acquire", message).with_key(key);
         match cause {
             Delay::Contended => timed_out(driver, key, mode, limit),
@@ -77,6 +80,15 @@ impl Limits {
             }
         }
     }
+}
+
+/// How long an outage is retried. By default, a store that is only slow also gets the time for the requests of an
+/// acquisition.
+fn outage_limit(driver: &Driver) -> Duration {
+    const REQUESTS: u32 = 3;
+
+    let grown = driver.backend.grown_request_limit().filter(|_| driver.options.has_default_unavailable_after());
+    driver.options.unavailable_after.saturating_add(grown.unwrap_or_default().saturating_mul(REQUESTS))
 }
 
 /// Returns the error for a lock that was held during all of `limit`, or at the only attempt if `limit` is zero.

@@ -230,6 +230,11 @@ impl QueueEntry {
         self.set_waiting(false, |slot| slot.note_failure(since, error))
     }
 
+    /// Whether the store has answered any task of this queue.
+    pub(super) fn was_ever_answered(&self) -> bool {
+        self.queue.slots().get(&self.key).is_some_and(|slot| slot.answers > 0)
+    }
+
     /// Records that the store has answered.
     pub(super) fn note_answer(&self) {
         self.queue.change(&self.key, Slot::note_answer);

@@ -126,7 +126,7 @@ impl<'a> Shutdown<'a> {
     /// twice the backend's request limit, but not before a late keeper has been replaced.
     async fn drain(&self) -> Result<()> {
         let driver = self.driver;
-        let answer_limit = driver.guarantees().request_limit.saturating_mul(2).max(LATE);
+        let answer_limit = driver.request_limit().saturating_mul(2).max(LATE);
         let (mut least, mut progress) = (usize::MAX, 0);
         let (mut give_up_at, mut at_last) = (Moment::now(), Moment::now());
         loop {

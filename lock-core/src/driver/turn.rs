@@ -57,15 +57,15 @@ async fn wait_behind(
         // limit.
         tokio::select! {
             biased;
-            () = limits.reached(outage.as_ref()) => {
-                if let Some(cause) = limits.cause(waiter.outage(), waiter.delay()) {
+            () = limits.reached(driver, outage.as_ref()) => {
+                if let Some(cause) = limits.cause(driver, waiter.outage(), waiter.delay()) {
                     // This waiter has not sent any request.
                     return Err(limits.error(driver, key, mode, &cause).with_effect(Effect::None));
                 }
             }
             () = waiter.woken() => {}
             never = &mut warning => match never {},
-            never = hurry_ahead(outage.as_ref(), limits) => match never {},
+            never = hurry_ahead(driver, outage.as_ref(), limits) => match never {},
             never = supervise_ahead(driver, waiter.ahead()) => match never {},
         }
         if let Some(entry) = waiter.take_entry() {
@@ -75,8 +75,8 @@ async fn wait_behind(
 }
 
 /// Makes the task ahead try again before this one gives up, because the store may be back.
-async fn hurry_ahead(outage: Option<&Outage>, limits: Limits) -> Infallible {
-    let Some((outage, end)) = outage.zip(limits.end(outage)) else { return std::future::pending().await };
+async fn hurry_ahead(driver: &Driver, outage: Option<&Outage>, limits: Limits) -> Infallible {
+    let Some((outage, end)) = outage.zip(limits.end(driver, outage)) else { return std::future::pending().await };
     loop {
         outage.retry.notify_one();
         sleep_until(Backoff::halfway_to(end)).await;

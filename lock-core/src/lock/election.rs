@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Lock;
 use crate::clock::sleep_until;
-use crate::{ErrorKind, LockGuard, Moment, Result};
+use crate::{Error, ErrorKind, LockGuard, Moment, Result};
 
 /// The mean pause after a loss or a failure. It lets another candidate take over from a leader that is in trouble.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -17,11 +17,13 @@ pub(super) async fn lead<F, T>(lock: &Lock, body: F) -> Result<T>
 where
     F: AsyncFnOnce(&LockGuard) -> T + Clone,
 {
+    let mut has_led = false;
     loop {
-        let term = match stand(lock).await {
+        let term = match stand(lock, has_led).await {
             Ok(guard) => guard.run(body.clone()).await,
             Err(error) => Err(error),
         };
+        has_led = true;
         match term {
             // The driver has logged the loss.
             Err(error) if error.kind() == ErrorKind::Lost => pause().await,
@@ -35,19 +37,24 @@ where
     }
 }
 
-/// Waits for the lock, through any number of outages and of refusals that can pass.
-async fn stand(lock: &Lock) -> Result<LockGuard> {
+/// Waits for the lock, through any number of outages and of refusals that can pass. Once the candidate's requests have
+/// worked, an unknown error counts as one of those.
+async fn stand(lock: &Lock, mut has_worked: bool) -> Result<LockGuard> {
+    let mut may_pass = |error: &Error| {
+        has_worked |= error.follows_wait();
+        error.is_temporary() || has_worked && error.kind() == ErrorKind::Backend
+    };
     let report = &lock.handle.driver.report;
     loop {
         match lock.acquire().await {
-            Err(error) if error.is_temporary() => report.election_interrupted(&lock.key, &error),
+            Err(error) if may_pass(&error) => report.election_interrupted(&lock.key, &error),
             guard => return guard,
         }
         // Unlike `acquire`, a limit also shows when the store answers that another candidate leads.
         let guard = loop {
             pause().await;
             match lock.acquire_within(OUTAGE_ROUND).await {
-                Err(error) if error.is_temporary() => {}
+                Err(error) if may_pass(&error) => {}
                 Err(error) if error.kind() == ErrorKind::TimedOut => break None,
                 guard => break Some(guard?),
             }

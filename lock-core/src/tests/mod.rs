@@ -31,8 +31,10 @@ mod secrets;
 mod set;
 mod shutdown;
 mod simulation;
+mod slow_store;
 mod spawn_blocking;
 pub(crate) mod store;
+mod unknown_errors;
 mod values;
 mod wait;
 

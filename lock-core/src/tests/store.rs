@@ -41,6 +41,7 @@ struct StoreState {
     guarantees_panic: bool,
     signal: Option<LossSignal>,
     has_modes: bool,
+    grown_limit: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -72,6 +73,7 @@ pub(crate) enum Step {
     Rejected,
     /// Refused for a cause that can pass.
     Full,
+    UnknownError,
     Panic,
 }
 
@@ -123,6 +125,7 @@ impl Store {
             guarantees_panic: false,
             signal: None,
             has_modes: false,
+            grown_limit: None,
         };
         Self(Arc::new(Inner { state: Mutex::new(state), changed: Notify::new() }))
     }
@@ -140,6 +143,10 @@ impl Store {
     pub(super) fn with_yields(self, yields: usize) -> Self {
         self.state().yields = yields;
         self
+    }
+
+    pub(super) fn grow_limit(&self, limit: Duration) {
+        self.state().grown_limit = Some(limit);
     }
 
     /// Adds this signal to every later grant.
@@ -273,6 +280,7 @@ impl Store {
             }
             Step::Rejected => return failed(ErrorKind::Rejected, Effect::None),
             Step::Full => return failed(ErrorKind::Rejected, Effect::None).map_err(Error::temporary),
+            Step::UnknownError => return failed(ErrorKind::Backend, Effect::None),
             Step::Panic => panic!("panic of the script"),
         };
         if !before.is_zero() {
@@ -409,6 +417,10 @@ impl Backend for Store {
         };
         assert!(!panics, "the script does not allow a call of `guarantees`");
         guarantees
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.state().grown_limit
     }
 
     fn supports(&self, mode: Mode) -> bool {

@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Debug, Display};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -104,6 +105,10 @@ impl Backend for Flawed {
 
     fn supports(&self, mode: Mode) -> bool {
         self.inner.supports(mode)
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.inner.grown_request_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

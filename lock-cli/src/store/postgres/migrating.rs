@@ -1,6 +1,8 @@
 //! Creates the functions for shared locks and permits when a claim first needs them. An earlier version has not created
 //! them, and a user of exclusive locks may lack the right to do so.
 
+use std::time::Duration;
+
 use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Release, Result};
 use lock_postgres::Lease;
@@ -42,6 +44,10 @@ impl Backend for Migrating {
 
     fn supports(&self, mode: Mode) -> bool {
         self.0.supports(mode)
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.0.grown_request_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
