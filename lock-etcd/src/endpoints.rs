@@ -106,9 +106,17 @@ impl Endpoints {
         self.clients.len()
     }
 
-    /// The longest that a call may take.
+    /// The longest that a call may take now.
     pub(crate) fn limit(&self) -> Duration {
+        self.grown_limit().unwrap_or(self.limits.request)
+    }
+
+    pub(crate) const fn usual_limit(&self) -> Duration {
         self.limits.request
+    }
+
+    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+        self.cluster.limit.grown()
     }
 
     /// Sends the transaction that `txn` builds. It builds it again for each further try.
@@ -139,11 +147,25 @@ impl Endpoints {
         .map(|answer| answer.ttl())
     }
 
-    /// Restarts the ttl of a lease.
-    pub(crate) async fn keep_alive(&self, id: i64) -> Result<KeepAlive, Failure> {
+    /// Restarts the ttl of a lease. `note` gets each answer, also one that arrives after this call has failed.
+    pub(crate) async fn keep_alive(
+        &self,
+        id: i64,
+        note: impl Fn(KeepAlive) + Clone + Send + Sync + 'static,
+    ) -> Result<(), Failure> {
         let sent_at = Moment::now();
-        let send = |parts: &ClientParts| keep_alive::send(Arc::clone(&parts.connection), &self.cluster.probe_key, id);
-        Ok(KeepAlive { sent_at, term: self.call_idempotent(&send).await?.term() })
+        self.call_idempotent(&|parts: &ClientParts| {
+            let (connection, note) = (Arc::clone(&parts.connection), note.clone());
+            async move {
+                let reply = keep_alive::send(&connection, id).await?;
+                if connection.check(reply.origin()).is_ok() {
+                    note(KeepAlive { sent_at, term: reply.term() });
+                }
+                Ok(reply)
+            }
+        })
+        .await
+        .map(drop)
     }
 
     pub(crate) async fn revoke(&self, id: i64) -> Result<(), Failure> {
@@ -170,7 +192,7 @@ impl Endpoints {
     pub(crate) async fn watch_deletions(&self, watched: &Watched) -> Result<ActiveWatch, Failure> {
         let at = self.current.load(Ordering::Relaxed);
         self.call_idempotent(&|parts: &ClientParts| {
-            let signal = parts.heartbeat.subscribe(&parts.connection, self.limit());
+            let signal = parts.heartbeat.subscribe(&parts.connection, self.usual_limit());
             let events = parts.watches.subscribe(&parts.connection, watched, self.limit());
             async move { Ok(ActiveWatch { events: events.answered().await?, at, signal }) }
         })
@@ -224,7 +246,7 @@ impl Endpoints {
     async fn call_idempotent<T, R, F>(&self, request: &R) -> Result<T, Failure>
     where
         R: Fn(&ClientParts) -> F + Send + Sync,
-        F: Future<Output = Result<T, ClientError>> + Send,
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
         T: Answer,
     {
         let at = self.current.load(Ordering::Relaxed);
@@ -257,7 +279,7 @@ impl Endpoints {
     async fn call<T, R, F>(&self, request: &R) -> Result<T, Failure>
     where
         R: Fn(&ClientParts) -> F + Send + Sync,
-        F: Future<Output = Result<T, ClientError>> + Send,
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
         T: Answer,
     {
         let end = Moment::now().saturating_add(self.limit());
@@ -305,8 +327,9 @@ impl Endpoints {
         tried: &[(Arc<str>, Failure)],
         end: Moment,
     ) -> (usize, Result<Arc<ClientParts>, Failure>) {
+        let limit = self.limit();
         let another = async {
-            tokio::time::sleep(self.limit() / 4).await;
+            tokio::time::sleep(self.usual_limit() / 4).await;
             let mut pending = FuturesUnordered::new();
             for (other, client) in self.clients.iter().enumerate() {
                 if other != at && client.existing().is_some() && tried.iter().all(|(name, _)| name != client.name()) {
@@ -323,7 +346,7 @@ impl Endpoints {
         tokio::select! {
             biased;
             parts = timeout(end.remaining(), self.clients[at].parts()) => {
-                (at, parts.unwrap_or_else(|_elapsed| Err(Failure::NotConnected(self.limit()))))
+                (at, parts.unwrap_or_else(|_elapsed| Err(Failure::NotConnected(limit))))
             }
             Some((other, parts)) = another => {
                 self.current.store(other, Ordering::Relaxed);

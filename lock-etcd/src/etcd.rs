@@ -1,8 +1,11 @@
 use std::sync::Arc;
+use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, PutOptions, Txn, TxnOp};
 use futures_util::FutureExt;
-use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
+use lock_core::backend::{
+    Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, RequestLimit, Stop, Undone, async_trait,
+};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Moment, Release, Result};
 
 use crate::endpoints::{self, Cluster, Endpoints};
@@ -155,8 +158,9 @@ impl Etcd {
     async fn new(options: EtcdOptions, open: impl FnOnce(Arc<Cluster>, Limits) -> Endpoints + Send) -> Result<Self> {
         let limits = options.limits().map_err(|message| invalid("connect", message))?;
         let (cluster_id, has_secrets) = (options.cluster_id, options.secrets.is_some());
+        let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
         let layout = Layout::new(options)?;
-        let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect")), limits));
+        let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect"), limit), limits));
         let leases = Arc::new(Leases::new(Arc::clone(&endpoints), layout.clone()));
         let etcd = Self { endpoints, layout, leases, claim_keys: Arc::default(), releases: Releases::default() };
         etcd.reach_cluster(Moment::now().saturating_add(limits.connect)).await?;
@@ -358,11 +362,15 @@ impl Backend for Etcd {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Guarantees { request_limit: self.endpoints.limit(), ..Self::GUARANTEES }
+        Guarantees { request_limit: self.endpoints.usual_limit(), ..Self::GUARANTEES }
     }
 
     fn supports(&self, mode: Mode) -> bool {
         matches!(mode, Mode::Exclusive | Mode::Shared | Mode::Permit { .. })
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.endpoints.grown_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use lock_core::Moment;
 use lock_core::backend::LossSignal;
 use lock_core::backend::wait::Turn;
+use tokio::sync::Notify;
 
 use crate::endpoints::KeepAlive;
 
@@ -33,6 +34,7 @@ pub(crate) struct Lease {
     /// Taken for each keep-alive, so that only one is in flight.
     pub(crate) keep_alive_turn: Turn,
     liveness: Mutex<Liveness>,
+    kept_alive: Notify,
     marked: AtomicBool,
     tombstones: AtomicU32,
     keys_per_check: AtomicUsize,
@@ -93,6 +95,7 @@ impl Lease {
             is_session,
             keep_alive_turn: Turn::default(),
             liveness: Mutex::new(Liveness { since: sent_at, kept: None }),
+            kept_alive: Notify::new(),
             marked: AtomicBool::new(false),
             tombstones: AtomicU32::new(0),
             keys_per_check: AtomicUsize::new(KEYS_PER_CHECK),
@@ -118,7 +121,16 @@ impl Lease {
     }
 
     pub(crate) fn note_keep_alive(&self, kept: KeepAlive) {
-        self.liveness().kept = Some(kept);
+        let mut liveness = self.liveness();
+        if liveness.kept.is_none_or(|known| known.sent_at <= kept.sent_at) {
+            liveness.kept = Some(kept);
+            self.kept_alive.notify_waiters();
+        }
+    }
+
+    /// Waits until the next keep-alive is answered.
+    pub(crate) async fn next_keep_alive(&self) {
+        self.kept_alive.notified().await;
     }
 
     /// Counts a keep-alive if a later transaction was answered in the same raft `term`. Returns whether the terms are

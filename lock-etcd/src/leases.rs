@@ -97,7 +97,7 @@ impl Leases {
 
     /// Restarts the ttl of a lease, unless another caller has done so since this call began. The restart counts once a
     /// later answer has [proven](Lease::prove) it.
-    pub(crate) async fn keep_alive(&self, lease: &Lease) -> Result<(), Failure> {
+    pub(crate) async fn keep_alive(&self, lease: &Arc<Lease>) -> Result<(), Failure> {
         let started = Moment::now();
         let _turn = self.take_turn(&lease.keep_alive_turn).await?;
         if lease.last_keep_alive().is_some_and(|kept| kept.sent_at >= started) {
@@ -106,8 +106,22 @@ impl Leases {
         self.keep_alive_now(lease).await
     }
 
+    /// The same for a renewal. While the cluster is slow, the late answer to an earlier keep-alive of a session will
+    /// do. It proves less time, but a new one needs two more round trips.
+    pub(crate) async fn keep_alive_soon(&self, lease: &Arc<Lease>) -> Result<(), Failure> {
+        let earlier = async {
+            lease.next_keep_alive().await;
+            lease.is_session && self.endpoints.grown_limit().is_some()
+        };
+        tokio::select! {
+            biased;
+            own = self.keep_alive(lease) => own,
+            true = earlier => Ok(()),
+        }
+    }
+
     /// Restarts the ttl of a lease and proves it.
-    pub(crate) async fn restart(&self, lease: &Lease) -> Result<(), Failure> {
+    pub(crate) async fn restart(&self, lease: &Arc<Lease>) -> Result<(), Failure> {
         self.keep_alive(lease).await?;
         let read = || TxnOp::get(self.marker(lease), Some(GetOptions::new().with_count_only()));
         let (_, is_proven) = await_proof(lease, self.endpoints.read_txn(|| Txn::new().and_then([read()]))).await?;
@@ -128,19 +142,19 @@ impl Leases {
     }
 
     /// Sends a keep-alive. The caller has the lease's turn.
-    pub(crate) async fn keep_alive_now(&self, lease: &Lease) -> Result<(), Failure> {
+    pub(crate) async fn keep_alive_now(&self, lease: &Arc<Lease>) -> Result<(), Failure> {
         if lease.is_lost() {
             return Err(Failure::LeaseGone);
         }
         if lease.may_have_ended() {
             return Err(Failure::LeaseUnproven);
         }
-        let answer = self.endpoints.keep_alive(lease.id).await;
+        let kept_lease = Arc::clone(lease);
+        let answer = self.endpoints.keep_alive(lease.id, move |kept| kept_lease.note_keep_alive(kept)).await;
         if let Err(Failure::LeaseGone) = &answer {
             self.mark_lost(lease);
         }
-        lease.note_keep_alive(answer?);
-        Ok(())
+        answer
     }
 
     /// Waits for the turn to send a request on behalf of all callers. A turn ends by itself after the limit, because

@@ -28,7 +28,10 @@ pub struct EtcdOptions {
     pub names: Names,
     /// The longest that one request may take, including the wait for a connection and trying other endpoints; 1 s
     /// unless set. After that the request fails. Keep this limit well below a third of the shortest ttl in use.
+    ///
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
+    is_request_limit_set: bool,
     /// The longest that connecting or logging in may take; 10 s unless set, and at least the request limit.
     /// [`connect_with`](crate::Etcd::connect_with) waits for this long. A later request waits only for the request
     /// limit, but the attempt goes on and serves the next request.
@@ -60,6 +63,7 @@ impl EtcdOptions {
             prefix: "hasp/".to_owned(),
             names: Names::Escaped,
             request_limit: Self::REQUEST_LIMIT,
+            is_request_limit_set: false,
             connect_limit: Duration::from_secs(10),
             client,
             cluster_id: None,
@@ -85,6 +89,7 @@ impl EtcdOptions {
     #[must_use]
     pub fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
+        self.is_request_limit_set = true;
         self
     }
 
@@ -128,6 +133,10 @@ impl EtcdOptions {
             }
         }
         Ok(Limits { request: self.request_limit, connect: self.connect_limit.max(self.request_limit) })
+    }
+
+    pub(crate) fn has_default_request_limit(&self) -> bool {
+        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
     }
 }
 

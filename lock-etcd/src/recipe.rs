@@ -242,7 +242,7 @@ impl Holders<'_> {
     /// not notice that a key was deleted, and some servers answer it for a lease that was revoked (etcd before 3.4.38,
     /// 3.5.23 and 3.6.5).
     async fn renew(self) -> Vec<IndexedRenewal> {
-        match self.leases.keep_alive(&self.lease).await {
+        match self.leases.keep_alive_soon(&self.lease).await {
             Ok(()) => self.verify_all(&self.items).await,
             Err(Failure::LeaseGone | Failure::LeaseUnproven) => self.items.iter().map(BatchItem::lost).collect(),
             Err(failure) => renewal::fail_all(&self.items, failure),

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use http::header::{ACCEPT, CONTENT_TYPE, DATE, USER_AGENT};
 use http::{Method, Request, Response, StatusCode};
 use k8s_openapi::List;
@@ -11,7 +12,7 @@ use k8s_openapi::jiff::Timestamp;
 use k8s_openapi::jiff::fmt::rfc2822::DateTimeParser;
 use kube::client::Body;
 use kube::core::params::ListParams;
-use lock_core::backend::timeout;
+use lock_core::backend::{RequestLimit, timeout};
 use lock_core::{Effect, ErrorKind, Moment};
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -21,12 +22,18 @@ use crate::options::KubernetesOptions;
 use crate::problem::{Problem, kind_in, status_in};
 use crate::record::{MANAGER, Record};
 
+/// As long as the other stores wait for their first connection.
+const FIRST_LIMIT: Duration = Duration::from_secs(10);
+
 /// The API server, as one namespace sees it.
 #[derive(Debug)]
 pub(crate) struct Api {
     connection: Connection,
     pub(crate) namespace: String,
     pub(crate) request_limit: Duration,
+    pub(crate) limit: RequestLimit,
+    /// Whether the next request is the first one, and may take long to find out how slow the server is.
+    is_patient: AtomicBool,
     may_delete: AtomicBool,
 }
 
@@ -61,8 +68,15 @@ impl Api {
             connection: Connection::new(options).await?,
             namespace: namespace.to_owned(),
             request_limit: options.request_limit,
+            limit: RequestLimit::new(options.request_limit, options.has_default_request_limit()),
+            is_patient: AtomicBool::new(options.has_default_request_limit()),
             may_delete: AtomicBool::new(true),
         })
+    }
+
+    /// The longest that a request may take now.
+    pub(crate) fn current_limit(&self) -> Duration {
+        self.limit.grown().unwrap_or(self.request_limit)
     }
 
     pub(crate) fn server(&self) -> &str {
@@ -75,8 +89,10 @@ impl Api {
         self.connection.client().await?;
         let lease = json!({ "metadata": { "name": "hasp.test", "resourceVersion": "1" } });
         let path = format!("{}/hasp.test?dryRun=All", self.leases());
+        let began = Moment::now();
         let answer = self.send(Method::PUT, &path, lease.to_string().into()).await;
         let answer = answer.map_err(|problem| problem.with_effect(Effect::None))?;
+        self.limit.note_delay(Moment::now().saturating_duration_since(began));
         let Err(problem) = self.read::<Lease>(&answer) else { return Ok(()) };
         // The client may have rights for some names only, or only read. A policy or a quota may refuse this Lease.
         let is_about_lease = matches!(answer.code.as_u16(), 400 | 403 | 409 | 422) && status_in(&answer.body).is_some();
@@ -148,14 +164,14 @@ impl Api {
         let selection = format!("fieldSelector=metadata.name%3D{name}&resourceVersion={version}");
         let path = format!("{leases}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{selection}");
         let request = self.request(Method::GET, &path, Vec::new())?;
-        self.limited(Effect::None, async |client| {
-            let response = client.send(request).await.map_err(|error| self.lost(error, Effect::None))?;
+        let started = self.limited(Effect::None, async move |client| {
+            let response = client.send(request).await?;
             if response.status().is_success() {
                 return Ok(Ok(response.into_body()));
             }
-            Ok(Err(self.refusal(&self.answer(response, Moment::now(), Effect::None).await?)))
-        })
-        .await?
+            Answer::read(response, Moment::now(), Effect::None).await.map(Err)
+        });
+        started.await?.map_err(|answer| self.refusal(&answer))
     }
 
     /// Sends a request, and reads its reply.
@@ -199,10 +215,9 @@ impl Api {
     async fn exchange(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Answer, Problem> {
         let effect = if method == Method::GET { Effect::None } else { Effect::Unknown };
         let request = self.request(method, path, body)?;
-        self.limited(effect, async |client| {
+        self.limited(effect, async move |client| {
             let sent_at = Moment::now();
-            let response = client.send(request).await.map_err(|error| self.lost(error, effect))?;
-            self.answer(response, sent_at, effect).await
+            Answer::read(client.send(request).await?, sent_at, effect).await
         })
         .await
     }
@@ -211,24 +226,21 @@ impl Api {
     /// its runtime has ended, so it is replaced.
     async fn limited<T, F>(&self, effect: Effect, request: impl FnOnce(kube::Client) -> F + Send) -> Result<T, Problem>
     where
-        F: Future<Output = Result<T, Problem>> + Send,
+        F: Future<Output = kube::Result<T>> + Send + 'static,
     {
         let next: NextClient = self.connection.client();
-        let limit = self.request_limit;
+        let limit = if self.is_patient.swap(false, Ordering::Relaxed) { FIRST_LIMIT } else { self.request_limit };
         // A slow login goes on for the next request.
-        let outcome = match timeout(limit, next.clone()).await.map_err(|_| Problem::slow_login(limit))? {
-            Ok(client) => timeout(limit, request(client)).await,
-            Err(problem) => Ok(Err(problem)),
+        let client = timeout(limit, next.clone()).await.map_err(|_| Problem::slow_login(limit))?;
+        let mut reply = Box::pin(request(client.inspect_err(|_| self.connection.replace(&next))?));
+        let outcome = match self.limit.timeout(limit, &mut reply).await {
+            Ok(reply) => reply.map_err(|error| self.lost(error, effect)),
+            Err(waited) => {
+                self.limit.await_late_reply(waited, reply.map(|reply| reply.is_ok()));
+                Err(Problem::no_answer(self.server(), waited).with_effect(effect))
+            }
         };
-        let outcome = outcome.unwrap_or_else(|_| Err(Problem::no_answer(self.server(), limit).with_effect(effect)));
         outcome.inspect_err(|_| self.connection.replace(&next))
-    }
-
-    async fn answer(&self, response: Response<Body>, sent_at: Moment, effect: Effect) -> Result<Answer, Problem> {
-        let (head, body) = response.into_parts();
-        let date = head.headers.get(DATE).and_then(|date| DateTimeParser::new().parse_timestamp(date.as_bytes()).ok());
-        let body = body.collect_bytes().await.map_err(|error| self.lost(error, effect))?.into();
-        Ok(Answer { code: head.status, date, body, sent_at, effect })
     }
 
     fn request(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Request<Body>, Problem> {
@@ -252,6 +264,12 @@ impl Api {
 }
 
 impl Answer {
+    async fn read(response: Response<Body>, sent_at: Moment, effect: Effect) -> kube::Result<Self> {
+        let (head, body) = response.into_parts();
+        let date = head.headers.get(DATE).and_then(|date| DateTimeParser::new().parse_timestamp(date.as_bytes()).ok());
+        Ok(Self { code: head.status, date, body: body.collect_bytes().await?.into(), sent_at, effect })
+    }
+
     /// The 404 of a proxy must not make a lock look free.
     fn is_missing(&self) -> bool {
         self.code == StatusCode::NOT_FOUND && kind_in(&self.body).as_deref() == Some("leases")

@@ -276,6 +276,10 @@ impl Backend for Kubernetes {
         Guarantees { request_limit: self.0.api.request_limit, ..Self::GUARANTEES }
     }
 
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.0.api.limit.grown()
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         match self.attempt(claim, &Watch::default()).await? {
             Attempt::Granted(grant) => Ok(Some(grant)),

@@ -18,7 +18,10 @@ pub struct KubernetesOptions {
     pub context: Option<String>,
     /// The longest that one request may take before it fails as `Unavailable`; 2 s unless set. Keep it well below a
     /// third of the ttl.
+    ///
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
+    is_request_limit_set: bool,
     /// How far the clocks of the API servers may differ or jump; 5 s unless set. This includes a proxy that writes the
     /// header `Date`.
     ///
@@ -38,6 +41,7 @@ impl KubernetesOptions {
         Self {
             context: None,
             request_limit: Self::REQUEST_LIMIT,
+            is_request_limit_set: false,
             clock_margin: Duration::from_secs(5),
             kubeconfig: None,
         }
@@ -68,6 +72,7 @@ impl KubernetesOptions {
     #[must_use]
     pub const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
+        self.is_request_limit_set = true;
         self
     }
 
@@ -76,6 +81,10 @@ impl KubernetesOptions {
     pub const fn with_clock_margin(mut self, margin: Duration) -> Self {
         self.clock_margin = margin;
         self
+    }
+
+    pub(crate) fn has_default_request_limit(&self) -> bool {
+        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
     }
 }
 

@@ -70,8 +70,8 @@ impl Watch {
         };
         let sent_at = Moment::now();
         let events = api.watch(name, &version, PROOF_INTERVAL).await?;
-        self.signal.prove(sent_at, api.request_limit);
-        let limit = PROOF_INTERVAL.saturating_add(api.request_limit);
+        self.signal.prove(sent_at, api.current_limit());
+        let limit = PROOF_INTERVAL.saturating_add(api.current_limit());
         let read = timeout(limit, self.read(api, events, version)).await;
         read.map_err(|_| Problem::no_answer(api.server(), limit))?
     }

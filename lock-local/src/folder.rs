@@ -7,6 +7,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use lock_core::backend::RequestLimit;
+
 use crate::clock::{Clock, micros};
 use crate::entry::{Entry, unless_occupied};
 use crate::error::{Failure, Result, step};
@@ -32,6 +34,7 @@ pub(crate) struct Folder {
     pub(crate) path: PathBuf,
     pub(crate) options: Options,
     pub(crate) clock: Clock,
+    pub(crate) limit: RequestLimit,
     /// Whether it must belong to this user alone.
     is_private: bool,
     /// How many names the last clean-up of a shard has found. All shards have about the same size.
@@ -44,7 +47,8 @@ impl Folder {
         // The process may change its working directory later.
         let path = std::path::absolute(path).map_err(|error| Failure::io("find the folder", path, error))?;
         system::prepare(&path, is_private)?;
-        Ok(Self { path, options, clock, is_private, shard_size: AtomicUsize::new(0) })
+        let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
+        Ok(Self { path, options, clock, limit, is_private, shard_size: AtomicUsize::new(0) })
     }
 
     pub(crate) fn entry(&self, prefix: &str, key: &str) -> Entry {

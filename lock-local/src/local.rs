@@ -7,7 +7,7 @@ use std::time::Duration;
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
-    Stop, Undone, WakeUp, async_trait, timeout,
+    RequestLimit, Stop, Undone, WakeUp, async_trait,
 };
 use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
 
@@ -133,7 +133,7 @@ impl Local {
             Some(folder) => Folder::open(&folder, false, options),
             None => Folder::open(&default_folder()?, true, options),
         };
-        let opened = unblock(&shown, limit, open).await;
+        let opened = unblock(&shown, &RequestLimit::new(limit, false), limit, open).await;
         opened.map(|folder| Self(Arc::new(folder))).map_err(|failure| failure.during("open"))
     }
 
@@ -143,7 +143,8 @@ impl Local {
         request: impl FnOnce(&Folder) -> error::Result<T> + Send + 'static,
     ) -> Result<T> {
         let folder = Arc::clone(&self.0);
-        let answer = unblock(self.folder(), self.0.options.request_limit, move || request(&folder)).await;
+        let answer =
+            unblock(self.folder(), &self.0.limit, self.0.options.request_limit, move || request(&folder)).await;
         answer.map_err(|failure| failure.during(operation))
     }
 
@@ -172,6 +173,10 @@ impl Backend for Local {
 
     fn guarantees(&self) -> Guarantees {
         Guarantees { request_limit: self.0.options.request_limit, ..Self::GUARANTEES }
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.0.limit.grown()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -282,16 +287,21 @@ fn lost() -> Error {
     Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message)
 }
 
-/// Runs `work` on a thread that may block, and waits for at most `limit`.
+/// Runs `work` on a thread that may block, and waits for at most `limit`, unless the disk is slow.
 async fn unblock<T: Send + 'static>(
     folder: &Path,
+    growing: &RequestLimit,
     limit: Duration,
     work: impl FnOnce() -> error::Result<T> + Send + 'static,
 ) -> error::Result<T> {
-    let cause = match timeout(limit, tokio::task::spawn_blocking(work)).await {
+    let mut work = tokio::task::spawn_blocking(work);
+    let cause = match growing.timeout(limit, &mut work).await {
         Ok(Ok(answer)) => return answer,
         Ok(Err(error)) => format!("was interrupted: {error}; keep the runtime alive until `Locks::shutdown` returns"),
-        Err(_) => format!("took longer than {limit:?}; check the load of the disk and of tokio's blocking threads"),
+        Err(limit) => {
+            growing.await_late_reply(limit, async { work.await.is_ok() });
+            format!("took longer than {limit:?}; check the load of the disk and of tokio's blocking threads")
+        }
     };
     let message = format!("the request to `{}` {cause}", folder.display());
     Err(Failure::new(ErrorKind::Unavailable, message).with_unknown_effect())

@@ -27,7 +27,10 @@ pub struct Options {
     pub poll_interval: Duration,
     /// The longest time that the file system may take for one request; 2 s unless set. After that the request has
     /// failed, with unknown effect. Keep the limit well below a third of the shortest ttl in use.
+    ///
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
+    is_request_limit_set: bool,
 }
 
 impl Options {
@@ -41,6 +44,7 @@ impl Options {
             retention: Duration::from_secs(24 * 60 * 60),
             poll_interval: Duration::from_millis(50),
             request_limit: Self::REQUEST_LIMIT,
+            is_request_limit_set: false,
         }
     }
 
@@ -69,6 +73,7 @@ impl Options {
     #[must_use]
     pub const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
+        self.is_request_limit_set = true;
         self
     }
 
@@ -87,6 +92,10 @@ impl Options {
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn has_default_request_limit(&self) -> bool {
+        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
     }
 }
 

@@ -3,7 +3,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{Claim, Inspection};
+use lock_core::backend::{Claim, Inspection, RequestLimit};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Moment, Result, Secrets};
 use redis::aio::ConnectionManager;
 use redis::{Client, Cmd, ConnectionAddr, FromRedisValue, cmd};
@@ -22,6 +22,7 @@ pub(crate) struct Connection {
     server: Arc<str>,
     strategy: &'static str,
     pub(crate) options: NaiveOptions,
+    pub(crate) limit: RequestLimit,
 }
 
 impl Connection {
@@ -50,7 +51,7 @@ impl Connection {
 
     /// Reads one key, to check whether the server answers.
     async fn new(link: Link, server: Arc<str>, options: NaiveOptions, strategy: &'static str) -> Result<Self> {
-        let connection = Self { link: Arc::new(link), server, strategy, options };
+        let connection = Self { link: Arc::new(link), server, strategy, limit: options.limit(), options };
         connection.check_options("connect")?;
         let (server, limit) = (&connection.server, connection.options.login_limit());
         let opened = timeout(limit, connection.link.open(limit)).await;
@@ -63,6 +64,10 @@ impl Connection {
 
     pub(crate) fn request_limit(&self) -> Duration {
         self.options.request_limit
+    }
+
+    pub(crate) fn grown_request_limit(&self) -> Option<Duration> {
+        self.limit.grown()
     }
 
     /// The name of a lock's key in Redis.
@@ -158,17 +163,19 @@ impl Connection {
         // Checked for each request, because `with_config` replaces the options and cannot return an error.
         self.check_options(operation)?;
         let (limit, since, mut sent) = (self.options.request_limit, Moment::now(), false);
-        let answer = match timeout(limit, self.link.ask(command, self.options.login_limit(), &mut sent)).await {
-            Ok(Err(error)) if !sent && self.options.secrets.is_some() && is_refused_login(&error) => {
-                Err(outdated_secrets(&self.server, self.strategy, operation))
-            }
-            Ok(answer) => answer.map_err(|error| from_redis(error, &self.server, self.strategy, operation)),
-            Err(_elapsed) => {
-                // The connection may be dead although no error has shown it.
-                self.link.distrust(since);
-                Err(unanswered(limit, &self.server, self.strategy, operation))
-            }
-        };
+        let answer =
+            match self.limit.timeout(limit, self.link.ask(command, self.options.login_limit(), &mut sent)).await {
+                Ok(Err(error)) if !sent && self.options.secrets.is_some() && is_refused_login(&error) => {
+                    Err(outdated_secrets(&self.server, self.strategy, operation))
+                }
+                Ok(answer) => answer.map_err(|error| from_redis(error, &self.server, self.strategy, operation)),
+                Err(limit) => {
+                    self.limit.await_late_reply(limit, self.link.answers());
+                    // The connection may be dead although no error has shown it.
+                    self.link.distrust(since);
+                    Err(unanswered(limit, &self.server, self.strategy, operation))
+                }
+            };
         answer.map_err(|error| if sent { error } else { error.with_effect(Effect::None) })
     }
 }

@@ -73,6 +73,10 @@ impl Backend for GetSet {
         Guarantees { request_limit: self.redis.request_limit(), ..Self::GUARANTEES }
     }
 
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.redis.grown_request_limit()
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let key = &claim.key;
         let ttl = Self::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(|e| e.with_key(key))?;

@@ -2,7 +2,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lock_core::{Moment, Secrets};
-use redis::aio::{ConnectionManager, MultiplexedConnection};
+use redis::aio::{ConnectionLike, ConnectionManager, MultiplexedConnection};
 use redis::{AsyncConnectionConfig, Client, Cmd, FromRedisValue, RedisError, RedisResult, cmd};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
@@ -49,6 +49,21 @@ impl Link {
         command.query_async(&mut connection).await.inspect_err(|error| own.failed(error, since, connect_limit))
     }
 
+    /// Whether the server answers another request on the present connection, and so all earlier ones.
+    pub(crate) fn answers(&self) -> impl Future<Output = bool> + use<> {
+        let (own, manager) = match self {
+            Self::Own(own) => (own.current.borrow().clone(), None),
+            Self::Manager(manager) => (None, Some(manager.clone())),
+        };
+        async move {
+            match (own, manager) {
+                (Some(mut own), _) => answers_ping(&mut own.connection).await,
+                (None, Some(mut manager)) => answers_ping(&mut manager).await,
+                (None, None) => false,
+            }
+        }
+    }
+
     /// Sets the connection aside, so that the next request reconnects. It is used again if it answers before there is a
     /// new one, because the server may accept no other. Does nothing if the connection is newer than `since`.
     pub(crate) fn distrust(&self, since: Moment) {
@@ -56,8 +71,7 @@ impl Link {
         let Some(Open { mut connection, .. }) = own.take(since) else { return };
         let (current, mut probe) = (Arc::clone(&own.current), JoinSet::new());
         probe.spawn(async move {
-            // A refusal is an answer, too.
-            if cmd("PING").exec_async(&mut connection).await.err().is_none_or(|error| error.code().is_some()) {
+            if answers_ping(&mut connection).await {
                 current.send_modify(|current| {
                     current.get_or_insert(Open { connection, since: Moment::now() });
                 });
@@ -166,6 +180,11 @@ impl Own {
     fn tasks(&self) -> MutexGuard<'_, Tasks> {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A refusal is an answer, too.
+async fn answers_ping(connection: &mut impl ConnectionLike) -> bool {
+    cmd("PING").exec_async(connection).await.err().is_none_or(|error| error.code().is_some())
 }
 
 /// Opens a connection, and makes it the current one.

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use lock_core::Secrets;
+use lock_core::backend::RequestLimit;
 
 /// How long a waiter sleeps between two tries. Most published versions use this value.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -20,7 +21,10 @@ pub struct NaiveOptions {
     pub prefix: String,
     /// How long one request may take before it fails with `Unavailable`; 1 s unless set. The limit includes the wait
     /// for a connection. Keep it well below a third of the shortest ttl in use.
+    ///
+    /// Unless it is set, it [grows](RequestLimit) while the store is slow.
     pub request_limit: Duration,
+    is_request_limit_set: bool,
     /// How long connecting and logging in may take; 10 s unless set. If the request limit is longer, that applies. A
     /// constructor waits for so long. A request waits only for its own limit, and the login continues for the next one.
     pub connect_limit: Duration,
@@ -36,6 +40,7 @@ impl NaiveOptions {
         Self {
             prefix: "hasp:".to_owned(),
             request_limit: Self::REQUEST_LIMIT,
+            is_request_limit_set: false,
             connect_limit: Duration::from_secs(10),
             secrets: None,
         }
@@ -52,6 +57,7 @@ impl NaiveOptions {
     #[must_use]
     pub const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
+        self.is_request_limit_set = true;
         self
     }
 
@@ -91,6 +97,10 @@ impl NaiveOptions {
         } else {
             None
         }
+    }
+
+    pub(crate) fn limit(&self) -> RequestLimit {
+        RequestLimit::new(self.request_limit, !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT)
     }
 }
 

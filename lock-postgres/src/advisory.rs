@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
-    Stop, Undone, WakeUp, async_trait,
+    RequestLimit, Stop, Undone, WakeUp, async_trait,
 };
 use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
 use sqlx::PgPool;
@@ -118,7 +118,8 @@ impl Advisory {
     }
 
     async fn new(source: Source) -> Result<Self> {
-        let locks = SessionLocks { server: Server::new(source, None), request_limit: REQUEST_LIMIT };
+        let server = Server::new(source, None, RequestLimit::new(REQUEST_LIMIT, true));
+        let locks = SessionLocks { server, request_limit: REQUEST_LIMIT };
         locks.open().await.map_err(|failure| error::explain_connect(failure, NAME, &locks.server))?;
         Ok(Self { locks })
     }
@@ -126,6 +127,7 @@ impl Advisory {
     #[cfg(feature = "lab")]
     pub(crate) fn with_request_limit(mut self, limit: Duration) -> Self {
         self.locks.request_limit = limit;
+        self.locks.server.limit = RequestLimit::new(limit, false);
         self
     }
 }
@@ -138,6 +140,10 @@ impl Backend for Advisory {
 
     fn guarantees(&self) -> Guarantees {
         Guarantees { request_limit: self.locks.request_limit, ..Self::GUARANTEES }
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.locks.server.limit.grown()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use lock_core::backend::RequestLimit;
+
 use crate::LeaseOptions;
 pub use crate::address::parameters::{has_keywords, keywords};
 pub use crate::address::unsupported::{parameter_names, remedy_if_unsupported};
@@ -18,7 +20,11 @@ pub struct Session(Client);
 impl Session {
     /// Connects with the limits and secrets of `options`.
     pub async fn connect(url: &str, options: &LeaseOptions) -> lock_core::Result<Self> {
-        let server = Server::new(Source::parse(url, NAME)?, options.secrets.clone());
+        let server = Server::new(
+            Source::parse(url, NAME)?,
+            options.secrets.clone(),
+            RequestLimit::new(options.request_limit, false),
+        );
         let limits = server.limits(options.request_limit, options.connect_limit);
         let connected = server.log_in(&Profile::default(), limits).await;
         connected.map(Self).map_err(|failure| explain_connect(failure, NAME, &server))

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
-    Stop, Undone, WakeUp, async_trait,
+    RequestLimit, Stop, Undone, WakeUp, async_trait,
 };
 use lock_core::{LockKey, Mode, Release, Result};
 use sqlx::PgPool;
@@ -170,7 +170,8 @@ impl Lease {
             let message = format!("a retention of {retention:?} is not valid; use one from a minute to a year");
             return Err(invalid("connect", message));
         }
-        let server = Arc::new(Server::new(source, options.secrets));
+        let limit = RequestLimit::new(request_limit, options.has_default_request_limit());
+        let server = Arc::new(Server::new(source, options.secrets, limit));
         let limits = server.limits(request_limit, connect_limit);
         let names = Names::new(&options.prefix, options.schema.as_deref())?;
         let statements = Arc::new(Statements::new(&names, str::to_owned));
@@ -265,6 +266,10 @@ impl Backend for Lease {
             Mode::Shared => self.table.wake_ups.is_some(),
             _ => false,
         }
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.table.connections.grown_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

@@ -28,7 +28,10 @@ pub struct LeaseOptions {
     pub schema: Option<String>,
     /// The longest time that the answer to one request may take; 1 s unless set. After that the request has failed,
     /// with unknown effect. Keep the limit well below a third of the shortest ttl in use.
+    ///
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
+    is_request_limit_set: bool,
     /// The longest time that a new connection and its login may take; 10 s unless set, and never less than the request
     /// limit. A hosted database may need seconds to wake up. Meanwhile, requests use the connections that exist.
     pub connect_limit: Duration,
@@ -63,6 +66,7 @@ impl LeaseOptions {
             prefix: "hasp".to_owned(),
             schema: None,
             request_limit: Self::REQUEST_LIMIT,
+            is_request_limit_set: false,
             connect_limit: Self::CONNECT_LIMIT,
             connections: 4,
             pooler: false,
@@ -90,6 +94,7 @@ impl LeaseOptions {
     #[must_use]
     pub const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
+        self.is_request_limit_set = true;
         self
     }
 
@@ -133,6 +138,10 @@ impl LeaseOptions {
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = Some(secrets);
         self
+    }
+
+    pub(crate) fn has_default_request_limit(&self) -> bool {
+        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
     }
 }
 

@@ -23,6 +23,7 @@ mod ttl;
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[cfg(feature = "deadpool")]
 use deadpool_redis::Pool;
@@ -321,7 +322,7 @@ impl Connection {
     /// ```
     pub async fn from_manager(manager: ConnectionManager, options: ConnectionOptions) -> Result<Self> {
         options.check()?;
-        Self::new(ConnectionKind::Manager(Managed::new(manager)), None, options).await
+        Self::new(ConnectionKind::Manager(Managed::new(manager, &options)), None, options).await
     }
 
     /// Uses a connection manager that the program already has, and the receiver of its push messages, which wake
@@ -361,7 +362,7 @@ impl Connection {
     ) -> Result<Self> {
         options.check()?;
         let subscriptions = Arc::new(Subscriptions::default());
-        let managed = Managed::new(manager).with_pushes(pushes, Arc::clone(&subscriptions));
+        let managed = Managed::new(manager, &options).with_pushes(pushes, Arc::clone(&subscriptions));
         Self::new(ConnectionKind::Manager(managed), Some(subscriptions), options).await
     }
 
@@ -591,6 +592,12 @@ impl Connection {
     /// Cancel safe: nothing is changed.
     pub async fn identity(&self) -> Result<Arc<Identity>> {
         self.transport.identity().await.map_err(|failure| explain(&failure, "redis", CONNECT))
+    }
+
+    /// Returns the request limit while it has [grown](lock_core::backend::RequestLimit) because the server is slow.
+    #[must_use]
+    pub fn grown_request_limit(&self) -> Option<Duration> {
+        self.transport.grown_limit()
     }
 
     /// Closes connections that are older than a second, so that the next request reconnects. Use it when this is the

@@ -65,7 +65,7 @@ impl Algorithm {
 
         // Step 1: read the clock.
         let sent_at = Moment::now();
-        let (limit, valid_until) = (settings.options.node_limit(ttl.given), valid_until(ttl, sent_at));
+        let (limit, valid_until) = (nodes.limit(&settings.options, ttl.given), valid_until(ttl, sent_at));
         let round = Round::new(RoundKind::Acquire, nodes.len(), sent_at.saturating_add(limit), Some(valid_until));
         let round = SharedRound::new(round);
 
@@ -118,7 +118,7 @@ impl Algorithm {
         let items: Vec<_> = renewals.iter().map(|renew| batch.add(settings, renew)).collect();
         let (batch, sent_at) = (Arc::new(batch), Moment::now());
         let round = |VoteRenewal { ttl, .. }: &VoteRenewal| {
-            let limit = sent_at.saturating_add(settings.options.node_limit(ttl.given));
+            let limit = sent_at.saturating_add(nodes.limit(&settings.options, ttl.given));
             Round::new(RoundKind::Held, nodes.len(), limit, Some(valid_until(ttl, sent_at)))
         };
         let mut sent = batch.send(nodes);
@@ -139,7 +139,9 @@ impl Algorithm {
         match tally.verdict {
             Verdict::Won => Ok(Renewal::new(sent_at, ttl)),
             Verdict::TooLate => Err(too_late(ttl, name, "renew")),
-            Verdict::Failed => Err(explain(tally, &self.nodes, self.settings.options.node_limit(ttl), name, "renew")),
+            Verdict::Failed => {
+                Err(explain(tally, &self.nodes, self.nodes.limit(&self.settings.options, ttl), name, "renew"))
+            }
             Verdict::Refused => {
                 batch.mark_lost(item);
                 let message = "a majority of the nodes no longer holds the lock for this claim: it expired or was \
@@ -194,7 +196,7 @@ impl Algorithm {
         vote: fn(Option<()>) -> Option<()>,
     ) -> Result<(Tally<()>, Duration)> {
         let entry = self.settings.entry(claim, operation)?;
-        let limit = self.settings.options.node_limit(ttl);
+        let limit = self.nodes.limit(&self.settings.options, ttl);
         let calls = self.nodes.calls(|nodes, at| {
             let (entry, (won, grant)) = (Arc::clone(&entry), won.clone().unzip());
             async move {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join;
 use futures_util::{StreamExt, stream};
 use lock_core::backend::Renew;
-use lock_core::{Moment, Result};
+use lock_core::{ErrorKind, Moment, Result};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 
 use crate::RedlockOptions;
@@ -60,7 +60,15 @@ impl Batch {
         let (report, missing) = mpsc::unbounded_channel();
         let calls = nodes.calls(|nodes, at| {
             let (batch, report) = (Arc::clone(self), report.clone());
-            async move { Ok(batch.send_to(&nodes[at], at, &report).await) }
+            async move {
+                let replies = batch.send_to(&nodes[at], at, &report).await;
+                let is_outage =
+                    |reply: &Result<_>| reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unavailable);
+                match replies.first() {
+                    Some(Err(error)) if replies.iter().all(is_outage) => Err(error.clone()),
+                    _ => Ok(replies),
+                }
+            }
         });
         SentBatch { calls, missing }
     }
@@ -99,7 +107,7 @@ impl Batch {
         }
         let restoration = |(item, tally): (usize, &Tally<()>)| {
             let lease = self.lease(item, sent_at).filter(|_| tally.verdict == Verdict::Won)?;
-            Some(Restoration::new(nodes, options.node_limit(lease.ttl.given), lease))
+            Some(Restoration::new(nodes, nodes.limit(options, lease.ttl.given), lease))
         };
         nodes.stragglers.spawn(sent.finish(tallies.iter().enumerate().map(restoration).collect()));
     }

@@ -27,7 +27,7 @@ pub(crate) async fn mint_token(
         let (entry, ttl) = (Arc::clone(entry), ttl.clone());
         async move { nodes[at].mint(&entry, token, &ttl).await }
     });
-    let limit = settings.options.node_limit(ttl.given);
+    let limit = nodes.limit(&settings.options, ttl.given);
     let tally = nodes.ask(limit, Some(valid_until), calls).await;
     match tally.verdict {
         Verdict::Won => Ok(FencingToken::new(token)),

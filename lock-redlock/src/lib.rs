@@ -45,6 +45,7 @@ mod mint;
 mod node;
 mod nodes;
 mod options;
+mod pace;
 mod redlock;
 mod reply;
 mod restoration;

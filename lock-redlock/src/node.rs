@@ -13,6 +13,7 @@ use crate::entry::{Entry, Names, channel_of};
 use crate::force::Target;
 use crate::group::{Assignment, Group};
 use crate::mint::Reading;
+use crate::pace::Pace;
 use crate::reply::{NodeView, Vote, parse_fence, parse_vote, positive};
 use crate::scripts;
 
@@ -29,6 +30,7 @@ pub(crate) struct Node {
     group: Arc<Group>,
     /// The node's index in the list of nodes.
     number: usize,
+    pub(crate) pace: Pace,
 }
 
 /// What depends on the server and the user of a node.
@@ -99,12 +101,21 @@ impl Node {
 
     fn new(name: Arc<str>, source: Source) -> Self {
         let (opened, opening, checked) = (OnceLock::new(), tokio::sync::Mutex::default(), OnceLock::new());
-        Self { name, source, opened, opening, checked, group: Arc::default(), number: 0 }
+        Self { name, source, opened, opening, checked, group: Arc::default(), number: 0, pace: Pace::new() }
     }
 
     /// This node as part of a group.
     pub(crate) fn in_group(self, group: &Arc<Group>, number: usize) -> Self {
         Self { group: Arc::clone(group), number, ..self }
+    }
+
+    /// See [`Pace::needed_limit`].
+    pub(crate) fn needed_limit(&self) -> Option<Duration> {
+        let connection = match &self.source {
+            Source::Given(connection) => Some(connection),
+            Source::At(..) => self.opened.get(),
+        };
+        self.pace.needed_limit(connection.and_then(Connection::grown_request_limit))
     }
 
     /// Connects if necessary. Fails if another node is connected to the same server, which would then have two votes.

@@ -9,6 +9,7 @@ use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt};
 use lock_core::backend::WakeUp;
 use lock_core::{Effect, Moment, Result};
+use tokio::time::Instant;
 
 use crate::ask::{self, Calls, SharedRound, Tally};
 use crate::entry::Entry;
@@ -18,6 +19,7 @@ use crate::mint::Reading;
 use crate::node::Node;
 use crate::round::{Round, RoundKind, Verdict, majority};
 use crate::stragglers::Stragglers;
+use crate::{RedlockOptions, pace};
 
 /// The nodes, and what their rounds share. A clone is a handle for a task in the background.
 #[derive(Clone, Debug)]
@@ -58,7 +60,28 @@ impl Nodes {
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        call(Arc::clone(&self.nodes), at).map(move |answer| (at, answer)).boxed()
+        let (nodes, began) = (Arc::clone(&self.nodes), Instant::now());
+        let noted = move |answer: Result<T>| {
+            nodes[at].pace.note_call(answer.is_ok().then(|| began.elapsed()));
+            (at, answer)
+        };
+        call(Arc::clone(&self.nodes), at).map(noted).boxed()
+    }
+
+    /// How long a round waits for a node if the lease has this ttl.
+    pub(crate) fn limit(&self, options: &RedlockOptions, ttl: Duration) -> Duration {
+        self.grown_limit(options).map_or_else(|| options.node_limit(ttl), |grown| grown.min(ttl))
+    }
+
+    /// How long an operation without a ttl waits for a node.
+    pub(crate) fn read_limit(&self, options: &RedlockOptions) -> Duration {
+        self.grown_limit(options).unwrap_or_else(|| options.read_limit())
+    }
+
+    /// The limit of a round while a majority needs a slow node, unless the user has set one.
+    pub(crate) fn grown_limit(&self, options: &RedlockOptions) -> Option<Duration> {
+        let needed = self.iter().filter_map(Node::needed_limit);
+        options.node_limit.is_none().then(|| pace::grown_limit(needed, majority(self.len())))?
     }
 
     /// Runs a round about a lock that this claim holds, with `calls` as its requests.

@@ -30,6 +30,8 @@ pub struct RedlockOptions {
     /// How long a round waits for one node. Unless set, this is a tenth of the ttl, but at least 20 ms and at most 500
     /// ms, and 500 ms for operations without a ttl, such as `close`. Redis.io recommends 5 to 50 ms for a lease of 10 s
     /// on a local network.
+    ///
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while there is no majority without a slow node.
     pub node_limit: Option<Duration>,
     /// The shortest pause before a waiter tries again without a message of a majority; 50 ms unless set.
     pub min_retry_delay: Duration,
@@ -135,14 +137,14 @@ impl RedlockOptions {
         Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redlock", "connect", fault))
     }
 
-    /// How long a round waits for a node if the lease has this ttl.
+    /// How long a round usually waits for a node if the lease has this ttl.
     pub(crate) fn node_limit(&self, ttl: Duration) -> Duration {
         const SHORTEST: Duration = Duration::from_millis(20);
 
         self.node_limit.unwrap_or_else(|| (ttl / 10).clamp(SHORTEST, Self::LONGEST_LIMIT))
     }
 
-    /// How long an operation without a ttl waits for a node.
+    /// How long an operation without a ttl usually waits for a node.
     pub(crate) fn read_limit(&self) -> Duration {
         self.node_limit.unwrap_or(Self::LONGEST_LIMIT)
     }

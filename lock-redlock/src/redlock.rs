@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
@@ -241,7 +242,7 @@ impl Redlock {
             let names = Arc::clone(&names);
             async move { nodes[at].inspect(&names).await }
         });
-        let views = nodes.read(settings.options.read_limit(), self.name(), operation, calls).await;
+        let views = nodes.read(nodes.read_limit(&settings.options), self.name(), operation, calls).await;
         views.map_err(|error| error.with_key(key))
     }
 
@@ -266,7 +267,7 @@ impl Redlock {
             return Ok(Release::NotHeld);
         }
         let names = Arc::new(settings.names(key, "force_release")?);
-        let limit = settings.options.read_limit();
+        let limit = nodes.read_limit(&settings.options);
         let calls = nodes.calls(|nodes, at| {
             let (names, targets) = (Arc::clone(&names), Arc::clone(&targets));
             async move { nodes[at].force_release(&names, &targets).await }
@@ -294,6 +295,10 @@ impl Backend for Redlock {
         let Algorithm { nodes, settings } = &self.algorithm;
         let promised = if settings.fenced { Self::FENCED_GUARANTEES } else { Self::GUARANTEES };
         Guarantees { wake_up: nodes.wake_up(), request_limit: settings.options.read_limit(), ..promised }
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.algorithm.nodes.grown_limit(&self.algorithm.settings.options)
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -346,7 +351,7 @@ impl Backend for Redlock {
             let prefix = Arc::clone(&prefix);
             async move { nodes[at].list(&prefix).await }
         });
-        let found = nodes.read(settings.options.read_limit(), self.name(), "list", calls).await?;
+        let found = nodes.read(nodes.read_limit(&settings.options), self.name(), "list", calls).await?;
         let held = merge::held_keys(&found, nodes.len()).into_iter();
         // A name that is not a valid `LockKey` does not belong to a lock.
         Ok(held.filter_map(|key| LockKey::new(key.strip_prefix(&settings.options.prefix)?).ok()).collect())
@@ -364,7 +369,7 @@ impl Backend for Redlock {
         let Algorithm { nodes, settings } = &self.algorithm;
         // Connections close with their last clone. A node that answers within its limit gets its pending undo in this
         // time. The calls to the others continue, and their votes end with their ttl if the program ends first.
-        let _ended_or_late = timeout(settings.options.read_limit(), nodes.stragglers.ended()).await;
+        let _ended_or_late = timeout(nodes.read_limit(&settings.options), nodes.stragglers.ended()).await;
         Ok(())
     }
 }

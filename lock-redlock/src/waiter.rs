@@ -50,7 +50,7 @@ impl Waiter<'_> {
         let Self { algorithm, claim, ttl, entry, stop } = self;
         let (nodes, options) = (&algorithm.nodes, &algorithm.settings.options);
         if nodes.wake_up() == WakeUp::Push {
-            let listeners = &Listeners::new(nodes, options, options.node_limit(ttl.given), entry.names.channel());
+            let listeners = &Listeners::new(nodes, options, nodes.limit(options, ttl.given), entry.names.channel());
             let last = Mutex::new(LastRound { took: Duration::ZERO, refusals, is_new: true });
             let contender = Contender { waiter: &self, listeners, last };
             return wait::notified(stop, || contender.attempt(), || contender.listen()).await;
@@ -133,7 +133,7 @@ impl Contender<'_> {
             let entry = Arc::clone(entry);
             async move { nodes[at].inspect(&entry.names).await }
         })]);
-        let limit = Moment::now().saturating_add(settings.options.node_limit(ttl.given));
+        let limit = Moment::now().saturating_add(nodes.limit(&settings.options, ttl.given));
         let seen = ask::gather(limit, &mut calls).await;
         nodes.finish_in_background(calls);
         // If the node fails or is silent, the next round decides.

@@ -9,6 +9,9 @@ use crate::{Naming, path};
 /// The same as the default lease of the other backends.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The client's connection timeout: for how long a server may be silent before the session moves to another one.
+pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(4);
+
 /// Options of [`ZooKeeper`](crate::ZooKeeper).
 ///
 /// # Examples
@@ -31,7 +34,10 @@ pub struct ZooKeeperOptions {
     pub acls: Vec<Acl>,
     /// The longest that one request may take before it fails as `Unavailable`, including the wait for a lost
     /// connection; 2 s unless set. Keep it well below a sixth of the session's timeout.
+    ///
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
+    is_request_limit_set: bool,
     /// The longest that the creation of a session may take; 10 s unless set. After half of this time, each server is
     /// checked, so that the error can say what is wrong there.
     ///
@@ -48,8 +54,9 @@ pub struct ZooKeeperOptions {
     /// read-only nor detached, because the locks of a detached session would outlive
     /// [`close`](lock_core::backend::Backend::close).
     ///
-    /// Set its connection timeout to a tenth of the session timeout or less. The client's default is two fifths, which
-    /// is longer than the rest of a lease when a server falls silent.
+    /// Set its connection timeout to about a tenth of the session timeout; it is 4 s unless set. No reply may take
+    /// longer. The client's own default is two fifths, which is longer than the rest of a lease when a server falls
+    /// silent.
     ///
     /// The longest lease is half of the session timeout. The servers' tick must be at most half of the session timeout
     /// too. Servers grant no shorter session, unless they are configured to.
@@ -70,10 +77,9 @@ impl ZooKeeperOptions {
             naming: Naming::Curator,
             acls: Acls::anyone_all().to_vec(),
             request_limit: Self::REQUEST_LIMIT,
+            is_request_limit_set: false,
             connect_limit: Duration::from_secs(10),
-            connector: Client::connector()
-                .with_session_timeout(SESSION_TIMEOUT)
-                .with_connection_timeout(SESSION_TIMEOUT / 10),
+            connector: Client::connector().with_session_timeout(SESSION_TIMEOUT).with_connection_timeout(SILENCE_LIMIT),
             secrets: None,
             is_tls: false,
         }
@@ -105,6 +111,7 @@ impl ZooKeeperOptions {
     #[must_use]
     pub fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
+        self.is_request_limit_set = true;
         self
     }
 
@@ -173,6 +180,10 @@ impl ZooKeeperOptions {
             }
         }
         Ok(())
+    }
+
+    pub(crate) fn has_default_request_limit(&self) -> bool {
+        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
     }
 }
 

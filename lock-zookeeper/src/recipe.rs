@@ -269,7 +269,7 @@ pub(crate) async fn renew(
     session: &Session,
     batch: &[(Renew<'_>, &QueueEntry)],
 ) -> Result<Vec<Result<Renewal, Failure>>, Failure> {
-    let call = session.call().await?;
+    let call = session.patient_call().await?;
     let (confirmed, found) = renewal::confirm_and_find(&call, batch).await?;
     call.check(confirmed)?;
     let ttl = session.ttl(call.sent_at);

@@ -104,6 +104,10 @@ impl Sessions {
         &self.dialer.servers
     }
 
+    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+        self.dialer.limit.grown()
+    }
+
     /// From now on, uses only sessions that run on `runtime`.
     pub(crate) fn run_on(&self, runtime: Handle) {
         self.lock().runtime = Some(runtime);
@@ -197,6 +201,7 @@ impl Sessions {
                 client = self.connect(&refused, options.connect_limit) => client?,
                 failure = self.dialer.refused_by_all() => return Err(failure),
             };
+            self.dialer.limit.note_delay(Moment::now().saturating_duration_since(made));
             let watcher = client.state_watcher();
             let start = |client| Session::start(client, watcher, made, digests, options, Arc::clone(&self.dialer));
             if !self.servers().are_several() {

@@ -328,6 +328,10 @@ impl Backend for ZooKeeper {
         matches!(mode, Mode::Exclusive | Mode::Shared | Mode::Permit { .. })
     }
 
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.sessions.grown_limit()
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         self.check(claim)?;
         let was_uncertain = self.uncertain.contains(claim.id);

@@ -162,7 +162,7 @@ impl Supervisor {
         };
         let client = self.options.acquire.client(backend, &self.options.program_name(), self.launcher.as_raw() as u32);
         let outcome = self.run_under_lock(&client).await;
-        if let Err(error) = client.locks.shutdown_within(self.close_limit()).await {
+        if let Err(error) = client.locks.shutdown_within(self.close_limit(&client.locks)).await {
             tracing::debug!(%error, "the connection was not closed cleanly");
         }
         outcome
@@ -442,8 +442,9 @@ impl Supervisor {
     }
 
     /// How long the program waits at its end for a store that does not answer.
-    fn close_limit(&self) -> Duration {
-        self.store.limits.request.unwrap_or_default().max(Duration::from_secs(2))
+    fn close_limit(&self, locks: &Locks) -> Duration {
+        let limit = self.store.limits.request.or_else(|| locks.backend().grown_request_limit());
+        limit.unwrap_or_default().max(Duration::from_secs(2))
     }
 
     fn tell_launcher(&self, signal: Signal) {
@@ -460,7 +461,7 @@ impl Supervisor {
             let rest = duration::rounded(rest);
             tracing::info!("keeping the lock for another {rest}: on this store it would end with this program");
         }
-        let released = held.release(rest, is_kept_here, self.close_limit());
+        let released = held.release(rest, is_kept_here, self.close_limit(locks));
         // After a signal, the shutdown releases the locks.
         let was_held = if rest.is_zero() { released.await } else { self.until_ended(released).await.unwrap_or(true) };
         if was_held { exit.code() } else { failure::LOST }

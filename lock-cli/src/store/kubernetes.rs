@@ -23,7 +23,9 @@ impl Kubernetes {
     pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, Failure> {
         url.take_strategy(&["kubernetes"], "")?;
         let mut options = KubernetesOptions::new();
-        options.request_limit = limits.request.unwrap_or(options.request_limit);
+        if let Some(limit) = limits.request {
+            options = options.with_request_limit(limit);
+        }
         options.context = url.take("context");
         if let Some(kubeconfig) = url.take("kubeconfig") {
             options = options.with_kubeconfig(kubeconfig);

@@ -23,7 +23,9 @@ impl Local {
     pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, Failure> {
         url.take_strategy(&["local"], "")?;
         let mut options = Options::default();
-        options.request_limit = limits.request.unwrap_or(options.request_limit);
+        if let Some(limit) = limits.request {
+            options = options.with_request_limit(limit);
+        }
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }

@@ -67,8 +67,8 @@ pub(crate) struct StoreOptions {
     #[arg(long, value_name = "DURATION", env = "HASP_CONNECT_LIMIT", default_value = CONNECT_LIMIT)]
     #[arg(value_parser = parse_connect_limit)]
     connect_limit: Duration,
-    /// How long the store may take for one request; at most 2s unless set. Raise it for a distant or busy store, but
-    /// keep it well below a third of the ttl.
+    /// How long the store may take for one request; keep it well below a third of the ttl. Unless set, it is at
+    /// most 2s, and grows up to 10s while the store is slow.
     #[arg(long, value_name = "DURATION", env = "HASP_REQUEST_LIMIT", value_parser = parse_request_limit)]
     request_limit: Option<Duration>,
 }

@@ -37,7 +37,9 @@ impl Postgres {
         url.take_strategy(&["lease"], "postgres-")?;
         limits.connect = take_connect_limit(&mut url, limits.connect)?;
         let mut options = LeaseOptions::new().with_connect_limit(limits.connect);
-        options.request_limit = limits.request.unwrap_or(options.request_limit);
+        if let Some(limit) = limits.request {
+            options = options.with_request_limit(limit);
+        }
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }

@@ -28,7 +28,9 @@ impl ZooKeeper {
     pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, Failure> {
         url.take_strategy(&["zookeeper"], "")?;
         let mut options = ZooKeeperOptions::new().with_connect_limit(limits.connect);
-        options.request_limit = limits.request.unwrap_or(options.request_limit);
+        if let Some(limit) = limits.request {
+            options = options.with_request_limit(limit);
+        }
         if let Some(prefix) = url.take("prefix") {
             options = options.with_prefix(prefix);
         }

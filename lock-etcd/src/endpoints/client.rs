@@ -93,13 +93,15 @@ impl EndpointClient {
     pub(crate) async fn send<T, R, F>(&self, request: &R, parts: &ClientParts, end: Moment) -> Result<T, Failure>
     where
         R: Fn(&ClientParts) -> F + Send + Sync,
-        F: Future<Output = Result<T, ClientError>> + Send,
+        F: Future<Output = Result<T, ClientError>> + Send + 'static,
         T: Answer,
     {
-        let (limit, mut has_logged_in) = (self.limits.request, false);
+        let growing = &self.membership.cluster.limit;
+        let (limit, mut has_logged_in) = (growing.grown().unwrap_or(self.limits.request), false);
         let failure = loop {
             let (round, had_time) = (parts.logins.round(), end.remaining() >= limit / 2);
-            let answer = timeout(end.remaining(), self.exchange(request, parts)).await;
+            let mut exchange = Arc::clone(&parts.connection).exchange(request(parts)).boxed();
+            let answer = growing.timeout(end.remaining(), &mut exchange).await;
             if matches!(self.source, Source::Provided(_)) {
                 // The end of a request wakes the task of the connection, which tokio reserves for this worker. If the
                 // caller blocks next, that task is stuck, and we cannot replace it. A newer task takes its place.
@@ -114,11 +116,12 @@ impl EndpointClient {
                 Ok(Err(failure)) if !failure.needs_login() => break failure,
                 Ok(Err(failure)) if has_logged_in => break Failure::Unidentified(Box::new(failure)),
                 Ok(Err(_)) => has_logged_in = true,
-                Err(_elapsed) => {
-                    if had_time {
+                Err(waited) => {
+                    growing.await_late_reply(waited, exchange.map(|answer| answer.is_ok()));
+                    if had_time || waited >= limit {
                         parts.connection.mark_silent();
                     }
-                    break Failure::Limit(limit);
+                    break Failure::Limit(limit.max(waited));
                 }
             }
             // In a box, because every request would carry the space for this future.
@@ -160,31 +163,6 @@ impl EndpointClient {
         if let Source::Managed(managed) = &self.source {
             managed.disconnect();
         }
-    }
-
-    /// Sends a request, and returns its answer or its refusal only if that comes from our cluster.
-    async fn exchange<T, R, F>(&self, request: &R, parts: &ClientParts) -> Result<T, Failure>
-    where
-        R: Fn(&ClientParts) -> F + Send + Sync,
-        F: Future<Output = Result<T, ClientError>> + Send,
-        T: Answer,
-    {
-        // In a box, because every request would carry the space for this future.
-        let probe = || parts.connection.probe().boxed();
-        // A restored cluster has our leases. Our keep-alives would keep its copies of our locks alive.
-        if self.membership.is_refused() {
-            probe().await.map_err(Failure::of_unknown_cluster)?;
-        }
-        let failure = match request(parts).await {
-            Ok(answer) => return parts.connection.check(answer.origin()).map(|()| answer),
-            Err(error) => Failure::from(error),
-        };
-        // An error such as "lease not found" has no header. If the endpoint changes its cluster before the probe, as a
-        // load balancer over two clusters can, the error counts. That can cost a lock, but grants none.
-        if failure.is_refusal() {
-            probe().await.map_err(Failure::of_unknown_cluster)?;
-        }
-        Err(failure)
     }
 }
 

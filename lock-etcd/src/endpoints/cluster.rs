@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use etcd_client::{Client, Error as ClientError, GetOptions, GetResponse, ResponseHeader, WatchOptions};
+use lock_core::backend::RequestLimit;
+use tokio::time::Instant;
 
 use crate::diagnosis::is_from_server;
 use crate::error::Failure;
@@ -19,11 +21,13 @@ pub(crate) struct Cluster {
     pub(crate) id: OnceLock<u64>,
     /// A key that every client of these locks may read. It need not exist.
     pub(crate) probe_key: String,
+    /// One for all members, because each request waits for their leader.
+    pub(crate) limit: RequestLimit,
 }
 
 impl Cluster {
-    pub(crate) fn new(id: Option<u64>, probe_key: String) -> Arc<Self> {
-        Arc::new(Self { id: id.map_or_else(OnceLock::new, OnceLock::from), probe_key })
+    pub(crate) fn new(id: Option<u64>, probe_key: String, limit: RequestLimit) -> Arc<Self> {
+        Arc::new(Self { id: id.map_or_else(OnceLock::new, OnceLock::from), probe_key, limit })
     }
 
     /// Reads from the member's own state. The key is new each time, because a proxy may cache such reads.
@@ -37,10 +41,13 @@ impl Cluster {
     ///
     /// This asks to watch an empty range, which needs no right and changes nothing. A member names its cluster when it
     /// refuses. The proxy refuses by itself, and names none (`recvLoop` in `grpcproxy/watch.go`).
+    ///
+    /// Each connection begins with this, so it also measures how slow the member is.
     pub(crate) async fn refuse_grpc_proxy(&self, client: &Client) -> Result<(), Failure> {
         let empty = WatchOptions::new().with_range(&*self.probe_key);
         let refusal = async { client.watch_client().watch(&*self.probe_key, Some(empty)).await?.message().await };
-        match refusal.await {
+        let began = Instant::now();
+        match refusal.await.inspect(|_| self.limit.note_delay(began.elapsed())) {
             Ok(Some(refusal)) if refusal.header().map_or(0, ResponseHeader::cluster_id) == 0 => Err(Failure::GrpcProxy),
             Err(error) if !is_from_server(&error) => Err(Failure::Connect(error)),
             _ => Ok(()),

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use etcd_client::{
-    Client, GetOptions, GetResponse, KvClient, LeaseClient, LeaseGrantResponse, LeaseRevokeResponse,
-    LeaseTimeToLiveResponse, ResponseHeader, TxnResponse, WatchClient,
+    Client, Error as ClientError, GetOptions, GetResponse, KvClient, LeaseClient, LeaseGrantResponse,
+    LeaseRevokeResponse, LeaseTimeToLiveResponse, ResponseHeader, TxnResponse, WatchClient,
 };
+use futures_util::FutureExt;
 use lock_core::backend::LossSignal;
 use tokio::sync::Semaphore;
 
-use super::cluster::Membership;
+use super::cluster::{Cluster, Membership};
 use crate::error::Failure;
 
 /// Well below the 100 streams that a proxy should allow (RFC 9113, section 6.5.2).
@@ -45,6 +46,33 @@ impl Connection {
             is_wrong: AtomicBool::new(false),
             membership: Arc::clone(membership),
         }
+    }
+
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.membership.cluster
+    }
+
+    /// Sends a request, and returns its answer or its refusal only if that comes from our cluster.
+    pub(crate) async fn exchange<T: Answer>(
+        self: Arc<Self>,
+        request: impl Future<Output = Result<T, ClientError>> + Send,
+    ) -> Result<T, Failure> {
+        // In a box, because every request would carry the space for this future.
+        let probe = || self.probe().boxed();
+        // A restored cluster has our leases. Our keep-alives would keep its copies of our locks alive.
+        if self.membership.is_refused() {
+            probe().await.map_err(Failure::of_unknown_cluster)?;
+        }
+        let failure = match request.await {
+            Ok(answer) => return self.check(answer.origin()).map(|()| answer),
+            Err(error) => Failure::from(error),
+        };
+        // An error such as "lease not found" has no header. If the endpoint changes its cluster before the probe, as a
+        // load balancer over two clusters can, the error counts. That can cost a lock, but grants none.
+        if failure.is_refusal() {
+            probe().await.map_err(Failure::of_unknown_cluster)?;
+        }
+        Err(failure)
     }
 
     /// Fails if an answer comes from another cluster. The connection is then replaced, because it would stay with that
@@ -92,7 +120,7 @@ impl Connection {
 }
 
 /// The result of a request. Only requests with such a result can be sent, so none can miss the check of its cluster.
-pub(crate) trait Answer: Send {
+pub(crate) trait Answer: Send + 'static {
     /// The header, which names the cluster that has answered.
     fn origin(&self) -> Option<&ResponseHeader>;
 }

@@ -4,7 +4,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use lock_core::Moment;
-use lock_core::backend::timeout;
 use lock_core::backend::wait::{PROOF_INTERVAL, Signal};
 use tokio::task::JoinHandle;
 
@@ -52,14 +51,15 @@ async fn prove_regularly(signal: Weak<Signal>, connection: Arc<Connection>, limi
             continue;
         }
         let sent_at = Moment::now();
-        match timeout(limit, connection.probe()).await {
-            Ok(Ok(())) => signal.prove(sent_at, limit),
+        let growing = &connection.cluster().limit;
+        match growing.timeout(limit, connection.probe()).await {
+            Ok(Ok(())) => signal.prove(sent_at, growing.grown().unwrap_or(limit)),
             // The last proof expires when this answer is overdue.
             Ok(Err(failure)) => {
                 let error = explain(failure, "watch");
                 tracing::debug!(%error, "a connection with watches does not answer");
             }
-            Err(_elapsed) => {
+            Err(limit) => {
                 tracing::debug!(?limit, "a connection with watches does not answer");
                 connection.mark_silent();
             }

@@ -22,11 +22,10 @@
 //! next write. So the keep-alive follows a read by consensus at the same member, and counts from before that read. The
 //! member then knows the real leader, and passes the keep-alive to that leader or a later one.
 
-use std::sync::Arc;
-
 use etcd_client::{Error as ClientError, GetOptions, ResponseHeader};
 use futures_util::future::join;
 use lock_core::Moment;
+use tokio::time::Instant;
 
 use super::connection::{Answer, Connection};
 
@@ -60,13 +59,14 @@ impl Answer for Reply {
     }
 }
 
-pub(super) async fn send(connection: Arc<Connection>, probe_key: &str, id: i64) -> Result<Reply, ClientError> {
-    let reply = send_after_read(&connection, probe_key, id, 1).await?;
+pub(super) async fn send(connection: &Connection, id: i64) -> Result<Reply, ClientError> {
+    let probe_key = &connection.cluster().probe_key;
+    let reply = send_after_read(connection, probe_key, id, 1).await?;
     if reply.follows_read {
         return Ok(reply);
     }
     let _permit = connection.waiting_streams.acquire().await;
-    send_after_read(&connection, probe_key, id, READS).await
+    send_after_read(connection, probe_key, id, READS).await
 }
 
 async fn send_after_read(
@@ -77,10 +77,13 @@ async fn send_after_read(
 ) -> Result<Reply, ClientError> {
     let (mut kv, mut lease) = (connection.kv.clone(), connection.lease.clone());
     let count = || Some(GetOptions::new().with_count_only());
+    let began = Instant::now();
     // The client library opens the stream with a keep-alive of its own, and does not return that reply. The read goes
     // first, because it would wait for ever if that stream were the last one that the server allows.
     let (mut read, opened) = join(kv.get(probe_key, count()), lease.keep_alive(id)).await;
     let (mut keeper, mut replies) = opened?;
+    // If the caller has given up, the second round trip would show a slow cluster too late.
+    connection.cluster().limit.note_delay(began.elapsed());
     let mut reads = 1;
     loop {
         let reader = read?.header().map_or(0, ResponseHeader::member_id);

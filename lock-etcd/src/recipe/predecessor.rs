@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Watches one predecessor of a waiter after another.
 pub(super) struct PredecessorWatch<'a> {
     leases: &'a Leases,
-    lease: &'a Lease,
+    lease: &'a Arc<Lease>,
     current: Option<Watch>,
     pace: Pace,
 }
@@ -43,7 +43,7 @@ pub(super) enum NextStep {
 }
 
 impl<'a> PredecessorWatch<'a> {
-    pub(super) fn new(leases: &'a Leases, lease: &'a Lease) -> Self {
+    pub(super) fn new(leases: &'a Leases, lease: &'a Arc<Lease>) -> Self {
         Self { leases, lease, current: None, pace: Pace::new() }
     }
 

@@ -18,6 +18,7 @@ use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, Undone};
 use lock_core::{Effect, Error, ErrorKind, Moment, Release, Result};
 use tokio::sync::{Mutex, OnceCell};
+use tokio::time::Instant;
 
 use super::session::Session;
 use super::{Advisory, NAME, holders};
@@ -27,6 +28,9 @@ use crate::wire::server::Server;
 
 /// How often a waiter tries again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a renewal waits for its reply at most. A release waits for it.
+const LONGEST_RENEWAL: Duration = Duration::from_secs(5);
 
 /// The session locks of one server.
 pub(super) struct SessionLocks {
@@ -79,9 +83,18 @@ impl SessionLocks {
             id = id(claim),
         );
         let sent_at = Moment::now();
-        if !session.ask(&acquire).await.map_err(explain)? {
-            *kept = Some(session);
-            return Ok(None);
+        match session.ask(&acquire).await {
+            Ok(true) => {}
+            Ok(false) => {
+                *kept = Some(session);
+                return Ok(None);
+            }
+            Err(failure) => {
+                if let Failure::Limit(waited) = failure {
+                    self.server.limit.await_late_reply(waited, session.catches_up());
+                }
+                return Err(explain(failure));
+            }
         }
         let holder = Arc::new(Holder(Mutex::new(Some(session))));
         Ok(Some(Grant::new(claim.clone(), sent_at, claim.lease.ttl()).with_state(holder)))
@@ -89,10 +102,13 @@ impl SessionLocks {
 
     pub(super) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let (sent_at, claims) = (Moment::now(), &OnceCell::new());
+        // No other connection can renew a lock, so a slow one gets as much time as the other leases can spare.
+        let spare = batch.iter().map(|renew| renew.ttl / 6).fold(LONGEST_RENEWAL, Duration::min);
+        let limit = self.request_limit.max(spare);
         let renewals = batch.iter().map(|renew| async move {
             let with_key = |error: Error| error.with_key(&renew.grant.claim.key);
             Advisory::GUARANTEES.round_ttl(renew.ttl, NAME, "renew").map_err(with_key)?;
-            if self.is_held(renew.grant, claims).await.map_err(with_key)? {
+            if self.is_held(renew.grant, limit, claims).await.map_err(with_key)? {
                 return Ok(Renewal::new(sent_at, renew.ttl));
             }
             Err(with_key(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock has lost its session")))
@@ -101,7 +117,7 @@ impl SessionLocks {
     }
 
     /// Asks the session of the grant. For all sessions of other runtimes, one new session reads `claims` instead.
-    async fn is_held(&self, grant: &Grant, claims: &OnceCell<Result<Vec<String>>>) -> Result<bool> {
+    async fn is_held(&self, grant: &Grant, limit: Duration, claims: &OnceCell<Result<Vec<String>>>) -> Result<bool> {
         let explain = |failure| explain(failure, NAME, "renew");
         let Some(holder) = Holder::of(grant) else { return Ok(false) };
         let (id, mut kept) = (id(&grant.claim), holder.0.lock().await);
@@ -113,7 +129,8 @@ impl SessionLocks {
         }
         // Unlike the name of the session, this setting does not follow the client of a pooler into another session.
         let ask = format!("/* hasp renew */ SELECT current_setting('hasp.claim', true) IS NOT DISTINCT FROM '{id}'");
-        let answer = session.ask(&ask).await;
+        let began = Instant::now();
+        let answer = session.ask_within(limit, &ask).await.inspect(|_| self.server.limit.note_delay(began.elapsed()));
         // A session that is only silent stays open, because its holder relies on the lock until the deadline.
         if answer.as_ref().is_err_and(Failure::is_closed) {
             *kept = None;

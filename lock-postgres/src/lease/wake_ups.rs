@@ -193,7 +193,7 @@ impl Shared {
         let mut listener = self.server.log_in_once(&profile, self.limits).await?;
         let mut sent_at = Moment::now();
         self.send(&mut listener, &format!("LISTEN \"{}\"", self.channel)).await?;
-        self.connection.prove(sent_at, self.limits.request);
+        self.connection.prove(sent_at, self.limit());
         self.connection.wake();
 
         let mut unused_since = Moment::now();
@@ -204,7 +204,7 @@ impl Shared {
                 Err(_elapsed) => {
                     sent_at = Moment::now();
                     self.send(&mut listener, "").await?;
-                    self.connection.prove(sent_at, self.limits.request);
+                    self.connection.prove(sent_at, self.limit());
                 }
             }
             let mut state = self.state();
@@ -232,8 +232,12 @@ impl Shared {
     }
 
     async fn send(&self, listener: &mut Client, sql: &str) -> Result<(), Failure> {
-        let answer = lock_core::backend::timeout(self.limits.request, listener.text(sql)).await;
-        answer.map_err(|_elapsed| Failure::Limit(self.limits.request))?.map(drop).map_err(Failure::Request)
+        let answer = self.server.limit.timeout(self.limits.request, listener.text(sql)).await;
+        answer.map_err(Failure::Limit)?.map(drop).map_err(Failure::Request)
+    }
+
+    fn limit(&self) -> Duration {
+        self.server.limit.grown().unwrap_or(self.limits.request)
     }
 
     fn deliver(&self, message: &str) {

@@ -61,6 +61,11 @@ impl Client {
         Ok(())
     }
 
+    /// Waits for the reply to a request that was dropped. Fails if that has left a failed transaction open.
+    pub(crate) async fn catch_up(&mut self) -> Result<()> {
+        self.text("/* hasp ping */ SELECT").await.map(drop)
+    }
+
     /// The next message after a LISTEN. It is cancel safe.
     pub(crate) async fn message(&mut self) -> Result<String> {
         let message = match &mut self.library {

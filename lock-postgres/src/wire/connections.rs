@@ -3,7 +3,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lock_core::Moment;
-use lock_core::backend::timeout;
 use tokio::runtime::Handle;
 
 use super::client::Client;
@@ -73,6 +72,10 @@ impl Connections {
 
     pub(crate) fn limit(&self) -> Duration {
         self.limits.request
+    }
+
+    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+        self.server.limit.grown()
     }
 
     /// How long a request may take, with its wait for a connection.
@@ -176,6 +179,10 @@ impl Connections {
                 Ok(rows) => return Ok(Answer { sent_at, rows, is_repeated }),
                 Err(failure) => failure,
             };
+            if failure.sqlstate().as_deref() == Some(CANCELLED) {
+                // The server has the same limit, and may reach it first.
+                self.server.limit.note_delay(Moment::now().saturating_duration_since(sent_at));
+            }
             is_repeated |= failure.is_closed() || matches!(failure, Failure::Partial(_));
             let may_be_outdated = failure.is_closed() || failure.is_read_only();
             let may_repeat = failure.may_be_repeated()
@@ -202,11 +209,11 @@ impl Connections {
         lent: &mut Lent,
         sql: Sql<'_>,
     ) -> Result<Vec<Row>, Failure> {
-        let answer = match timeout(limit, self.send_as_current_role(lent.for_request(), sql)).await {
-            Ok(answer) => answer,
-            Err(_elapsed) if self.has_pooler => Err(Failure::PoolerLimit(limit)),
-            Err(_elapsed) => Err(Failure::Limit(limit)),
-        };
+        let answer = self.server.limit.timeout(limit, self.send_as_current_role(lent.for_request(), sql)).await;
+        let answer = answer.unwrap_or_else(|waited| {
+            lent.await_late_reply(waited);
+            Err(if self.has_pooler { Failure::PoolerLimit(waited) } else { Failure::Limit(waited) })
+        });
         match &answer {
             Err(failure) if !failure.keeps_connection() => pool.doubt_the_idle(),
             // It may have stopped between BEGIN and COMMIT.
@@ -227,11 +234,17 @@ impl Connections {
     }
 
     async fn send(&self, client: &mut Client, sql: Sql<'_>) -> Result<Vec<Row>, Failure> {
+        let grown = self.grown_limit();
+        let limit = millis(grown.unwrap_or(self.limits.request));
         let text = match sql {
             Sql::Text(text) => text.to_owned(),
             Sql::Statement(statement, values) if self.has_pooler => {
-                let (limit, statement) = (millis(self.limit()), statement.for_pooler(values));
+                let statement = statement.for_pooler(values);
                 format!("{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; SET LOCAL jit = off; {statement}")
+            }
+            // The server must wait longer, too. Text also spares a slow server the round trip that prepares it.
+            Sql::Statement(statement, values) if grown.is_some() => {
+                format!("SET LOCAL statement_timeout = {limit}; {}", statement.with_values(values))
             }
             Sql::Statement(statement, values) if statement.is_script => statement.with_values(values),
             Sql::Statement(statement, values) => return Ok(client.prepared(&statement.sql, values).await?),

@@ -53,11 +53,27 @@ struct State {
     queues: [Queue; 2],
     /// The task that opens a connection. It outlives the request that needed it.
     login: Option<AbortHandle>,
+    /// How many logins have succeeded.
+    logins: u64,
 }
 
 struct Open {
     connection: Client,
     since: Moment,
+    /// The number of logins when it was first in doubt. It serves only until the next one, which may have found another
+    /// primary.
+    doubted_at: Option<u64>,
+}
+
+impl Open {
+    fn doubt(mut self, logins: u64) -> Self {
+        self.doubted_at.get_or_insert(logins);
+        self
+    }
+
+    fn is_replaced(&self, logins: u64) -> bool {
+        self.doubted_at.is_some_and(|at| at != logins)
+    }
 }
 
 struct Queue {
@@ -80,7 +96,7 @@ impl Pool {
     /// A pool for the current runtime, with up to `count` connections, and one more while a renewal runs.
     pub(crate) fn new(server: Arc<Server>, profile: Arc<Profile>, limits: Limits, count: usize) -> Self {
         let queues = [1, count].map(|most| Queue { waiting: VecDeque::new(), lent: 0, most });
-        let state = Mutex::new(State { idle: Vec::new(), doubted: Vec::new(), queues, login: None });
+        let state = Mutex::new(State { idle: Vec::new(), doubted: Vec::new(), queues, login: None, logins: 0 });
         Self {
             server,
             profile,
@@ -111,7 +127,7 @@ impl Pool {
         self.state().trust_the_doubted();
         self.serve();
         let rest = match purpose {
-            Purpose::Renewal if !self.state().queue(purpose).is_full() => Duration::ZERO,
+            Purpose::Renewal if !self.state().queue(purpose).is_full() => self.server.limit.grown().unwrap_or_default(),
             _ => longest_wait(self.limits),
         };
         if let Ok(Ok(answer)) = timeout(rest, receiver).await {
@@ -129,8 +145,24 @@ impl Pool {
     /// Prefers new connections to those that are idle now, because another one has failed.
     pub(crate) fn doubt_the_idle(&self) {
         let mut state = self.state();
-        let idle = mem::take(&mut state.idle);
-        state.doubted.extend(idle);
+        let (idle, logins) = (mem::take(&mut state.idle), state.logins);
+        state.doubted.extend(idle.into_iter().map(|open| open.doubt(logins)));
+    }
+
+    /// Takes back a connection that has answered late, because a login at a slow server takes many round trips.
+    fn take_back(self: &Arc<Self>, open: Open) {
+        let mut state = self.state();
+        if open.is_replaced(state.logins) {
+            return;
+        }
+        state.doubted.push(open);
+        let is_overdue = |since: &Moment| since.saturating_add(self.limits.request).remaining().is_zero();
+        let mut waiting = state.queues.iter().flat_map(|queue| &queue.waiting);
+        if waiting.any(|(waiter, since)| !waiter.is_closed() && is_overdue(since)) {
+            state.trust_the_doubted();
+        }
+        drop(state);
+        self.serve();
     }
 
     /// Gives the idle connections to those who wait, and starts a login if that is not enough.
@@ -203,8 +235,10 @@ impl State {
     fn note_login(&mut self, login: Result<Client, Failure>, began: Moment) -> bool {
         let failure = match login {
             Ok(connection) => {
+                self.logins += 1;
                 self.doubted.clear();
-                self.idle.push(Open { connection, since: Moment::now() });
+                self.idle.retain(|open| !open.is_replaced(self.logins));
+                self.idle.push(Open { connection, since: Moment::now(), doubted_at: None });
                 return false;
             }
             Err(failure) => failure,
@@ -249,12 +283,30 @@ impl Lent {
     /// The connection, for a request. It is closed afterwards, unless [`keep`](Self::keep) is called.
     pub(crate) fn for_request(&mut self) -> &mut Client {
         self.is_reusable = false;
-        &mut self.open.as_mut().expect("only `drop` takes it").connection
+        &mut self.open.as_mut().expect("no request follows a timeout").connection
     }
 
     /// The request has been answered, and the connection can serve the next one.
     pub(crate) const fn keep(&mut self) {
         self.is_reusable = true;
+    }
+
+    /// The request has timed out after `waited`. If its reply arrives after all, the connection may serve again.
+    pub(crate) fn await_late_reply(&mut self, waited: Duration) {
+        let Some(open) = self.open.take() else { return };
+        let (mut open, pool) = (open.doubt(self.pool.state().logins), Arc::downgrade(&self.pool));
+        let since = Moment::now();
+        self.pool.server.limit.await_late_reply(waited, async move {
+            match (open.connection.catch_up().await, pool.upgrade()) {
+                (Ok(()), Some(pool)) => {
+                    // Before a request gets the connection.
+                    pool.server.limit.note_delay(waited + Moment::now().saturating_duration_since(since));
+                    pool.take_back(open);
+                    true
+                }
+                (answer, _) => answer.is_err_and(|error| Failure::Request(error).keeps_connection()),
+            }
+        });
     }
 
     pub(crate) fn was_open_before(&self, moment: Moment) -> bool {
@@ -264,8 +316,8 @@ impl Lent {
 
 impl Drop for Lent {
     fn drop(&mut self) {
-        let open = self.open.take().filter(|_| self.is_reusable);
         let mut state = self.pool.state();
+        let open = self.open.take_if(|open| self.is_reusable && !open.is_replaced(state.logins));
         state.queue(self.purpose).lent -= 1;
         state.idle.extend(open);
         drop(state);

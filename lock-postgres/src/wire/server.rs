@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lock_core::backend::timeout;
+use lock_core::backend::{RequestLimit, timeout};
 use lock_core::{Login, Secrets};
 use sqlx::PgPool;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::login::{self, Attempt, Profile};
@@ -50,12 +50,13 @@ pub(crate) struct Server {
     may_rotate: AtomicBool,
     has_logged_in: AtomicBool,
     search: Search,
+    pub(crate) limit: RequestLimit,
 }
 
 impl Server {
-    pub(crate) fn new(source: Source, secrets: Option<Secrets>) -> Self {
+    pub(crate) fn new(source: Source, secrets: Option<Secrets>, limit: RequestLimit) -> Self {
         let may_rotate = AtomicBool::new(secrets.is_some() || matches!(source, Source::Pool(_)));
-        Self { source, secrets, may_rotate, has_logged_in: AtomicBool::new(false), search: Search::default() }
+        Self { source, secrets, may_rotate, has_logged_in: AtomicBool::new(false), search: Search::default(), limit }
     }
 
     /// The URL may raise the connect limit.
@@ -87,10 +88,11 @@ impl Server {
     }
 
     pub(crate) async fn log_in_once(&self, profile: &Profile, limits: Limits) -> Result<Client, Failure> {
+        let began = Instant::now();
         let connected = timeout(limits.connect, Box::pin(self.connect(profile, limits))).await;
         let connected = connected.map_err(|_elapsed| Failure::SlowLogin(limits.connect))?;
         let has_worked = self.has_logged_in.fetch_or(connected.is_ok(), Ordering::Relaxed);
-        connected.map_err(|failure| {
+        connected.inspect(|_| self.limit.note_delay(began.elapsed())).map_err(|failure| {
             // `tokio-postgres` takes a server that cannot start a process for one without TLS.
             let may_pass = self.may_rotate() && failure.is_refused_secret() || failure.lacks_tls();
             if has_worked && may_pass { Failure::Outdated(failure.into()) } else { failure }

@@ -15,7 +15,10 @@ use crate::wire::address::Address;
 pub struct ConnectionOptions {
     /// The longest time that one request may take, including its wait for a connection; 1 s unless set. After that the
     /// request has failed, with unknown effect. Keep the limit well below a third of the shortest ttl in use.
+    ///
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
+    is_request_limit_set: bool,
     /// The longest time that connecting and logging in may take; 10 s unless set. If the request limit is longer, that
     /// applies. A constructor waits for so long. A request waits only for its own limit, and the login continues for
     /// the next one.
@@ -59,6 +62,7 @@ impl ConnectionOptions {
     pub fn new() -> Self {
         Self {
             request_limit: Self::REQUEST_LIMIT,
+            is_request_limit_set: false,
             connect_limit: Duration::from_secs(10),
             poll_interval: Duration::from_millis(100),
             client_name: "hasp".to_owned(),
@@ -77,6 +81,7 @@ impl ConnectionOptions {
     #[must_use]
     pub const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
+        self.is_request_limit_set = true;
         self
     }
 
@@ -249,6 +254,10 @@ impl ConnectionOptions {
             return Ok(());
         };
         Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", CONNECT, problem))
+    }
+
+    pub(crate) fn has_default_request_limit(&self) -> bool {
+        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
     }
 }
 

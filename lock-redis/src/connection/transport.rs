@@ -107,7 +107,12 @@ impl Transport {
             match &*self.connection {
                 ConnectionKind::Own(multiplexed) => multiplexed.ensure_open().await,
                 ConnectionKind::Cluster(cluster) => cluster.open().await,
-                ConnectionKind::Pool(pool) => pool.take(limit).await.map(drop),
+                ConnectionKind::Pool(pool) => {
+                    let began = Moment::now();
+                    pool.take(limit)
+                        .await
+                        .map(|_| pool.limit().note_delay(Moment::now().saturating_duration_since(began)))
+                }
                 ConnectionKind::Manager(managed) => managed.choose_marker(self.limit).await,
             }
         })
@@ -264,9 +269,18 @@ impl Transport {
         }
     }
 
-    /// The longest that a request may take.
-    pub(crate) const fn limit(&self) -> Duration {
-        self.limit
+    /// The longest that a request may take now.
+    pub(crate) fn limit(&self) -> Duration {
+        self.grown_limit().unwrap_or(self.limit)
+    }
+
+    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+        match &*self.connection {
+            ConnectionKind::Own(multiplexed) => multiplexed.limit().grown(),
+            ConnectionKind::Manager(managed) => managed.limit.grown(),
+            ConnectionKind::Pool(pool) => pool.limit().grown(),
+            ConnectionKind::Cluster(cluster) => cluster.grown_limit(),
+        }
     }
 
     /// The node that sends the messages of `channel`.
@@ -304,7 +318,7 @@ impl Transport {
     ) -> BoxFuture<'a, Result<Option<PubSubReply>, Failure>> {
         Box::pin(async move {
             if let Some(pubsub) = &self.pubsub {
-                return pubsub.send_pubsub(command, channels, self.limit).await;
+                return pubsub.send_pubsub(command, channels, self.limit()).await;
             }
             match &*self.connection {
                 ConnectionKind::Own(multiplexed) => multiplexed.send_pubsub(command, channels, false, self.limit).await,

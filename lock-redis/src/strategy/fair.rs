@@ -2,6 +2,7 @@
 //! and permits in [`holds`].
 
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 
 use lock_core::backend::{
     Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, WakeUp, async_trait,
@@ -173,6 +174,10 @@ impl Backend for Fair {
     fn supports(&self, mode: Mode) -> bool {
         mode.is_exclusive()
             || (matches!(mode, Mode::Shared | Mode::Permit { .. }) && self.queue.connection.transport().has_groups())
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.queue.connection.grown_request_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

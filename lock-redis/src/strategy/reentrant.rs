@@ -125,6 +125,10 @@ impl Backend for Reentrant {
         Guarantees { wake_up: self.channel.wake_up(), request_limit, ..Self::GUARANTEES }
     }
 
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.connection.grown_request_limit()
+    }
+
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;

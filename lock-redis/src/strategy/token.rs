@@ -19,6 +19,8 @@
 pub(crate) mod options;
 mod permits;
 
+use std::time::Duration;
+
 use lock_core::backend::wait::Attempt;
 use lock_core::backend::{
     Backend, Claim, Fencing, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait,
@@ -178,6 +180,10 @@ impl Backend for Token {
     fn supports(&self, mode: Mode) -> bool {
         let has_permits = self.options.min_replicas.is_none() && self.connection.transport().has_groups();
         mode.is_exclusive() || (matches!(mode, Mode::Permit { .. }) && has_permits)
+    }
+
+    fn grown_request_limit(&self) -> Option<Duration> {
+        self.connection.grown_request_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use deadpool_redis::Connection;
 use lock_core::FencingToken;
+use lock_core::backend::RequestLimit;
 use redis::{RedisResult, Value};
 
 use crate::connection::transport::pool::NamedPool;
@@ -28,7 +29,7 @@ pub(crate) async fn unlock(
     channel: &str,
 ) -> Result<i64, Failure> {
     let mut pooled = pool.take(limit).await?;
-    let answer = unlock_on(&mut pooled.connection, limit, key, value, token).await;
+    let answer = unlock_on(&mut pooled.connection, pool.limit(), limit, key, value, token).await;
     if answer.is_err() {
         // The connection may still watch the key, or may not answer, so it does not go back to the pool.
         pooled.end(false);
@@ -40,7 +41,7 @@ pub(crate) async fn unlock(
     }
     // The lock is released, even if the message fails.
     let mut publish = redis::cmd("PUBLISH");
-    match bounded(limit, publish.arg(channel).arg("0").exec_async(&mut pooled.connection)).await {
+    match bounded(pool.limit(), limit, publish.arg(channel).arg("0").exec_async(&mut pooled.connection)).await {
         Err(failure) if failure.is_refusal() => Ok(2),
         Err(_unanswered) => {
             pooled.end(false);
@@ -52,6 +53,7 @@ pub(crate) async fn unlock(
 
 async fn unlock_on(
     connection: &mut Connection,
+    growing: &RequestLimit,
     limit: Duration,
     key: &str,
     value: &str,
@@ -66,18 +68,18 @@ async fn unlock_on(
     let mut delete = redis::pipe();
     delete.cmd("DEL").arg(key).cmd("EXEC").ignore_errors();
     for _ in 0..TRIES {
-        let found: Vec<Option<Vec<u8>>> = bounded(limit, watch.query_async(connection)).await?;
+        let found: Vec<Option<Vec<u8>>> = bounded(growing, limit, watch.query_async(connection)).await?;
         let text = |at: usize| std::str::from_utf8(found.get(at)?.as_deref()?).ok();
         let last = text(1).and_then(|last| last.parse().ok()).map(FencingToken::new);
         if text(0) != Some(value) || last.or(token) != token {
-            bounded(limit, redis::cmd("UNWATCH").exec_async(connection)).await?;
+            bounded(growing, limit, redis::cmd("UNWATCH").exec_async(connection)).await?;
             return Ok(0);
         }
         // The next commands wait for the reply to MULTI. If MULTI were refused, a DEL sent with it would run on its
         // own, on a key that another client may have acquired.
-        bounded(limit, redis::cmd("MULTI").exec_async(connection)).await?;
+        bounded(growing, limit, redis::cmd("MULTI").exec_async(connection)).await?;
         let (queued, done): (RedisResult<Value>, RedisResult<Option<(i64,)>>) =
-            bounded(limit, delete.query_async(connection)).await?;
+            bounded(growing, limit, delete.query_async(connection)).await?;
         queued?;
         if let Some((deleted,)) = done? {
             return Ok(deleted);

@@ -1,8 +1,8 @@
 //! Sends a request within a limit, and reads the reply.
 
-use lock_core::backend::timeout;
 use std::time::Duration;
 
+use lock_core::backend::RequestLimit;
 use redis::aio::ConnectionLike;
 use redis::{Cmd, FromRedisValue, Pipeline, RedisError, RedisResult, Value};
 
@@ -24,24 +24,31 @@ impl Request<'_> {
     }
 }
 
-/// Runs `request` for at most `limit`.
+/// Runs `request` for at most `limit`, unless the server is slow.
 pub(crate) async fn bounded<T>(
+    growing: &RequestLimit,
     limit: Duration,
     request: impl Future<Output = RedisResult<T>> + Send,
 ) -> Result<T, Failure> {
-    bounded_by(limit, limit, request).await
+    bounded_by(growing, limit, limit, request).await
 }
 
-/// Runs `request` for at most `left`, which is what remains of `limit`. The error names the whole limit.
+/// The same for `left`, which is what remains of `limit`. The error names the whole limit.
 pub(crate) async fn bounded_by<T>(
+    growing: &RequestLimit,
     left: Duration,
     limit: Duration,
     request: impl Future<Output = RedisResult<T>> + Send,
 ) -> Result<T, Failure> {
-    match timeout(left, request).await {
+    match growing.timeout(left, request).await {
         Ok(answer) => Ok(answer?),
-        Err(_elapsed) => Err(Cause::Limit(limit).into()),
+        Err(waited) => Err(Cause::Limit(limit.max(waited)).into()),
     }
+}
+
+/// Whether the server answers a `PING`, and so all earlier requests on this connection. A refusal is an answer, too.
+pub(crate) async fn answers_ping(mut connection: impl ConnectionLike + Send) -> bool {
+    redis::cmd("PING").exec_async(&mut connection).await.err().is_none_or(|error| server_code(&error).is_some())
 }
 
 /// Converts the reply to the type that the caller expects.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
-use lock_core::backend::{MovableTask, yielding};
+use lock_core::backend::{MovableTask, RequestLimit, yielding};
 use spawns::{Spawn, Task};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -42,6 +42,7 @@ pub(super) struct Dialer {
     connector: Connector,
     pub(super) servers: Servers,
     connect_limit: Duration,
+    pub(super) limit: RequestLimit,
     pub(super) logins: Logins,
     #[cfg(feature = "tls")]
     tls: Option<Arc<Tls>>,
@@ -58,6 +59,7 @@ impl Dialer {
             connector: options.connector.clone(),
             servers,
             connect_limit: options.connect_limit,
+            limit: RequestLimit::new(options.request_limit, options.has_default_request_limit()),
             logins,
             #[cfg(feature = "tls")]
             tls: options.is_tls.then(|| Tls::new(options.secrets.clone())).transpose()?,

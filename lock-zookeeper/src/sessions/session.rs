@@ -27,6 +27,7 @@ use super::proof::Proofs;
 use super::vote::Approval;
 use crate::ZooKeeperOptions;
 use crate::error::Failure;
+use crate::options::SILENCE_LIMIT;
 
 /// One session. The server decides when it ends, and an ended session is never used again.
 pub(crate) struct Session {
@@ -36,6 +37,8 @@ pub(crate) struct Session {
     pub(super) runtime: runtime::Id,
     timeout: Duration,
     request_limit: Duration,
+    /// Whether the user has set no request limit, so that the session adapts to a slow server.
+    is_patient: bool,
     /// The length of the path at the end of the connect string, which the server puts before all other paths.
     chroot: usize,
     nodes: PathBudget,
@@ -161,6 +164,7 @@ impl Session {
             dialer,
             timeout,
             request_limit: options.request_limit,
+            is_patient: options.has_default_request_limit(),
             proofs: Mutex::new(Proofs::new(timeout, made)),
             signal: Signal::new(),
             lists_nodes: AtomicBool::new(true),
@@ -197,7 +201,7 @@ impl Session {
 
     /// Whether the session's runtime does not run, so that no request is answered until it runs again.
     pub(crate) fn is_stalled(&self) -> bool {
-        let limit = (self.heartbeat_interval() + self.request_limit) * 2;
+        let limit = ((self.timeout / 8).min(PROOF_INTERVAL) + self.limit()) * 2;
         let last_run = *self.last_run.lock().unwrap_or_else(PoisonError::into_inner);
         Moment::now().saturating_duration_since(last_run) > limit
     }
@@ -274,6 +278,16 @@ impl Session {
         Ok(Call { session: self, client, approval, sent_at: Moment::now(), until })
     }
 
+    /// Begins a renewal or a heartbeat. It waits long, because a repetition would only queue behind it, and the client
+    /// library leaves a silent server by itself.
+    pub(crate) async fn patient_call(&self) -> Result<Call<'_>, Failure> {
+        let mut call = self.call().await?;
+        if self.is_patient {
+            call.until = call.until.max(call.sent_at.saturating_add(SILENCE_LIMIT));
+        }
+        Ok(call)
+    }
+
     /// Runs a request. While it is slow, the client's task is moved to this worker, because it may be stuck behind one
     /// that blocks. A new session would not help, because the locks belong to this one.
     pub(crate) async fn despite_blocked_worker<T>(&self, request: impl Future<Output = T> + Send) -> T {
@@ -323,7 +337,8 @@ impl Session {
                 states.changed().await;
             }
         };
-        timeout(self.request_limit, ended).await.map_err(|_elapsed| Failure::NotClosed(self.request_limit))
+        let limit = self.limit();
+        timeout(limit, ended).await.map_err(|_elapsed| Failure::NotClosed(limit))
     }
 
     /// Whether the report of an expiry may still turn out to come from a server of another ensemble.
@@ -337,7 +352,7 @@ impl Session {
             return None;
         }
         let session = self.usage().client.as_ref()?.session().clone();
-        let client = timeout(self.request_limit, self.dialer.resume(&session)).await.ok()??;
+        let client = timeout(self.limit(), self.dialer.resume(&session)).await.ok()??;
         tracing::warn!("a server did not know a live session, so it may belong to another ZooKeeper ensemble");
         let watcher = client.state_watcher();
         let usage = &mut *self.usage();
@@ -361,13 +376,22 @@ impl Session {
 
     /// How often the session's task sends a request, so that the session is never silent for long.
     fn heartbeat_interval(&self) -> Duration {
-        (self.timeout / 8).min(PROOF_INTERVAL)
+        /// The client library counts its silence limit from the last reply, and pings only when half of that has passed.
+        /// This leaves more than 3 s for a reply when the server becomes slow.
+        const BEFORE_SLOW_REPLY: Duration = Duration::from_millis(600);
+
+        (self.timeout / 8).min(if self.is_patient { BEFORE_SLOW_REPLY } else { PROOF_INTERVAL })
+    }
+
+    /// The longest that a request may take now.
+    fn limit(&self) -> Duration {
+        self.dialer.limit.grown().unwrap_or(self.request_limit)
     }
 
     /// Notes that the server has answered a request sent at this moment.
     fn note_answer(&self, sent_at: Moment) {
         self.proofs().record(sent_at);
-        self.signal.prove(sent_at, self.request_limit);
+        self.signal.prove(sent_at, self.limit());
         *self.faults() = None;
     }
 

@@ -25,7 +25,9 @@ impl Access {
     /// The options with the certificates of the start.
     pub(crate) fn options(&self) -> ConnectionOptions {
         let mut options = ConnectionOptions::new().with_quick_start(true).with_connect_limit(self.limits.connect);
-        options.request_limit = self.limits.request.unwrap_or(options.request_limit);
+        if let Some(limit) = self.limits.request {
+            options = options.with_request_limit(limit);
+        }
         options.with_secrets(Secrets::new(self.certificates.clone()))
     }
 

@@ -116,6 +116,11 @@ impl Cluster {
         self.sharded.load(Ordering::Relaxed)
     }
 
+    /// The request limit of the slowest node, if that has grown.
+    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+        self.topology().nodes.values().filter_map(|node| node.requests.limit().grown()).max()
+    }
+
     pub(crate) fn set_sharded(&self, sharded: bool) {
         self.sharded.store(sharded, Ordering::Relaxed);
     }

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
+use lock_core::backend::RequestLimit;
 use redis::aio::{MultiplexedConnection, SendError};
 use redis::{AsyncConnectionConfig, Client, Role};
+use tokio::time::Instant;
 
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
@@ -53,6 +55,7 @@ pub(crate) struct Connector {
     pub(crate) server: Server,
     pub(crate) options: ConnectionOptions,
     pub(crate) shared: Shared<Link>,
+    pub(crate) limit: RequestLimit,
 }
 
 impl Connector {
@@ -68,6 +71,10 @@ impl Connector {
                 Server::At(client) => connector.open(client.clone(), limit).await?,
                 Server::Under(sentinels) => connector.open_master(sentinels, &old, limit).await?,
             };
+            if connector.limit.grown().is_some() && old.upgrade().is_some_and(|old| old.identity.get().is_some()) {
+                // Redlock needs it before each request. Meanwhile the old connection serves, if it has recovered.
+                let _read_again_after_failure = link.identity(&connector.limit, connector.options.request_limit).await;
+            }
             connector.shared.put(link, &old);
             Ok(())
         })
@@ -112,11 +119,13 @@ impl Connector {
         limit: Duration,
     ) -> Result<Session, Failure> {
         let logging_in = async {
+            let began = Instant::now();
             // Each request has its own limit.
             let mut session = Session::open(client, config.set_response_timeout(None), &self.options, limit).await?;
             let mut name = redis::cmd("CLIENT");
             name.arg("SETNAME").arg(&self.options.client_name).set_no_response(true);
             name.exec_async(&mut session.connection).await?;
+            self.limit.note_delay(began.elapsed());
             Ok(session)
         };
         let at = |failure: Failure| failure.before_sending().at(&address::name(client.get_connection_info().addr()));

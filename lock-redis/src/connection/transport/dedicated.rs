@@ -37,6 +37,7 @@ impl Dedicated {
         purpose: Purpose,
         limit: Duration,
     ) -> Result<Self, Failure> {
+        let limit = multiplexed.limit().grown().unwrap_or(limit);
         let Ok(permit) = timeout(limit, multiplexed.permits(purpose).acquire_owned()).await else {
             let message = format!("no dedicated connection became free within {limit:?}");
             return Err(Failure::from(Cause::Pool(message)).at(&multiplexed.server().name()));
@@ -61,13 +62,14 @@ impl Dedicated {
     }
 
     pub(crate) async fn send(&mut self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
+        let growing = self.multiplexed.limit();
         let Some(session) = &mut self.session else {
             // Always the same link, because WAIT covers only the writes of its own connection.
             let (mut connection, _in_flight) = self.link.session.for_request();
-            return self.multiplexed.observe(&self.link, bounded(limit, request.on(&mut connection))).await;
+            return self.multiplexed.observe(&self.link, bounded(growing, limit, request.on(&mut connection))).await;
         };
         // A missing reply here says nothing about the multiplexed connection, and a reply does not prove it alive.
-        self.multiplexed.check(&self.link, bounded(limit, request.on(&mut session.connection)).await)
+        self.multiplexed.check(&self.link, bounded(growing, limit, request.on(&mut session.connection)).await)
     }
 
     /// Keeps the connection for the next use if every request has been answered. Otherwise it is closed, together with

@@ -4,9 +4,11 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_core::backend::RequestLimit;
 use redis::Client;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::connection::identity::Identity;
 use crate::connection::liveness::Liveness;
@@ -14,6 +16,7 @@ use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::attempts::Attempts;
 use crate::connection::transport::session::Session;
 use crate::error::Failure;
+use crate::wire::request::{Request, bounded, typed};
 use crate::wire::{address, role};
 
 pub(crate) struct Link {
@@ -59,6 +62,19 @@ impl Link {
         }
     }
 
+    /// The identity of the server. It is read once.
+    pub(crate) async fn identity(&self, growing: &RequestLimit, limit: Duration) -> Result<Arc<Identity>, Failure> {
+        if let Some(identity) = self.identity.get() {
+            return Ok(Arc::clone(identity));
+        }
+        // Each task sends its own request, because the runtime of another task may have stopped.
+        let (mut connection, _in_flight) = self.session.for_request();
+        let info = bounded(growing, limit, Request::One(redis::cmd("INFO").arg("server")).on(&mut connection)).await;
+        let identity =
+            Identity::new(&self.server, typed(info), limit).await.map_err(|failure| failure.at(&self.server))?;
+        Ok(Arc::clone(self.identity.get_or_init(|| Arc::new(identity))))
+    }
+
     pub(crate) fn is_trusted(&self) -> bool {
         matches!(*self.health.borrow(), Health::Trusted(_))
     }
@@ -71,18 +87,21 @@ impl Link {
         }
     }
 
-    /// Keeps requests away from the connection, and asks its server for a sign of life.
-    pub(crate) fn distrust(&self) {
+    /// Keeps requests away from the connection, and asks its server for a sign of life. That shows how slow the server
+    /// is, together with the time for which a request has `waited`.
+    pub(crate) fn distrust(&self, limit: &RequestLimit, waited: Duration) {
         let mut probe = self.probe.lock().unwrap_or_else(PoisonError::into_inner);
         if self.health.send_replace(Health::Silent) == Health::Silent {
             return;
         }
         tracing::warn!(server = &*self.server, "the connection to Redis does not answer; replacing it");
         let (mut connection, health) = (self.session.connection.clone(), self.health.clone());
+        let (limit, since) = (limit.clone(), Instant::now());
         *probe = JoinSet::new();
         probe.spawn(async move {
             let answer = role::request(3).query_async(&mut connection).await;
             if role::expect_master(answer.map_err(Failure::from)).is_ok() {
+                limit.note_delay(waited.saturating_add(since.elapsed()));
                 health.send_replace(Health::Recovered);
             }
         });

@@ -5,18 +5,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use lock_core::backend::RequestLimit;
 use redis::aio::{ConnectionLike, ConnectionManager};
 use redis::{PushInfo, PushKind, RedisResult, Value};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::AbortHandle;
 
 use crate::connection::liveness::Liveness;
+use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubReply, Subscriptions};
 use crate::connection::transport::marker::Marked;
-use crate::error::Failure;
+use crate::error::{Cause, Failure};
 use crate::wire::address;
 use crate::wire::pubsub_command::PubSubCommand;
-use crate::wire::request::{Request, bounded};
+use crate::wire::request::{Request, answers_ping, bounded};
 
 /// A multiplexed connection that belongs to the program.
 pub(crate) struct Managed {
@@ -27,6 +29,7 @@ pub(crate) struct Managed {
     pub(crate) server: Arc<str>,
     /// The liveness of the current connection, as far as the pushes show it.
     liveness: CurrentLiveness,
+    pub(crate) limit: RequestLimit,
     _push_task: Option<AbortOnDrop>,
 }
 
@@ -34,11 +37,12 @@ pub(crate) struct Managed {
 type CurrentLiveness = Arc<Mutex<Arc<Liveness>>>;
 
 impl Managed {
-    pub(crate) fn new(manager: ConnectionManager) -> Self {
+    pub(crate) fn new(manager: ConnectionManager, options: &ConnectionOptions) -> Self {
         let server = address::name_shown_by(&manager, "the server of the connection manager");
         // Only `Debug` shows the protocol. If its text changes, every manager gets markers.
         let marker_uses_script = (!format!("{manager:?}").contains("protocol: RESP2")).then(AtomicBool::default);
-        Self { manager, marker_uses_script, server, liveness: CurrentLiveness::default(), _push_task: None }
+        let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
+        Self { manager, marker_uses_script, server, liveness: CurrentLiveness::default(), limit, _push_task: None }
     }
 
     pub(crate) fn with_pushes(self, pushes: UnboundedReceiver<PushInfo>, subscriptions: Arc<Subscriptions>) -> Self {
@@ -51,7 +55,7 @@ impl Managed {
         let Some(uses_script) = &self.marker_uses_script else { return Ok(()) };
         let (mut manager, mut ping) = (self.manager.clone(), redis::pipe());
         ping.ignore_errors().cmd("PING").arg("hasp");
-        let answer = bounded(limit, retry_if_refused(&mut manager, Request::Many(&ping))).await;
+        let answer = bounded(&self.limit, limit, retry_if_refused(&mut manager, Request::Many(&ping))).await;
         let answer = answer.map_err(|failure| failure.at(&self.server))?;
         uses_script.store(answer != Value::Array(vec![Value::BulkString("hasp".into())]), Ordering::Relaxed);
         Ok(())
@@ -66,7 +70,11 @@ impl Managed {
                 None => retry_if_refused(&mut manager, request).await,
             }
         });
-        bounded(limit, request).await.map_err(|failure| failure.at(&self.server))
+        let answer = bounded(&self.limit, limit, request).await;
+        if let Err(Failure { cause: Cause::Limit(waited), .. }) = &answer {
+            self.limit.await_late_reply(*waited, answers_ping(self.manager.clone()));
+        }
+        answer.map_err(|failure| failure.at(&self.server))
     }
 
     pub(crate) async fn send_pubsub(

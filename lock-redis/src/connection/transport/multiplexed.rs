@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
-use lock_core::backend::timeout;
+use lock_core::backend::{RequestLimit, timeout};
 use redis::{RedisError, Value};
 use tokio::sync::Semaphore;
 use tokio::time::sleep;
@@ -32,7 +32,7 @@ use crate::connection::transport::refusals::Refusals;
 use crate::connection::transport::shared::Shared;
 use crate::error::{Cause, Failure, blames_server};
 use crate::wire::pubsub_command::{PubSubCommand, has_begun_each_transaction};
-use crate::wire::request::{Request, bounded, bounded_by, from_replica, is_refused, typed};
+use crate::wire::request::{Request, bounded, bounded_by, from_replica, is_refused};
 use crate::wire::role;
 
 /// How old a connection to a replica, or to another wrong server, must be before we reconnect. The address may lead to
@@ -55,8 +55,14 @@ pub(crate) struct Multiplexed {
 impl Multiplexed {
     pub(crate) fn new(server: Server, options: &ConnectionOptions, subscriptions: Arc<Subscriptions>) -> Self {
         let permits = options.pinned_connections.min(Semaphore::MAX_PERMITS);
+        let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
         Self {
-            connector: Arc::new(Connector { server, options: options.clone(), shared: Shared::new(subscriptions) }),
+            connector: Arc::new(Connector {
+                server,
+                options: options.clone(),
+                shared: Shared::new(subscriptions),
+                limit,
+            }),
             attempts: Attempts::new(options),
             refusals: Refusals::default(),
             grants: Arc::new(Semaphore::new(permits)),
@@ -72,6 +78,10 @@ impl Multiplexed {
         &self.connector.options
     }
 
+    pub(crate) fn limit(&self) -> &RequestLimit {
+        &self.connector.limit
+    }
+
     pub(crate) async fn ensure_open(&self) -> Result<(), Failure> {
         self.current(self.options().login_limit()).await.map(drop)
     }
@@ -81,7 +91,7 @@ impl Multiplexed {
         let (mut connection, _in_flight) = link.session.for_request();
         // Pinned here, so that passing the future on does not copy it.
         let request = pin!(request.on(&mut connection));
-        let answer = pin!(bounded_by(left, limit, request));
+        let answer = pin!(bounded_by(self.limit(), left, limit, request));
         self.observe(&link, answer).await
     }
 
@@ -92,7 +102,7 @@ impl Multiplexed {
             return Err(Failure::from(error).before_sending().at(&link.server));
         }
         let (mut connection, _in_flight) = link.session.for_request();
-        self.observe(link, bounded(self.options().request_limit, request.on(&mut connection))).await
+        self.observe(link, bounded(self.limit(), self.options().request_limit, request.on(&mut connection))).await
     }
 
     /// Sends a pub/sub command. Connects only to subscribe: a lost connection has no subscriptions to end or to check.
@@ -111,7 +121,7 @@ impl Multiplexed {
         };
         let request = command.request(channels, is_sharded);
         let (mut connection, _in_flight) = link.session.for_request();
-        let answer = bounded_by(left, limit, Request::Many(&request).on(&mut connection));
+        let answer = bounded_by(self.limit(), left, limit, Request::Many(&request).on(&mut connection));
         let may_lack_reply = is_sharded && command == PubSubCommand::Unsubscribe;
         let mut order = ReplyOrder { shared: self.shared(), link: &link, is_in_doubt: may_lack_reply };
         let answer = self.observe(&link, answer).await?;
@@ -132,7 +142,8 @@ impl Multiplexed {
     /// idle waiter, and its master does not count its subscribers.
     async fn prove(&self, link: &Arc<Link>, limit: Duration) -> Result<PubSubReply, Failure> {
         let (mut connection, _in_flight) = link.session.for_request();
-        let answer = self.observe(link, bounded(limit, Request::One(&role::request(3)).on(&mut connection))).await;
+        let answer =
+            self.observe(link, bounded(self.limit(), limit, Request::One(&role::request(3)).on(&mut connection))).await;
         let outcome = role::expect_master(answer);
         if let Err(Failure { cause: Cause::Master(message), .. }) = &outcome {
             tracing::debug!(server = &*link.server, "{message}; reconnecting");
@@ -145,15 +156,7 @@ impl Multiplexed {
     pub(crate) async fn identity(&self) -> Result<Arc<Identity>, Failure> {
         let limit = self.options().request_limit;
         let (link, _) = self.current(limit).await?;
-        if let Some(identity) = link.identity.get() {
-            return Ok(Arc::clone(identity));
-        }
-        // Each task sends its own request, because the runtime of another task may have stopped.
-        let (mut connection, _in_flight) = link.session.for_request();
-        let info = bounded(limit, Request::One(redis::cmd("INFO").arg("server")).on(&mut connection)).await;
-        let identity =
-            Identity::new(&link.server, typed(info), limit).await.map_err(|failure| failure.at(&link.server))?;
-        Ok(Arc::clone(link.identity.get_or_init(|| Arc::new(identity))))
+        link.identity(self.limit(), limit).await
     }
 
     /// Makes the next request reconnect, unless this connection is new. The address may lead to another server by now.
@@ -237,7 +240,7 @@ impl Multiplexed {
         if let Err(Failure { cause: Cause::Limit(limit), .. }) = &answer {
             // On a new connection, the request had less than the whole limit.
             if link.liveness.answers() == answers && link.is_older_than(*limit) {
-                link.distrust();
+                link.distrust(self.limit(), *limit);
                 self.replace(link);
             }
         } else {

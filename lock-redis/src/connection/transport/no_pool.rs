@@ -4,6 +4,7 @@ use std::future::Ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lock_core::backend::RequestLimit;
 use redis::Value;
 
 use crate::connection::transport::permit::WaiterPermit;
@@ -16,6 +17,10 @@ pub(crate) enum NamedPool {}
 pub(crate) enum Pooled {}
 
 impl NamedPool {
+    pub(crate) fn limit(&self) -> &RequestLimit {
+        match *self {}
+    }
+
     pub(crate) fn server(&self) -> Arc<str> {
         match *self {}
     }

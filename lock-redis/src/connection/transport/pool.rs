@@ -10,9 +10,10 @@ use std::time::Duration;
 use deadpool_redis::{Connection, Pool, PoolError};
 use lock_core::Moment;
 use lock_core::backend::batch::{Batches, CALLS, Outcome};
-use lock_core::backend::timeout;
+use lock_core::backend::{RequestLimit, timeout};
 use redis::{Arg, Cmd, Pipeline, RedisError, RedisResult, Value};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::attempts::Attempts;
@@ -21,7 +22,7 @@ use crate::connection::transport::permit::WaiterPermit;
 use crate::connection::transport::refusals::Refusals;
 use crate::error::{Cause, Failure, blames_server, server_code};
 use crate::wire::address;
-use crate::wire::request::{Request, bounded, from_replica, is_refused, typed};
+use crate::wire::request::{Request, answers_ping, bounded, from_replica, is_refused, typed};
 
 /// A pool, and the name of its server.
 #[derive(Clone)]
@@ -38,6 +39,7 @@ pub(crate) struct NamedPool {
     /// The slow login of a connection for the pool.
     growing: Arc<Attempts>,
     refusals: Arc<Refusals>,
+    limit: RequestLimit,
 }
 
 struct Pipelines {
@@ -73,11 +75,16 @@ impl NamedPool {
             of_others: Pipelines::new(size),
             growing: Arc::new(Attempts::new(options)),
             refusals: Arc::default(),
+            limit: RequestLimit::new(options.request_limit, options.has_default_request_limit()),
         }
     }
 
     pub(crate) fn server(&self) -> Arc<str> {
         Arc::clone(&self.server)
+    }
+
+    pub(crate) const fn limit(&self) -> &RequestLimit {
+        &self.limit
     }
 
     /// Waits until a waiter may try once. There is no time limit here, so a crowd of waiters does not fail at the limit
@@ -100,12 +107,15 @@ impl NamedPool {
     async fn take_within(&self, left: Duration, limit: Duration) -> Result<Pooled, Failure> {
         let pool = self.pool.clone();
         let mut taking = Box::pin(async move { pool.get().await.map_err(Failure::from) });
-        let taken = timeout(left, &mut taking).await.unwrap_or_else(|_elapsed| {
+        let taken = self.limit.timeout(left, &mut taking).await.unwrap_or_else(|waited| {
             // The login occupies a place in the pool, and its address may be silent.
             if self.pool.status().max_size > 1 {
-                self.growing.finish(Box::pin(async move { taking.await.map(drop) }));
+                let (limit, since) = (self.limit.clone(), Instant::now());
+                self.growing.finish(Box::pin(async move {
+                    taking.await.map(|_| limit.note_delay(waited.saturating_add(since.elapsed())))
+                }));
             }
-            Err(none_free(limit))
+            Err(none_free(limit.max(waited)))
         });
         let connection = taken.map_err(|failure| failure.at(&self.server))?;
         Ok(Pooled { connection, pool: self.clone() })
@@ -122,6 +132,7 @@ impl NamedPool {
         let pipelines = if WaiterPermit::needs_turn() { &self.of_waiters } else { &self.of_others };
         let (running, end) = (pipelines.collected.enter(), Moment::now().saturating_add(limit));
         let turn = async {
+            let limit = self.limit.grown().unwrap_or(limit);
             let turn = timeout(limit, acquire(&pipelines.turns, 1)).await;
             turn.map_err(|_elapsed| none_free(limit).at(&self.server))
         };
@@ -156,9 +167,14 @@ impl NamedPool {
     /// Waits for a connection for at most `left`, and for the reply for at most `limit`.
     async fn send_within(&self, request: Request<'_>, left: Duration, limit: Duration) -> Result<Value, Failure> {
         let mut pooled = self.take_within(left, limit).await?;
-        let answer = bounded(limit, request.on(&mut pooled.connection)).await;
-        // A connection that does not answer does not go back to the pool.
-        pooled.end(!matches!(&answer, Err(Failure { cause: Cause::Limit(_), .. })));
+        let answer = bounded(&self.limit, limit, request.on(&mut pooled.connection)).await;
+        match &answer {
+            // A connection that does not answer does not go back to the pool.
+            Err(Failure { cause: Cause::Limit(waited), .. }) => {
+                self.limit.await_late_reply(*waited, answers_ping(Connection::take(pooled.connection)));
+            }
+            _ => drop(pooled),
+        }
         self.check(answer)
     }
 
@@ -190,7 +206,7 @@ impl Pooled {
     }
 
     pub(crate) async fn send(&mut self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
-        self.pool.check(bounded(limit, request.on(&mut self.connection)).await)
+        self.pool.check(bounded(&self.pool.limit, limit, request.on(&mut self.connection)).await)
     }
 
     /// Returns the connection to the pool if every request has been answered, and closes it otherwise.

@@ -1,8 +1,8 @@
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use lock_core::Moment;
-use lock_core::backend::timeout;
 use zookeeper_client::{CheckWriteError, Client, Error as ClientError};
 
 use super::Session;
@@ -43,9 +43,17 @@ impl Call<'_> {
 
     /// Waits for several joined replies. Pass each one to [`check`](Call::check).
     pub(crate) fn replies<T>(&self, replies: impl Future<Output = T>) -> impl Future<Output = Result<T, Failure>> {
-        let limit = self.session.request_limit;
+        let limit = &self.session.dialer.limit;
         // The future of an `async fn` would be twice as large.
-        timeout(self.until.remaining(), replies).map(move |replies| replies.map_err(|_elapsed| Failure::Limit(limit)))
+        limit.timeout(self.until.remaining(), replies.map(Ok::<T, Infallible>)).map(move |replies| match replies {
+            Ok(Ok(replies)) => Ok(replies),
+            Err(waited) => {
+                // The server answers in order.
+                let client = Arc::clone(&self.client);
+                limit.await_late_reply(waited, async move { client.sync("/").await.is_ok() });
+                Err(Failure::Limit(self.session.limit()))
+            }
+        })
     }
 
     /// Sends a write that changes nothing. Its answer proves the session (see [`Proofs`](super::Proofs)), and later reads see

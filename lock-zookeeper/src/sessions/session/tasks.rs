@@ -50,7 +50,9 @@ async fn approve(session: &Weak<Session>, connection: &StateWatcher, options: &Z
     while let Some(session) = session.upgrade().filter(|session| session.dialer.servers.are_several()) {
         let Some(client) = session.usage().client.as_ref().map(Arc::clone) else { break };
         let digests = session.present_digests();
-        match timeout(options.connect_limit, Vote::repeat(&session.dialer, options, &client)).await {
+        // A vote takes several round trips.
+        let limit = options.connect_limit.saturating_add(session.dialer.limit.grown().unwrap_or_default());
+        match timeout(limit, Vote::repeat(&session.dialer, options, &client)).await {
             Ok(Ok(Verdict::Accepted)) => {
                 session.usage().approval = Approval::new(&session.dialer, connection);
                 break;
@@ -101,7 +103,9 @@ pub(super) async fn monitor(session: Weak<Session>, mut states: watch::Receiver<
 }
 
 async fn heartbeat(session: &Session) -> Result<(), Failure> {
-    let call = session.call().await?;
+    let call = session.patient_call().await?;
     // Not a write, so that an idle session costs the servers no disk.
-    call.reply(call.client().sync("/")).await
+    call.reply(call.client().sync("/")).await?;
+    session.dialer.limit.note_delay(Moment::now().saturating_duration_since(call.sent_at));
+    Ok(())
 }
