@@ -210,7 +210,8 @@ impl Failure {
             if self.is_closed() {
                 // The server's reason was lost with the connection.
                 diagnosis.remedy = "check that a Redis server listens on this port (write rediss:// if it expects \
-                                    TLS), and that it accepts this client (see maxclients, protected-mode and its log)";
+                                    TLS), that it accepts this client (see maxclients, protected-mode and its log), \
+                                    and that it is no proxy without RESP3 (twemproxy is not supported)";
             }
         }
         if let Some(step) = &self.forbidden {
