@@ -54,6 +54,8 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
         .with_targets([("hasp", level), ("lock_", level), ("lock_core", core)])
         // It logs each failed request as an error, also one that is repeated.
         .with_target("kube_client", LevelFilter::OFF)
+        // It warns of each attempt to reconnect, and an election takes several.
+        .with_target("zookeeper_client", if options.verbose { Level::WARN } else { Level::ERROR })
         .with_default(level.min(Level::WARN));
     // The thread that writes gets no signals. They are for the threads that expect them.
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK).expect("the arguments are valid");

@@ -1,8 +1,9 @@
 //! Messages contain no password and no control character, and name the real cause.
 
+use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::{RedisServer, TempFolder};
 
-use crate::program::{HASP, hasp, outcome, program};
+use crate::program::{HASP, hasp, outcome, program, run};
 use crate::servers::ZOOKEEPER;
 
 #[test]
@@ -71,5 +72,16 @@ fn too_few_open_files_are_an_error_and_no_panic() {
             ended.code == 0
         };
         assert!((4..64).find(|files| is_enough(*files)).is_some_and(|files| files > 4), "{store}: {arguments}");
+    }
+}
+
+#[test]
+fn a_failed_attempt_to_connect_to_zookeeper_is_printed_only_with_verbose() {
+    for (option, is_printed) in [("", false), ("--verbose", true)] {
+        // As a server does during an election.
+        let proxy = Proxy::start_zookeeper(ZOOKEEPER.addr(0)).unwrap();
+        let _cut = proxy.when(Request::command("connect")).cut();
+        let ended = run(&format!("zookeeper://{}", proxy.addr()), &format!("run {option} reconnected -- true"));
+        assert_eq!((ended.code, ended.messages.contains("fails to establish session")), (0, is_printed), "{ended:?}");
     }
 }
