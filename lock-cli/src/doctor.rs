@@ -5,6 +5,7 @@
 mod clock;
 #[cfg(feature = "etcd")]
 mod etcd;
+mod failover;
 mod finding;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
@@ -101,7 +102,7 @@ async fn check_servers(
         #[cfg(feature = "etcd")]
         Kind::Etcd(kind) => (etcd::check(&kind.endpoints, &kind.without_secrets()).await, etcd::STRATEGIES),
         #[cfg(feature = "postgres")]
-        Kind::Postgres(kind) => (postgres::check(&kind.url(), &kind.options).await, postgres::STRATEGIES),
+        Kind::Postgres(kind) => (postgres::check(kind).await, postgres::STRATEGIES),
         #[cfg(feature = "zookeeper")]
         Kind::ZooKeeper(kind) => (zookeeper::check(kind, store.limits.connect).await, zookeeper::STRATEGIES),
         #[cfg(feature = "kubernetes")]

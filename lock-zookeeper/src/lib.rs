@@ -42,6 +42,8 @@
 //!
 //! `tls`: `ZooKeeperOptions::with_tls`, with rustls and ring.
 
+#[doc(hidden)]
+pub mod cli;
 mod deprecated;
 mod error;
 mod listing;

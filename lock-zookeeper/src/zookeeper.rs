@@ -148,9 +148,7 @@ impl ZooKeeper {
     ///
     /// This method is cancel safe: it leaves nothing behind.
     pub async fn server_report(host: &str, options: &ZooKeeperOptions) -> io::Result<String> {
-        let limit = options.connect_limit;
-        let report = timeout(limit, sessions::report(host, options)).await;
-        report.map_err(|_elapsed| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}")))?
+        sessions::report(host, "srvr", options).await
     }
 
     fn explain(&self, failure: &Failure, operation: &'static str) -> Error {

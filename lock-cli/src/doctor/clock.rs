@@ -11,7 +11,7 @@ pub(super) const SYNCHRONISED_MS: i64 = 1_000;
 pub(super) fn check(ahead: i64) -> Finding {
     if ahead.abs() < SYNCHRONISED_MS {
         let found = "same as here, within a second";
-        return Finding::ok("clock", found, "a lease ends early only if the server's clock jumps");
+        return Finding::ok("clock", found, "a lease ends early if the server's clock jumps forward");
     }
     let direction = if ahead > 0 { "ahead of" } else { "behind" };
     let found = format!("{}s {direction} ours", ahead.abs() / 1_000);

@@ -3,12 +3,14 @@
 mod member;
 mod space;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_etcd::EtcdOptions;
 
 use self::member::{Member, host};
+use super::failover::Failover;
 use super::finding::Finding;
 
 /// The checks that need the state of a member.
@@ -40,35 +42,41 @@ pub(super) async fn check(endpoints: &[String], options: &EtcdOptions) -> Vec<Fi
     findings.extend(disagreement(&clusters, refusing));
     // The other checks describe the cluster with the most endpoints.
     match clusters.into_values().max_by_key(Vec::len) {
-        Some(members) => findings.extend(check_cluster(&members, endpoints.len(), answered, &options.prefix).await),
+        Some(members) => findings.extend(check_cluster(&members, endpoints.len(), answered, options).await),
         None => findings.extend(CHECKS.map(|check| Finding::unchecked(check, "no member reports its state"))),
     }
     findings
 }
 
 /// `answered` of the `named` endpoints have answered, and `members` are those of them that belong to this cluster.
-async fn check_cluster(members: &[Member], named: usize, answered: usize, prefix: &str) -> Vec<Finding> {
+async fn check_cluster(members: &[Member], named: usize, answered: usize, options: &EtcdOptions) -> Vec<Finding> {
     // A learner refuses most questions, and a member without a leader answers some of them late or never.
     let asked = members.iter().min_by_key(|member| (member.status.is_learner(), member.status.leader() == 0));
     let asked = asked.expect("a cluster is known by the answer of a member");
-    let key = format!("{prefix}%doctor");
-    let (voters, alarms, quota, compaction) =
-        tokio::join!(count_voters(asked), space::alarms(asked), space::quota(members), space::compaction(asked, &key));
+    let key = format!("{}%doctor", options.prefix);
+    let (voters, alarms, quota, compaction, failover) = tokio::join!(
+        count_voters(asked),
+        space::alarms(asked),
+        space::quota(members),
+        space::compaction(asked, &key),
+        failover(asked, options.request_limit)
+    );
+    let (led, leaderless): (Vec<_>, Vec<_>) = members.iter().partition(|member| member.status.leader() != 0);
+    let working: BTreeSet<_> =
+        led.iter().filter(|member| !member.status.is_learner()).map(|member| member.id()).collect();
     let mut findings = vec![match &voters {
-        Ok(voters) => topology(*voters, named, answered),
+        Ok(voters) => topology(*voters, working.len(), named, answered),
         Err(why) => Finding::unchecked("topology", why),
     }];
     let mut versions: Vec<_> = members.iter().map(|member| member.status.version()).collect();
     versions.sort_unstable();
     versions.dedup();
     findings.extend(versions.iter().map(|found| version(found, voters.as_ref().ok().copied(), named)));
-    if members.iter().any(|member| member.status.leader() == 0) {
-        let meaning = "without a leader no lock can be acquired or renewed, and held locks end with their leases";
-        findings.push(Finding::danger("leader", "none", meaning).fix("start a majority of the members"));
-    }
+    findings.extend(leader(leaderless.iter().map(|member| member.host.clone()).collect(), led.len()));
+    // Fewer members have no majority without their leader.
+    findings.extend(voters.is_ok_and(|voters| voters >= 3).then_some(failover));
     findings.extend(alarms.into_iter().chain(quota).chain([compaction]));
-    let meaning = "every write is on the disks of a majority, so a restart loses no lock (no client can see \
-                   --unsafe-no-fsync, which would change that)";
+    let meaning = "every write is on the disks of a majority, unless --unsafe-no-fsync is set, which no client can see";
     findings.push(Finding::ok("persistence", "by consensus", meaning));
     findings.push(Finding::ok("clock", "not used", "a leader measures leases without the time of day"));
     findings
@@ -101,12 +109,43 @@ async fn count_voters(member: &Member) -> Result<usize, String> {
     Ok(listed.members().iter().filter(|member| !member.is_learner()).count())
 }
 
-fn topology(count: usize, named: usize, answered: usize) -> Finding {
+/// `leaderless` are the hosts that know no leader, and `led` hosts know one.
+fn leader(leaderless: Vec<String>, led: usize) -> Option<Finding> {
+    if leaderless.is_empty() {
+        return None;
+    }
+    if led == 0 {
+        let meaning = "no member that answers has a leader, so no lock can be acquired or renewed through them";
+        return Some(Finding::danger("leader", "none", meaning).fix("start and connect a majority of the members"));
+    }
+    let meaning = "a member without a leader serves no locks, so clients use the others, which have one";
+    let finding = Finding::note("leader", "out of reach", meaning).fix("check the network between the members");
+    Some(Finding { servers: leaderless, ..finding })
+}
+
+/// etcd tells its election timeout only through its shortest lease, which is one and a half times as long, rounded up.
+async fn failover(member: &Member, request_limit: Duration) -> Finding {
+    const DEFAULT_SHORTEST: Duration = Duration::from_secs(2);
+
+    // A follower waits for up to two timeouts. A third is for the election.
+    let after = |shortest: Duration| Failover::new(shortest.saturating_mul(2), request_limit);
+    // The lease has no keys, and expires by itself.
+    match member.ask(member.client.clone().lease_grant(1, None)).await {
+        Ok(lease) => {
+            let shortest = Duration::from_secs(lease.ttl().unsigned_abs());
+            let found = format!("election timeout of at most {}ms", shortest.as_millis() * 2 / 3);
+            after(shortest).finding(found)
+        }
+        Err(why) => after(DEFAULT_SHORTEST).not_told(why, "the default --election-timeout"),
+    }
+}
+
+/// `working` of the `count` voting members have answered, and know a leader.
+fn topology(count: usize, working: usize, named: usize, answered: usize) -> Finding {
     let members = if count == 1 { "1 member".to_owned() } else { format!("{count} members") };
-    let spare = count.saturating_sub(1) / 2;
+    let meaning = format!("locks need {} of them, and hasp has reached {working} with a leader", count / 2 + 1);
     if answered < named {
         let found = format!("{members}, {answered} of the {named} in the URL answer");
-        let meaning = format!("locks work as long as a majority of the members is up: {spare} may fail");
         return Finding::note("topology", found, meaning).fix("check the others");
     }
     match count {
@@ -114,7 +153,10 @@ fn topology(count: usize, named: usize, answered: usize) -> Finding {
             let meaning = "while a member is down, no lock can be acquired or renewed";
             Finding::note("topology", members, meaning).fix("use three members or more")
         }
-        _ => Finding::ok("topology", members, format!("no lock is lost while a majority is up: {spare} may fail")),
+        _ if working < count => {
+            Finding::note("topology", members, meaning).fix("name all members in the URL, and check them")
+        }
+        _ => Finding::ok("topology", members, meaning),
     }
 }
 
@@ -167,6 +209,14 @@ mod tests {
         root.auth_enable().await.unwrap();
         let found = named(&urls, ConnectOptions::new().with_user("root", "r")).await;
         assert_eq!(found[&host(&urls[1])], "unknown, the login is refused");
+    }
+
+    #[test]
+    fn a_member_without_a_leader_is_a_danger_only_if_no_other_has_one() {
+        let cut_off = leader(vec!["c:2379".to_owned()], 2).unwrap();
+        assert_eq!((cut_off.level, &*cut_off.servers.concat()), (Level::Note, "c:2379"));
+        assert_eq!(leader(cut_off.servers, 0).unwrap().level, Level::Danger);
+        assert_eq!(leader(Vec::new(), 3), None);
     }
 
     #[test]

@@ -58,7 +58,7 @@ fn clock(time: Option<SystemTime>, margin: Duration) -> Finding {
     // The server tells whole seconds.
     if difference <= margin.saturating_add(Duration::from_secs(2)) {
         let meaning = format!("a new client takes over from a crashed holder {margin_text} after the end of its lease");
-        return Finding::ok("clock", "same as here, within the margin", meaning);
+        return Finding::ok("clock", "about the same as here, on the server that answered", meaning);
     }
     let meaning = format!("a lease ends early if an API server's clock is set forward by more than {margin_text}");
     Finding::note("clock", format!("differs by {}s from ours", difference.as_secs()), meaning)

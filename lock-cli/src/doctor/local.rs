@@ -46,7 +46,11 @@ fn persistence(folder: &Path, found: String) -> io::Result<Finding> {
     } else if file_system == OVERLAYFS_SUPER_MAGIC {
         ("this folder is on overlayfs, so a new container starts without its locks and records", "use a volume")
     } else {
-        return Ok(Finding::ok("persistence", found, "the system does not empty this folder"));
+        return Ok(Finding::ok(
+            "persistence",
+            found,
+            "this folder is neither in memory nor among the usual temporary ones",
+        ));
     };
     Ok(Finding::note("persistence", found, meaning).fix(fix))
 }

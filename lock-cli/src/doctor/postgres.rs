@@ -1,8 +1,9 @@
 //! The checks of PostgreSQL.
 
+mod replication;
+
 use std::time::Duration;
 
-use lock_postgres::LeaseOptions;
 use lock_postgres::cli::{Row, Session};
 use sqlx::Error;
 use tokio::time::timeout;
@@ -12,6 +13,7 @@ use tracing::subscriber::NoSubscriber;
 use super::clock::{self, unix_ms};
 use super::finding::Finding;
 use crate::duration;
+use crate::store::postgres::Postgres;
 
 /// The checks that need the server's settings.
 const CHECKS: [&str; 6] = ["version", "topology", "persistence", "replication", "clock", "tables"];
@@ -33,7 +35,10 @@ const SETTINGS: &str = "SELECT current_setting('server_version') AS version,
     pg_is_in_recovery() AS is_replica,
     current_setting('fsync')::boolean AS waits_for_disk,
     (SELECT count(*) FROM pg_stat_replication) AS replicas,
-    current_setting('synchronous_standby_names') <> '' AS waits_for_replica,
+    (SELECT coalesce(string_agg(application_name, chr(10)), '') FROM pg_stat_replication) AS replica_names,
+    EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical') AS has_slots,
+    current_setting('synchronous_standby_names') AS standby_names,
+    (extract(epoch FROM current_setting('wal_sender_timeout')::interval) * 1000)::bigint AS sender_timeout,
     (SELECT string_agg(name, ', ' ORDER BY name) FROM (
         SELECT format('%s.%I', l.relnamespace::regnamespace, l.relname) AS name,
             count(*) OVER (PARTITION BY l.relname) AS sets
@@ -55,15 +60,16 @@ const UPKEEP: &str = "SELECT
     JOIN pg_class i ON i.relnamespace = l.relnamespace AND i.relname = (l.relname || '_released')::name
     WHERE right(l.relname, 6) = '_lease' AND i.relkind = 'i'";
 
-pub(super) async fn check(url: &str, options: &LeaseOptions) -> Vec<Finding> {
+pub(super) async fn check(store: &Postgres) -> Vec<Finding> {
+    let options = &store.options;
     let limit = options.connect_limit;
     // The backend has logged the warnings about the URL.
-    let connected = Session::connect(url, options).with_subscriber(NoSubscriber::new()).await;
+    let connected = Session::connect(&store.url(), options).with_subscriber(NoSubscriber::new()).await;
     let (settings, upkeep) = match connected.map_err(|error| error.to_string()) {
         Ok(mut connection) => {
             // The first answer through a pooler may wait for a login, which would look like a wrong clock.
             let upkeep = within(limit, check_upkeep(&mut connection)).await;
-            (within(limit, check_settings(&mut connection)).await, upkeep)
+            (within(limit, check_settings(&mut connection, store)).await, upkeep)
         }
         Err(why) => (Err(why.clone()), Err(why)),
     };
@@ -79,10 +85,10 @@ async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, Erro
     answer.map_err(|error| error.to_string())
 }
 
-async fn check_settings(connection: &mut Session) -> Result<Vec<Finding>, Error> {
+async fn check_settings(connection: &mut Session, store: &Postgres) -> Result<Vec<Finding>, Error> {
     let asked = unix_ms();
     let settings = connection.fetch_one(SETTINGS).await?;
-    findings(&settings, (asked + unix_ms()) / 2)
+    findings(&settings, (asked + unix_ms()) / 2, store)
 }
 
 async fn check_upkeep(connection: &mut Session) -> Result<Vec<Finding>, Error> {
@@ -112,10 +118,10 @@ fn transactions(oldest: Duration, sees_all: bool) -> Finding {
         return Finding::unchecked("transactions", "this user does not see those of other users")
             .fix("grant it pg_read_all_stats");
     }
-    Finding::ok("transactions", "none is old", "the server can remove the old versions of rows")
+    Finding::ok("transactions", "none is old", "no session of this database has kept old versions of rows for an hour")
 }
 
-fn findings(settings: &Row, now: i64) -> Result<Vec<Finding>, Error> {
+fn findings(settings: &Row, now: i64, store: &Postgres) -> Result<Vec<Finding>, Error> {
     let version: String = settings.try_get("version")?;
     let is_old = settings.try_get::<i64, _>("version_number")? < 140_000;
     let is_replica = settings.try_get("is_replica")?;
@@ -130,9 +136,9 @@ fn findings(settings: &Row, now: i64) -> Result<Vec<Finding>, Error> {
             false => Finding::ok("topology", "primary", "while it is down, no lock can be acquired or renewed"),
         },
         persistence(settings.try_get("waits_for_disk")?),
-        replication(settings.try_get("replicas")?, settings.try_get("waits_for_replica")?),
-        clock::check(settings.try_get::<i64, _>("clock")? - now),
     ];
+    findings.extend(replication::check(settings, store)?);
+    findings.push(clock::check(settings.try_get::<i64, _>("clock")? - now));
     findings.extend(settings.try_get::<Option<String>, _>("twin_tables")?.map(twin_tables));
     Ok(findings)
 }
@@ -147,29 +153,11 @@ fn twin_tables(names: String) -> Finding {
 /// `synchronous_commit` does not matter, because the client sets it for its own statements.
 fn persistence(waits_for_disk: bool) -> Finding {
     if waits_for_disk {
-        return Finding::ok("persistence", "fsync", "a lock is on the disk before its holder gets it");
+        return Finding::ok("persistence", "fsync", "the server waits for its disk before it confirms a write");
     }
     let meaning = "after a power failure the server may have lost any of its data, also locks that are held";
     let finding = Finding::danger("persistence", "no fsync", meaning).unless("a power failure loses it");
     finding.fix("set fsync on")
-}
-
-fn replication(replicas: i64, waits_for_replica: bool) -> Finding {
-    let found = match replicas {
-        0 => "none".to_owned(),
-        1 => "1 replica".to_owned(),
-        _ => format!("{replicas} replicas"),
-    };
-    if waits_for_replica {
-        let meaning = "a lock is on a replica before its holder gets it, and while no replica answers, none is granted";
-        return Finding::ok("replication", format!("{found}, synchronous"), meaning);
-    }
-    if replicas == 0 {
-        return Finding::ok("replication", found, "no failover can lose a lock");
-    }
-    let meaning = "the server does not wait for its replicas, so a failover may lose the last locks";
-    let finding = Finding::note("replication", found, meaning).unless("a failover loses it");
-    finding.fix("if two holders do damage, set synchronous_standby_names")
 }
 
 fn wake_up(has_pooler: bool) -> Finding {
@@ -178,7 +166,7 @@ fn wake_up(has_pooler: bool) -> Finding {
             "a pooler delivers no messages, so waiters ask again and again, and get a free lock a little later";
         return Finding::note("wake-up", "by polling", meaning).fix("name the server itself, without the pooler");
     }
-    Finding::ok("wake-up", "by messages", "a release wakes the next waiter at once")
+    Finding::ok("wake-up", "by messages", "the URL has no pooler=true, so waiters listen for releases")
 }
 
 #[cfg(test)]

@@ -1,16 +1,21 @@
 //! The checks of Redis: one server, a cluster, a master under sentinels, and the nodes of a Redlock.
 
+mod cluster;
 mod fences;
+mod sentinel;
 mod server;
 
-use futures_util::future::{join_all, select_ok};
+use futures_util::future::join_all;
 use lock_core::backend::{Backend, WakeUp};
-use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResult, cmd};
+use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResult};
 
-use self::server::{Place, Server, connect};
+use self::server::{Place, Server};
 use super::clock::SYNCHRONISED_MS;
 use super::finding::{Finding, merged};
 use crate::store::redis::{Access, Server as Address};
+
+/// The check of a server that cannot be reached.
+const CONNECTION: &str = "connection";
 
 /// The strategies that can use one Redis, and what is special about each.
 pub(super) const STRATEGIES: &[(&str, &str)] = &[
@@ -27,8 +32,8 @@ pub(super) const REDLOCK_STRATEGIES: &[(&str, &str)] = &[
 pub(super) async fn check(address: &Address, backend: Option<&dyn Backend>, access: &Access) -> Vec<Finding> {
     let mut findings = match address {
         Address::At(url) => check_single(url, access).await,
-        Address::Cluster(urls) => check_cluster(urls, access).await,
-        Address::Under { sentinels, master } => check_sentinel(sentinels, master, access).await,
+        Address::Cluster(urls) => cluster::check(urls, access).await,
+        Address::Under { sentinels, master } => sentinel::check(sentinels, master, access).await,
     };
     findings.push(backend.map_or_else(|| Finding::unchecked("wake-up", "there is no connection"), check_wake_up));
     findings
@@ -39,110 +44,9 @@ async fn check_single(url: &str, access: &Access) -> Vec<Finding> {
     server.await.map_or_else(|error| vec![unreachable("this server", &error)], |server| server.findings(Place::Alone))
 }
 
-/// Checks each master of a cluster.
-async fn check_cluster(urls: &[String], access: &Access) -> Vec<Finding> {
-    match select_ok(urls.iter().map(|url| Box::pin(masters(url, access)))).await {
-        Ok(((mut findings, masters), _others)) => {
-            if masters.is_empty() {
-                findings.extend(Server::unknown("the cluster names no master"));
-            }
-            findings.extend(check_each(&masters, Place::InCluster, access).await);
-            findings
-        }
-        Err(error) => without_topology(&format!("CLUSTER NODES failed: {}", reason(&error))),
-    }
-}
-
 /// The findings of a store whose masters are unknown.
 fn without_topology(why: &str) -> Vec<Finding> {
     [Finding::unchecked("topology", why)].into_iter().chain(Server::unknown("the masters are unknown")).collect()
-}
-
-/// Asks a node for the masters of its cluster.
-async fn masters(url: &str, access: &Access) -> RedisResult<(Vec<Finding>, Vec<Client>)> {
-    let client = Client::open(url)?;
-    let mut connection = connect(&client, access).await?;
-    let nodes: String = cmd("CLUSTER").arg("NODES").query_async(&mut connection).await?;
-    let (mut masters, mut replicas, mut failed, mut findings) = (Vec::new(), 0, Vec::new(), Vec::new());
-    for node in nodes.lines() {
-        // The id, the address, the flags, and from the ninth field on the slots.
-        let fields: Vec<_> = node.split(' ').collect();
-        let [_, address, flags, ..] = *fields else {
-            findings.push(Finding::unchecked("topology", "a line of CLUSTER NODES is not understood"));
-            continue;
-        };
-        let address = address.split('@').next().unwrap_or(address);
-        let is = |wanted: [&str; 2]| flags.split(',').any(|flag| wanted.contains(&flag));
-        let has_failed = is(["fail", "fail?"]);
-        if has_failed {
-            failed.push(address.to_owned());
-        }
-        if is(["slave", "replica"]) {
-            replicas += usize::from(!has_failed);
-        } else if fields.len() > 8 {
-            // A master that has failed still has its slots, so it is checked, or reported as not checked.
-            match client_at(&client, address) {
-                Ok(master) => masters.push(master),
-                Err(error) => findings.push(unreachable(address, &error)),
-            }
-        }
-    }
-    let found = format!("cluster, masters: {}, replicas: {replicas}", masters.len());
-    let topology = if failed.is_empty() {
-        Finding::ok("topology", found, "each lock is on one master, and has the guarantee of that server")
-    } else {
-        let meaning =
-            format!("some nodes are down ({}), and locks on a master without a replica wait", failed.join(", "));
-        Finding::note("topology", found, meaning).fix("start these nodes, or remove them from the cluster")
-    };
-    findings.insert(0, topology);
-    Ok((findings, masters))
-}
-
-/// Checks the sentinels, and the master that they name.
-async fn check_sentinel(sentinels: &[String], master: &str, access: &Access) -> Vec<Finding> {
-    let settings = match Client::open(master) {
-        Ok(settings) => settings,
-        Err(error) => return vec![unreachable("the master", &error)],
-    };
-    let name = address_of(&settings).0;
-    let answers = join_all(sentinels.iter().map(|url| ask_sentinel(url, &name, access))).await;
-    let (named, silent): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
-    let mut addresses: Vec<_> = named.into_iter().flatten().collect();
-    let silent: Vec<_> = silent.into_iter().filter_map(Result::err).collect();
-    if let ([], [error, ..]) = (&*addresses, &*silent) {
-        return without_topology(&format!("no sentinel names the master: {}", reason(error)));
-    }
-    let found = format!("{} of {} sentinels answer", addresses.len(), sentinels.len());
-    addresses.sort_unstable();
-    addresses.dedup();
-    let topology = if addresses.len() > 1 {
-        let meaning =
-            format!("they name different masters ({}), and each may grant the same lock", addresses.join(", "));
-        let finding = Finding::danger("topology", found, meaning).unless("there are two masters");
-        finding.fix("wait until the failover has ended, then check the network between the sentinels")
-    } else if !silent.is_empty() || sentinels.len() < 3 {
-        let meaning = "without a majority of the sentinels no replica takes over, and no lock can be acquired";
-        Finding::note("topology", found, meaning).fix("name three sentinels that run on different machines")
-    } else {
-        Finding::ok("topology", found, "they agree on the master, and replace it if it is down")
-    };
-    let mut findings = vec![topology];
-    findings.extend(silent.first().map(|error| unreachable("a sentinel", error)));
-    for address in addresses {
-        match client_at(&settings, &address) {
-            Ok(client) => findings.extend(check_each(&[client], Place::UnderSentinel, access).await),
-            Err(error) => findings.push(unreachable(&address, &error)),
-        }
-    }
-    findings
-}
-
-async fn ask_sentinel(url: &str, master: &str, access: &Access) -> RedisResult<String> {
-    let mut connection = connect(&Client::open(url)?, access).await?;
-    let address: (String, u16) =
-        cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(master).query_async(&mut connection).await?;
-    Ok(format!("{}:{}", address.0, address.1))
 }
 
 /// Checks the nodes of a Redlock, and that their clocks agree.
@@ -155,7 +59,12 @@ pub(super) async fn check_redlock(urls: &[String], access: &Access) -> Vec<Findi
     let count = clients.len();
     let found = format!("{count} nodes");
     let spare = (count - 1) / 2;
+    let mut findings = check_each(&clients, Place::InRedlock, access).await;
     let topology = match count {
+        3.. if findings.iter().any(|finding| finding.check == CONNECTION) => {
+            let meaning = format!("locks need {} of them, and some do not answer", count / 2 + 1);
+            Finding::note("topology", found, meaning).fix("check these nodes")
+        }
         0..3 => {
             let meaning = "no node may fail, so this is no safer than one Redis";
             Finding::note("topology", found, meaning).fix("use three or five nodes")
@@ -166,8 +75,7 @@ pub(super) async fn check_redlock(urls: &[String], access: &Access) -> Vec<Findi
         }
         _ => Finding::ok("topology", found, format!("a majority decides, so {spare} may fail")),
     };
-    let mut findings = vec![topology];
-    findings.extend(check_each(&clients, Place::InRedlock, access).await);
+    findings.insert(0, topology);
     findings
 }
 
@@ -196,7 +104,7 @@ async fn check_each(clients: &[Client], place: Place, access: &Access) -> Vec<Fi
 }
 
 fn unreachable(what: &str, error: &RedisError) -> Finding {
-    Finding::unchecked("connection", format!("{what} cannot be reached: {}", reason(error))).fix("check its address")
+    Finding::unchecked(CONNECTION, format!("{what} cannot be reached: {}", reason(error))).fix("check its address")
 }
 
 /// The text of an error, without the parts that may quote the URL or a password.

@@ -1,6 +1,7 @@
 //! The checks of ZooKeeper.
 
 mod ensembles;
+mod timeouts;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,9 +31,13 @@ pub(super) async fn check(store: &ZooKeeper, connect_limit: Duration) -> Vec<Fin
     let options = store.options.clone().with_connect_limit(connect_limit);
     let states = join_all(hosts.iter().map(|host| state(host, &options)));
     let (states, mut findings) = tokio::join!(states, ensembles::check(store));
+    let mut members = Vec::new();
     for (host, answer) in hosts.iter().zip(states) {
         match answer {
-            Ok(answer) => answers.push(answer),
+            Ok(answer) => {
+                members.extend((!answer.contains("Mode: standalone")).then_some(host.as_str()));
+                answers.push(answer);
+            }
             Err(why) => findings.push(
                 Finding::unchecked("endpoint", format!("{host}: {why}"))
                     .fix("check the server, and that 4lw.commands.whitelist allows srvr"),
@@ -52,10 +57,10 @@ pub(super) async fn check(store: &ZooKeeper, connect_limit: Duration) -> Vec<Fin
         counted
     };
     findings.push(topology(&field("Mode: "), hosts.len()));
+    findings.extend(timeouts::check(&members, &options).await);
     findings.extend(field(VERSION).keys().map(|found| version(found)));
     findings.push(nodes(field("Node count: ").keys().filter_map(|count| count.parse().ok()).max()));
-    let meaning = "every write is on the disks of a majority, so a restart loses no lock (no client can see \
-                   forceSync=no, which would change that)";
+    let meaning = "every write is on the disks of a majority, unless forceSync=no is set, which no client can see";
     findings.push(Finding::ok("persistence", "by consensus", meaning));
     findings.push(Finding::ok("clock", "not used", "the leader measures sessions without the time of day"));
     findings
@@ -77,7 +82,11 @@ fn topology(modes: &BTreeMap<String, usize>, named: usize) -> Finding {
         return Finding::note("topology", "one server", meaning).fix("use an ensemble of three");
     }
     let found: Vec<_> = modes.iter().map(|(mode, count)| format!("{mode}: {count}")).collect();
-    Finding::ok("topology", found.join(", "), "no lock is lost while a majority is up")
+    if ["leader", "follower"].iter().filter_map(|mode| modes.get(*mode)).sum::<usize>() < 3 {
+        let meaning = "hasp has reached fewer than three voting servers, so one failure may stop all locks";
+        return Finding::note("topology", found.join(", "), meaning).fix("use three or five, and name all in the URL");
+    }
+    Finding::ok("topology", found.join(", "), "all servers in the URL work, and locks need a majority of the ensemble")
 }
 
 fn version(found: &str) -> Finding {

@@ -81,6 +81,10 @@ impl Postgres {
         self.url.with_password()
     }
 
+    pub(crate) fn has_several_hosts(&self) -> bool {
+        self.url.hosts.len() > 1
+    }
+
     /// Connects, and creates the tables if they are missing: a user of `hasp` may have no other tool for this.
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
         let lease = Lease::connect_with(&self.url(), self.options.clone()).await?;

@@ -5,6 +5,7 @@ use std::fs;
 use crate::program::{Outcome, hasp, outcome, run};
 use crate::servers::{ZOOKEEPER, quick_etcd};
 use lock_testkit::fault::WrongAddress;
+use lock_testkit::support::block_until;
 use lock_testkit::{
     Certificates, PgBouncer, PostgresServer, RedisCluster, RedisNodes, RedisSentinel, RedisServer, TempFolder,
     ZooKeeperEnsemble,
@@ -88,6 +89,8 @@ fn each_dangerous_setting_of_redis_is_named_with_its_remedy() {
     assert!(report.finding("eviction").2.contains("set maxmemory-policy noeviction"));
     assert!(report.guarantee("redis-token").contains("unless it is evicted;"));
     set("maxmemory-policy", "noeviction");
+    set("no-appendfsync-on-rewrite", "yes");
+    assert_eq!(Report::of(&server.url()).finding("persistence").0, "note");
     set("appendfsync", "everysec");
     let report = Report::of(&server.url());
     assert_eq!((report.is_dangerous, report.finding("persistence").0), (false, "note"));
@@ -136,9 +139,10 @@ fn a_replica_and_a_node_of_a_cluster_are_the_wrong_servers() {
     let report = Report::of(&replica.url());
     assert_eq!(report.dangers(), ["topology", "test lock"]);
     assert!(report.finding("topology").2.contains("redis-sentinel://"));
-    lock_testkit::support::block_until("the replica is connected", || {
-        Report::of(&master.url()).finding("replication").1 == "1 replica"
-    });
+    block_until("the replica is connected", || Report::of(&master.url()).finding("replication").1 == "1 replica");
+    assert!(Report::of(&master.url()).guarantee("redis-token").contains("unless a failover loses it"));
+    replica.kill().unwrap();
+    block_until("the replica is gone", || Report::of(&master.url()).finding("replication").1 == "none");
     assert!(Report::of(&master.url()).guarantee("redis-token").contains("unless a failover loses it"));
 
     let cluster = RedisCluster::start().unwrap();
@@ -159,6 +163,15 @@ fn every_master_of_a_cluster_is_checked() {
     assert!(masters.starts_with("cluster, masters: 3"), "{masters}");
     assert_eq!(report.dangers(), ["persistence"], "one finding for all masters");
     assert!(report.findings().all(|finding| finding.get("servers").is_none()), "{report:?}");
+    assert_eq!(report.finding("failover").1, "cluster-node-timeout 3600000");
+    assert!(report.findings().all(|finding| finding["check"] != "slots"), "{report:?}");
+
+    // Only the master of an open slot tells of it, and that is not the node in the URL.
+    let [from, to] = [16_383, 0].map(|slot| &cluster[cluster.master_of(slot).unwrap()]);
+    let id: String = to.command(&["CLUSTER", "MYID"]).unwrap();
+    from.command::<()>(&["CLUSTER", "SETSLOT", "16383", "MIGRATING", &id]).unwrap();
+    let report = Report::of(&format!("redis-cluster://{}", to.addr()));
+    assert_eq!((report.finding("topology").0, report.finding("slots").1), ("ok", "1 open, such as slot 16383"));
 }
 
 #[test]
@@ -166,10 +179,23 @@ fn the_master_under_sentinels_is_checked() {
     let sentinels = RedisSentinel::start().unwrap();
     sentinels.set_automatic_failover(false).unwrap();
     let hosts = sentinels.urls().join(",").replace("redis://", "");
-    let report = Report::of(&format!("redis-sentinel://{hosts}/{}", RedisSentinel::NAME));
+    let store = format!("redis-sentinel://{hosts}/{}", RedisSentinel::NAME);
+    let report = Report::of(&store);
     assert_eq!(report.finding("topology").1, "3 of 3 sentinels answer");
     assert_eq!(report.finding("replication").0, "note");
     assert!(report.guarantee("redis-token").contains("a failover loses it"));
+    assert!(report.finding("replication").2.contains("#planned-failover"));
+
+    let last = &sentinels.sentinels()[2];
+    let set = |name, value| last.command::<()>(&["SENTINEL", "SET", RedisSentinel::NAME, name, value]).unwrap();
+    set("down-after-milliseconds", "7200000");
+    let report = Report::with_options(&store, "--request-limit 20s");
+    assert_eq!(report.finding("failover"), ("note", "down-after-milliseconds 7200000", "use --ttl 11020s"));
+    last.command::<()>(&["ACL", "SETUSER", "default", "-sentinel|master"]).unwrap();
+    let report = Report::of(&store);
+    assert_eq!((report.finding("failover").1, &report.json["unchecked"]), ("not told", &serde_json::json!([])));
+    set("quorum", "4");
+    assert!(Report::of(&store).finding("topology").2.contains("quorum"));
 }
 
 #[test]
@@ -188,7 +214,7 @@ fn the_nodes_of_a_redlock_are_checked_together() {
 
     nodes[2].kill().unwrap();
     let report = Report::of(&store);
-    assert_eq!(report.finding("connection").0, "note");
+    assert_eq!((report.finding("connection").0, report.finding("topology").0), ("note", "note"));
 }
 
 #[test]
@@ -201,6 +227,11 @@ fn etcd_is_checked() {
     let cluster = quick_etcd().members(3).default_timing().start().unwrap();
     let store = format!("etcd://{}", cluster.urls().join(",").replace("http://", ""));
     assert_eq!(Report::of(&store).finding("topology").1, "3 members");
+    block_until("no election is running", || {
+        let report = Report::of(&format!("etcd://{}", cluster.member(0).addr()));
+        assert_eq!(report.finding("topology").0, "note", "the other members may be down");
+        report.finding("failover").1 == "election timeout of at most 1333ms"
+    });
     cluster.member((cluster.leader().unwrap() + 1) % 3).kill().unwrap();
     assert_eq!(Report::of(&store).finding("topology").1, "3 members, 2 of the 3 in the URL answer");
 }
@@ -221,6 +252,14 @@ fn postgres_is_checked() {
     assert_eq!((report.finding("test lock").0, report.finding("replication").1), ("ok", "none"));
     assert_eq!(report.finding("wake-up").1, "by messages");
 
+    let absent = WrongAddress::closed().unwrap();
+    let address = server.addr().to_string();
+    let report = Report::of(&server.url().replace(&address, &format!("{address},{absent}")));
+    assert!(report.guarantee("postgres-lease").contains("unless a failover loses it"), "{report:?}");
+    server.query("SELECT pg_create_physical_replication_slot('absent')").unwrap();
+    let report = Report::of(&server.url());
+    assert_eq!((report.finding("replication").0, report.finding("failover").1), ("note", "not told"));
+
     let pooler = PgBouncer::builder(&server).default_settings().start().unwrap();
     let report = Report::of(&(pooler.url() + "?pooler=true"));
     assert_eq!((report.dangers(), report.finding("wake-up").1), (vec![], "by polling"));
@@ -230,6 +269,13 @@ fn postgres_is_checked() {
     assert_eq!((report.finding("replication").0, report.finding("replication").1), ("note", "1 replica"));
     assert!(report.guarantee("postgres-lease").contains("unless a failover loses it"));
     assert_eq!(Report::with_options(&replica.url(), "--connect-limit 8s").dangers(), ["topology", "test lock"]);
+
+    server.query("ALTER SYSTEM SET synchronous_standby_names = '*'").unwrap();
+    server.query("SELECT pg_reload_conf()").unwrap();
+    block_until("the setting is read", || {
+        Report::of(&server.url()).finding("replication").2.contains("synchronous_mode_strict")
+    });
+    assert_eq!(Report::of(&server.url()).finding("silent replica").1, "1 needed, 1 connected");
 
     // As the testkit starts it.
     let careless = PostgresServer::start().unwrap();
@@ -285,5 +331,8 @@ mod full {
         let ensemble = ZooKeeperEnsemble::start(3).unwrap();
         let report = Report::of(&format!("zookeeper://{}", ensemble.hosts()));
         assert_eq!(report.finding("topology").1, "follower: 2, leader: 1");
+        let (_, found, fix) = report.finding("failover");
+        assert!(found.starts_with("tickTime * syncLimit") && fix.contains("needs maxSessionTimeout="), "{report:?}");
+        assert_eq!(Report::of(&format!("zookeeper://{}", ensemble.addr(0))).finding("topology").0, "note");
     }
 }

@@ -17,8 +17,14 @@ use crate::servers::{Server, Servers};
 /// line protocol waits for the end of the line.
 const FIRST_ANSWER_LIMIT: Duration = Duration::from_millis(200);
 
-/// The answer of one server to `srvr`.
-pub(crate) async fn report(host: &str, options: &ZooKeeperOptions) -> io::Result<String> {
+/// The answer of one server to a four letter word, within the connect limit.
+pub(crate) async fn report(host: &str, word: &str, options: &ZooKeeperOptions) -> io::Result<String> {
+    let limit = options.connect_limit;
+    let report = timeout(limit, read_report(host, word, options)).await;
+    report.map_err(|_elapsed| io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}")))?
+}
+
+async fn read_report(host: &str, word: &str, options: &ZooKeeperOptions) -> io::Result<String> {
     /// An answer has about 300 bytes.
     const LONGEST: u64 = 64 << 10;
 
@@ -27,7 +33,7 @@ pub(crate) async fn report(host: &str, options: &ZooKeeperOptions) -> io::Result
     let [server] = &*dialer.servers.all else { return Err(invalid("name only one server".to_owned())) };
     let mut stream =
         dialer.open(server).await?.ok_or_else(|| invalid("use `ZooKeeperOptions::with_tls`".to_owned()))?;
-    stream.write_all(b"srvr").await?;
+    stream.write_all(word.as_bytes()).await?;
     let mut answer = Vec::new();
     match stream.take(LONGEST).read_to_end(&mut answer).await {
         // A server may close the connection without ending TLS.

@@ -32,6 +32,10 @@ impl Member {
         within(options.connect_limit, connecting).await
     }
 
+    pub(super) fn id(&self) -> u64 {
+        self.status.header().map_or(0, ResponseHeader::member_id)
+    }
+
     pub(super) fn cluster_id(&self) -> u64 {
         self.status.header().map_or(0, ResponseHeader::cluster_id)
     }

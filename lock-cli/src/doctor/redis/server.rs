@@ -25,7 +25,7 @@ const SHARING_VERSION: (u32, u32) = (6, 2);
 const CHECKS: [&str; 7] = ["version", "eviction", "persistence", "saving", "replication", "clock", fences::CHECK];
 
 /// A value, or why it is unknown.
-type Known<T> = Result<T, String>;
+pub(super) type Known<T> = Result<T, String>;
 
 /// The place of a server in its store. The same property can be harmless in one place and dangerous in another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,8 +40,9 @@ pub(super) enum Place {
 #[derive(Debug)]
 pub(super) struct Server {
     info: Info,
-    /// This setting and the next are unknown if the user may not run CONFIG, as on most hosted servers.
+    /// This setting and the next two are unknown if the user may not run CONFIG, as on most hosted servers.
     appendfsync: Known<String>,
+    no_fsync_on_rewrite: Known<String>,
     save: Known<String>,
     /// How far its clock is ahead of ours, in milliseconds.
     pub(super) clock_ahead: Known<i64>,
@@ -62,6 +63,7 @@ impl Server {
         Ok(Self {
             info,
             appendfsync: setting(&mut connection, "appendfsync").await,
+            no_fsync_on_rewrite: setting(&mut connection, "no-appendfsync-on-rewrite").await,
             save: setting(&mut connection, "save").await,
             clock_ahead: time.map(|(seconds, micros)| seconds * 1_000 + micros / 1_000 - (asked + answered) / 2),
             fences,
@@ -105,6 +107,10 @@ impl Server {
         };
         let (found, meaning) = (format!("{name} {version}"), "locks need 6.0 or newer");
         Ok(if (major, minor) < MIN_VERSION {
+            if let Ok(version) = self.info.field(&["kvrocks_version"]) {
+                let finding = Finding::danger("version", format!("Kvrocks {version}"), "Kvrocks is not supported");
+                return Ok(finding.fix("use Redis or Valkey"));
+            }
             Finding::danger("version", found, meaning).fix("upgrade the server")
         } else if (major, minor) < SHARING_VERSION {
             let meaning = "exclusive locks work, but --shared and --permits need 6.2 or newer";
@@ -178,7 +184,14 @@ impl Server {
             }));
         }
         Ok(match self.appendfsync.as_deref() {
-            Ok("always") => Finding::ok("persistence", "append-only file, always", "a restart keeps every lock"),
+            Ok("always") if self.no_fsync_on_rewrite.as_deref() == Ok("yes") => {
+                let meaning = "while Redis saves or rewrites its data, a power failure may lose the newest locks";
+                let finding = Finding::note("persistence", "append-only file, not always", meaning).unless(CRASH);
+                finding.fix("set no-appendfsync-on-rewrite no if that matters")
+            }
+            Ok("always") => {
+                Finding::ok("persistence", "append-only file, always", "a restart with this file forgets no lock")
+            }
             Err(why) => {
                 let why = format!("there is an append-only file, but appendfsync is unknown: {why}");
                 Finding::unchecked("persistence", why).unless(CRASH)
@@ -207,7 +220,13 @@ impl Server {
         let replicas = self.info.field(&["connected_slaves", "connected_replicas"])?;
         let found = if replicas == "1" { "1 replica".to_owned() } else { format!("{replicas} replicas") };
         Ok(match (replicas, place) {
-            ("0", Place::Alone | Place::InRedlock) => Finding::ok("replication", "none", "no failover can lose a lock"),
+            // A master keeps its backlog for a while after its last replica has left, by default for an hour.
+            ("0", _) if self.info.field(&["repl_backlog_active"]) == Ok("1") => {
+                let meaning = "this server has replicated before, and a failover to a replica that is away loses every newer lock";
+                let finding = Finding::note("replication", "none", meaning).unless("a failover loses it");
+                finding.fix("do not promote a replica before it has caught up")
+            }
+            ("0", Place::Alone | Place::InRedlock) => Finding::ok("replication", "none", "no replica is connected now"),
             ("0", _) => {
                 let meaning = "no replica can take over, so no lock can be acquired while this server is down";
                 Finding::note("replication", "none", meaning).fix("add a replica")
@@ -217,6 +236,14 @@ impl Server {
                     "after a failover the new server lacks the last votes, so two clients may each get a majority";
                 let finding = Finding::danger("replication", found, meaning).unless("a failover loses it");
                 finding.fix("remove the replicas: each node of a Redlock must be a single server")
+            }
+            (_, Place::UnderSentinel) => {
+                let meaning = "a failover may lose the last locks, and SENTINEL FAILOVER briefly leaves two masters, against \
+                               which fencing tokens do not help";
+                Finding::note("replication", found, meaning).unless("a failover loses it").fix(
+                    "pause writes for a planned failover, or use Valkey's COORDINATED \
+                     (docs/redis-connections.md#planned-failover); if two holders do damage, use etcd or ZooKeeper",
+                )
             }
             _ => {
                 let meaning = "Redis does not wait for its replicas, so a failover may lose the last locks";
@@ -270,12 +297,12 @@ fn unchecked(check: &'static str, why: impl Display) -> Finding {
 }
 
 /// Asks for one setting, because older servers accept only one at a time.
-async fn setting(connection: &mut MultiplexedConnection, name: &str) -> Known<String> {
+pub(super) async fn setting(connection: &mut MultiplexedConnection, name: &str) -> Known<String> {
     let found = cmd("CONFIG").arg("GET").arg(name).query_async::<HashMap<String, String>>(connection).await;
     known("CONFIG GET", found)?.remove(name).ok_or_else(|| format!("CONFIG GET has no `{name}`"))
 }
 
-fn known<T>(command: &str, answer: RedisResult<T>) -> Known<T> {
+pub(super) fn known<T>(command: &str, answer: RedisResult<T>) -> Known<T> {
     answer.map_err(|error| format!("{command} failed: {}", reason(&error)))
 }
 
@@ -292,7 +319,8 @@ mod tests {
     fn findings(info: &str) -> Vec<Finding> {
         let (info, refused) = (Info(Ok(info.replace(' ', "\r\n"))), || "refused".to_owned());
         let (appendfsync, save, clock_ahead, fences) = (Err(refused()), Err(refused()), Err(refused()), Err(refused()));
-        Server { info, appendfsync, save, clock_ahead, fences }.findings(Place::Alone)
+        Server { info, appendfsync, no_fsync_on_rewrite: Err(refused()), save, clock_ahead, fences }
+            .findings(Place::Alone)
     }
 
     #[test]
@@ -311,6 +339,11 @@ mod tests {
         for (info, level) in [("redis_version:6.0.14", Level::Note), ("redis_version:6.2.0", Level::Ok)] {
             assert_eq!(findings(info).iter().find(|finding| finding.check == "version").unwrap().level, level);
         }
+    }
+
+    #[test]
+    fn kvrocks_is_named() {
+        assert_eq!(findings("kvrocks_version:2.14.0 redis_version:4.0.0")[0].found, "Kvrocks 2.14.0");
     }
 
     #[test]
