@@ -58,7 +58,8 @@ pub(super) async fn check(sentinels: &[String], master: &str, access: &Access) -
             Err(error) => findings.push(unreachable(&address, &error)),
         }
     }
-    findings.extend(no_quorum.is_none().then(|| failover(&named, access)));
+    let may_fail_over = no_quorum.is_none() && !named.iter().all(|sentinel| sentinel.knows_no_replica);
+    findings.extend(may_fail_over.then(|| failover(&named, access)));
     findings
 }
 
@@ -78,6 +79,7 @@ struct Sentinel {
     /// `host:port`.
     master: String,
     down_after: Known<Duration>,
+    knows_no_replica: bool,
     /// Why it could not start a failover, if it says so.
     no_quorum: Option<RedisError>,
 }
@@ -88,12 +90,14 @@ impl Sentinel {
         let question = |word| cmd("SENTINEL").arg(word).arg(name).clone();
         let (host, port): (String, u16) = question("GET-MASTER-ADDR-BY-NAME").query_async(&mut connection).await?;
         let settings = question("MASTER").query_async::<HashMap<String, String>>(&mut connection).await;
+        let knows_no_replica =
+            settings.iter().filter_map(|settings| settings.get("num-slaves")).any(|count| count == "0");
         let down_after = known("SENTINEL MASTER", settings).and_then(|settings| {
             let millis = settings.get(DOWN_AFTER).and_then(|millis| millis.parse().ok());
             millis.map(Duration::from_millis).ok_or_else(|| format!("SENTINEL MASTER has no `{DOWN_AFTER}`"))
         });
         let refusal = question("CKQUORUM").exec_async(&mut connection).await.err();
         let no_quorum = refusal.filter(|error| error.code() == Some("NOQUORUM"));
-        Ok(Self { master: format!("{host}:{port}"), down_after, no_quorum })
+        Ok(Self { master: format!("{host}:{port}"), down_after, knows_no_replica, no_quorum })
     }
 }

@@ -222,7 +222,8 @@ impl Server {
         Ok(match (replicas, place) {
             // A master keeps its backlog for a while after its last replica has left, by default for an hour.
             ("0", _) if self.info.field(&["repl_backlog_active"]) == Ok("1") => {
-                let meaning = "this server has replicated before, and a failover to a replica that is away loses every newer lock";
+                let meaning = "this server has replicated before, and a failover to a replica that is away loses \
+                               every newer lock";
                 let finding = Finding::note("replication", "none", meaning).unless("a failover loses it");
                 finding.fix("do not promote a replica before it has caught up")
             }
@@ -238,8 +239,8 @@ impl Server {
                 finding.fix("remove the replicas: each node of a Redlock must be a single server")
             }
             (_, Place::UnderSentinel) => {
-                let meaning = "a failover may lose the last locks, and SENTINEL FAILOVER briefly leaves two masters, against \
-                               which fencing tokens do not help";
+                let meaning = "a failover may lose the last locks, and SENTINEL FAILOVER briefly leaves two masters, \
+                               against which fencing tokens do not help";
                 Finding::note("replication", found, meaning).unless("a failover loses it").fix(
                     "pause writes for a planned failover, or use Valkey's COORDINATED \
                      (docs/redis-connections.md#planned-failover); if two holders do damage, use etcd or ZooKeeper",
