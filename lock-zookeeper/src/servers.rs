@@ -1,6 +1,7 @@
 //! Parses the servers of a connect string, and explains why one cannot be read.
 
 use std::fmt;
+use std::net::SocketAddr;
 
 /// `host:port,host:port/path`, as the client library reads it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,6 +83,14 @@ impl Servers {
     pub(crate) fn connect_string(&self) -> String {
         let hosts: Vec<_> = self.all.iter().map(|server| &*server.written).collect();
         hosts.join(",") + &self.chroot
+    }
+}
+
+impl Server {
+    /// Puts one address of this server into the connect string, in place of its name.
+    pub(crate) fn pin(&mut self, address: SocketAddr) {
+        let scheme = self.written.split_inclusive("://").next().filter(|part| part.ends_with("://"));
+        self.written = format!("{}{address}", scheme.unwrap_or_default());
     }
 }
 

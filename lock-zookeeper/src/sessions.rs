@@ -1,5 +1,6 @@
 //! The sessions of one client: creates them, chooses one for each use, and ends them.
 
+mod addresses;
 mod dialer;
 mod load;
 mod logins;

@@ -12,7 +12,6 @@ use lock_core::Moment;
 use lock_core::backend::{MovableTask, yielding};
 use spawns::{Spawn, Task};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -21,6 +20,7 @@ use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
 use zookeeper_client::{Client, Connector, Error as ClientError, SessionInfo};
 
+use super::addresses;
 use super::logins::{DIGEST, Logins};
 #[cfg(feature = "tls")]
 use super::{tls::Tls, tunnel};
@@ -82,7 +82,7 @@ impl Dialer {
         if let Some(tls) = &self.tls {
             return Ok(Some(Box::new(tls.connect(server).await?)));
         }
-        let stream = TcpStream::connect((&*server.host, server.port)).await?;
+        let stream = addresses::connect(server).await?;
         Ok(if server.is_tls { None } else { Some(Box::new(stream)) })
     }
 
@@ -163,7 +163,7 @@ impl Dialer {
                     ClientError::NoHosts
                 })?
             }
-            _ => (connector, servers.connect_string(), JoinSet::new()),
+            _ => (connector, addresses::avoid_silent(servers).await.connect_string(), JoinSet::new()),
         };
         for digest in &*self.logins.digests() {
             connector = connector.with_auth(DIGEST, digest.as_bytes());

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::addresses;
 use crate::servers::Server;
 
 pub(super) struct Tls {
@@ -38,7 +39,7 @@ impl Tls {
         let invalid = |fault: String| io::Error::new(io::ErrorKind::InvalidData, fault);
         let config = self.config(&self.secrets.reload().await).map_err(invalid)?;
         let name = ServerName::try_from(server.host.clone()).map_err(|error| invalid(error.to_string()))?;
-        let stream = TcpStream::connect((&*server.host, server.port)).await?;
+        let stream = addresses::connect(server).await?;
         stream.set_nodelay(true)?;
         TlsConnector::from(Arc::new(config)).connect(name, stream).await
     }

@@ -24,9 +24,9 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use lock_core::Moment;
 use lock_core::backend::{ClaimId, timeout};
-use tokio::net::TcpStream;
 use zookeeper_client::{Acls, Client, CreateMode, Error as ClientError, SessionState, StateWatcher};
 
+use super::addresses;
 use super::dialer::Dialer;
 use crate::error::{Failure, is_answer, refuses_nodes};
 use crate::servers::Server;
@@ -205,9 +205,7 @@ async fn ask(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Si
 async fn ask_while_open(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Sign), ClientError> {
     loop {
         let answer = dialer.connect_to(server).and_then(|client| read(client, server, node)).await;
-        if matches!(answer, Ok(_) | Err(ClientError::AuthFailed))
-            || TcpStream::connect((&*server.host, server.port)).await.is_err()
-        {
+        if matches!(answer, Ok(_) | Err(ClientError::AuthFailed)) || addresses::connect(server).await.is_err() {
             return answer;
         }
         tokio::time::sleep(PAUSE).await;

@@ -1,0 +1,109 @@
+//! Gets past a silent address of a name. Tokio and the client library try the next one only after minutes.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use lock_core::backend::timeout;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::sleep;
+
+use crate::servers::{Server, Servers};
+
+/// How long an address has for itself, before the next one is tried beside it.
+const HEAD_START: Duration = Duration::from_millis(250);
+
+/// How long the search for addresses may delay a login.
+const SEARCH_LIMIT: Duration = Duration::from_secs(1);
+
+/// Connects to the first address of the server that answers.
+pub(super) async fn connect(server: &Server) -> io::Result<TcpStream> {
+    Ok(first_that_answers(resolve(server).await?, TcpStream::connect).await?.0)
+}
+
+/// The servers for the client library. If it could reach none by its name, it gets addresses that answer. Otherwise
+/// the names stay, because their addresses may change during the session.
+pub(super) async fn avoid_silent(servers: &Servers) -> Servers {
+    let mut pinned = servers.clone();
+    let search = async {
+        let mut checks: FuturesUnordered<_> = pinned.all.iter_mut().map(pin_if_silent).collect();
+        while let Some(is_pinned) = checks.next().await {
+            if matches!(is_pinned, Ok(false)) {
+                return true;
+            }
+        }
+        false
+    };
+    let has_usable_name = timeout(SEARCH_LIMIT, search).await.unwrap_or(false);
+    if has_usable_name { servers.clone() } else { pinned }
+}
+
+async fn pin_if_silent(server: &mut Server) -> io::Result<bool> {
+    let addresses = resolve(server).await?;
+    // The connector's own TLS needs the name.
+    if addresses.len() == 1 || server.is_tls {
+        return Ok(false);
+    }
+    let (stream, has_overtaken) = first_that_answers(addresses, TcpStream::connect).await?;
+    if has_overtaken {
+        server.pin(stream.peer_addr()?);
+    }
+    Ok(has_overtaken)
+}
+
+async fn resolve(server: &Server) -> io::Result<Vec<SocketAddr>> {
+    Ok(lookup_host((&*server.host, server.port)).await?.collect())
+}
+
+/// Also returns whether an earlier address is still silent.
+async fn first_that_answers<T: Send, F: Future<Output = io::Result<T>> + Send>(
+    addresses: Vec<SocketAddr>,
+    open: impl Fn(SocketAddr) -> F + Send,
+) -> io::Result<(T, bool)> {
+    let (mut untried, mut running) = (addresses.into_iter().enumerate(), FuturesUnordered::new());
+    let (mut failed, mut last) = (Vec::new(), io::Error::other("the name has no address"));
+    loop {
+        if let Some((place, address)) = untried.next() {
+            let opening = open(address);
+            running.push(async move { (place, opening.await) });
+        }
+        tokio::select! {
+            biased;
+            ended = running.next() => match ended {
+                Some((place, Ok(stream))) => return Ok((stream, (0..place).any(|earlier| !failed.contains(&earlier)))),
+                Some((place, Err(error))) => {
+                    failed.push(place);
+                    last = error;
+                }
+                None => return Err(last),
+            },
+            () = sleep(HEAD_START), if untried.len() > 0 => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_silent_address_is_overtaken() {
+        // The port says after how many milliseconds an address answers. Port 0 refuses.
+        let open = |address: SocketAddr| async move {
+            sleep(Duration::from_millis(address.port().into())).await;
+            if address.port() == 0 { Err(io::ErrorKind::ConnectionRefused.into()) } else { Ok(address.port()) }
+        };
+        for (ports, expected) in [
+            ([100, 1], Some((100, false))),
+            ([900, 800], Some((900, false))),
+            ([60_000, 1], Some((1, true))),
+            ([0, 1], Some((1, false))),
+            ([0, 0], None),
+        ] {
+            let addresses = ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+            assert_eq!(first_that_answers(addresses.into(), open).await.ok(), expected, "{ports:?}");
+        }
+    }
+}
