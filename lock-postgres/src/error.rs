@@ -7,9 +7,9 @@ use std::time::Duration;
 use lock_core::{Effect, Error, ErrorKind};
 use sqlx::Error as SqlError;
 
-pub(crate) use self::convert::convert;
+pub(crate) use self::convert::{convert, unreplicated};
 pub(crate) use self::diagnosis::FENCE_LOST;
-use self::diagnosis::{Diagnosis, FULL_POOLER, PROTOCOL, WRONG_DATABASE, diagnose};
+use self::diagnosis::{Diagnosis, FULL_POOLER, INTERNAL, PROTOCOL, WRONG_DATABASE, diagnose};
 
 /// The name in the errors that concern no strategy.
 pub(crate) const NAME: &str = "postgres";
@@ -38,6 +38,8 @@ pub(crate) enum Failure {
     Repeated(Option<Box<Self>>),
     /// Another transaction has locked the row of the lock.
     Locked,
+    /// Nobody holds the lock, but a transaction that has written its row has not ended within the limit.
+    Uncommitted { by: String, limit: Duration },
     /// A transaction that blocks the lock cannot be ended.
     Blocked { by: String, remedy: String },
     /// The address belongs to a pooler.
@@ -99,6 +101,16 @@ impl Failure {
     /// Whether a login has found no server.
     pub(crate) fn is_unreached(&self) -> bool {
         matches!(self, Self::Connect(SqlError::Io(_))) && self.diagnosis().kind == ErrorKind::Unavailable
+    }
+
+    /// Whether a login has got no reply to its first packet.
+    pub(crate) fn is_silent(&self) -> bool {
+        matches!(self, Self::Connect(SqlError::Io(error)) if error.kind() == std::io::ErrorKind::TimedOut)
+    }
+
+    /// Whether a proxy has refused the login itself. It also does so while it cannot look up a valid user.
+    pub(crate) fn is_refused_by_proxy(&self) -> bool {
+        self.sqlstate().as_deref() == Some(INTERNAL) && self.diagnosis().kind == ErrorKind::Rejected
     }
 
     /// Whether a login might work with another user, password or certificate.
@@ -201,6 +213,11 @@ impl Failure {
                 "another transaction has locked the row of this lock",
                 "end that transaction (see pg_locks)",
             ),
+            Self::Uncommitted { by, limit } => Diagnosis::outage(
+                Effect::None,
+                format!("the lock cannot be granted, because {by} has not committed within {limit:?}"),
+                "check the server's synchronous replicas (see pg_stat_replication) and its disk",
+            ),
             Self::Blocked { by, remedy } => Diagnosis {
                 kind: ErrorKind::Rejected,
                 effect: Effect::Unknown,
@@ -217,7 +234,8 @@ impl Failure {
             Self::UnknownRole(host, refusal) => Diagnosis::outage(
                 Effect::None,
                 format!("{host} may be a former primary that still has holders: {}", refusal.diagnosis().problem),
-                "let this client log in there, or stop that server with `pg_ctl stop -m fast`",
+                "let this client log in there, or stop a former primary with `pg_ctl stop -m fast` (with the role \
+                 pg_read_all_stats, a direct client recognises a streaming replica without a login)",
             ),
             Self::Certificates(problem) => Diagnosis::new(
                 ErrorKind::Rejected,

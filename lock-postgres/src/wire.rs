@@ -1,11 +1,13 @@
 //! How a statement reaches the server: connections, names and values as SQL, and the rows that come back.
 
+mod addresses;
 pub(crate) mod client;
 pub(crate) mod connections;
 pub(crate) mod login;
 pub(crate) mod names;
 mod pool;
 mod primary;
+mod replicas;
 pub(crate) mod row;
 pub(crate) mod server;
 pub(crate) mod statement;

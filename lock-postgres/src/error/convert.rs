@@ -26,6 +26,11 @@ pub(crate) fn convert(error: tokio_postgres::Error) -> sqlx::Error {
     }
 }
 
+/// The error for a warning that a commit may be missing on the synchronous replicas. Its text may be translated.
+pub(crate) fn unreplicated(notice: DbError) -> Option<sqlx::Error> {
+    (notice.routine() == Some("SyncRepWaitForLSN")).then(|| Refusal(notice).into())
+}
+
 #[derive(Debug)]
 struct Refusal(DbError);
 

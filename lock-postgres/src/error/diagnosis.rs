@@ -15,6 +15,9 @@ const SECOND_SET: &str = "HL002";
 /// The SQLSTATE of a broken protocol. PgBouncer also gives it to all errors of its own.
 pub(crate) const PROTOCOL: &str = "08P01";
 
+/// The SQLSTATE of an internal error. The proxies of Neon and Supabase also give it to errors of their own.
+pub(super) const INTERNAL: &str = "XX000";
+
 /// The server's answer to SQL text with a zero byte in it.
 const ZERO_BYTE: &str = "invalid message format";
 
@@ -22,8 +25,12 @@ const ZERO_BYTE: &str = "invalid message format";
 pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's server connections are in use, perhaps by \
     transactions that wait for a lock, so give the locks another URL: of the server itself, or of a pool of their own";
 
-/// How PgBouncer refuses a client beyond its limits.
-pub(super) const TOO_MANY_CLIENTS: &[&str] = &["no more connections", "client connections exceeded"];
+/// How PgBouncer and Supavisor refuse a client beyond their limits.
+pub(super) const TOO_MANY_CLIENTS: &[&str] =
+    &["no more connections", "client connections exceeded", "client connections reached", "max clients reached"];
+
+const REFUSED_OPTIONS: &str = "this is a pooler, so connect to the server itself, or use \
+    `LeaseOptions::with_pooler(true)` and no `options` in the URL";
 
 const WRONG_LOGIN: &str = "check user and password, also in .pgpass, and the server's pg_hba.conf";
 pub(crate) const WRONG_DATABASE: &str = "check the name of the database in the URL";
@@ -196,6 +203,10 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str)
         "25006" => (Unavailable, "it is a replica or read-only, so connect to the primary"),
         // The table of the waiters is not logged.
         "0A000" if message.contains("during recovery") => (Unavailable, "it is a replica, so connect to the primary"),
+        // The words of RDS Proxy.
+        "0A000" if message.contains("command-line options") => (InvalidInput, REFUSED_OPTIONS),
+        // The only warning that counts as an error: the wait for a synchronous replica was cancelled.
+        "01000" => return (Unavailable, Effect::Unknown, "a failover may lose this change, so check the replicas"),
         "57P01" | "57P02" | "57P04" | "57P05" => {
             return (Unavailable, Effect::Unknown, "the server or an operator ended the connection, so try again");
         }
@@ -226,7 +237,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str)
         "25P02" => (InvalidInput, "an earlier statement of this transaction has failed, so roll it back"),
         "22P05" | "22021" => (InvalidInput, "use a database in UTF-8, or names and labels that its encoding has"),
         PROTOCOL if message.contains(ZERO_BYTE) => (InvalidInput, "use a label without zero bytes"),
-        PROTOCOL => return diagnose_pooler(message),
+        PROTOCOL | INTERNAL => return diagnose_pooler(message),
         "26000" | "42P05" => {
             (Unsupported, "a pooler is in front of the server, so use `LeaseOptions::with_pooler(true)`")
         }
@@ -239,21 +250,28 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str)
     (kind, Effect::None, remedy)
 }
 
-/// The meaning of PgBouncer's words. It also passes on those with which the server has refused the pooler's own login.
+/// The meaning of a pooler's words. It also passes on those with which the server has refused its own login.
 fn diagnose_pooler(message: &str) -> (ErrorKind, Effect, &'static str) {
     use ErrorKind::{InvalidInput, Rejected, Unavailable};
     let has = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
     let (kind, remedy) = if has(&["startup parameter"]) {
-        let remedy = "this is a pooler, so connect to the server itself, or use `LeaseOptions::with_pooler(true)` and \
-                      no `options` in the URL";
-        (InvalidInput, remedy)
+        (InvalidInput, REFUSED_OPTIONS)
+    } else if has(&["Tenant or user not found", "tenant/user", "ID is not specified", "endpoint could not be found"]) {
+        (Rejected, "check the host and the user, which name your project at this proxy, and that it is not paused")
     } else if has(&["no such database"]) || has(&["database \""]) && has(&["does not exist"]) {
         (Rejected, WRONG_DATABASE)
     } else if has(&["authentication failed", "no such user", "login rejected", "no authentication method", "role \""])
-        || has(&["pg_hba.conf", "wrong password type", "name too long", "password too long", "permission denied"])
+        || has(&[
+            "pg_hba.conf",
+            "wrong password type",
+            "Wrong password",
+            "name too long",
+            "password too long",
+            "permission denied",
+        ])
     {
         (Rejected, "check user and password, and the logins of the pooler and of its server")
-    } else if has(&["SSL required"]) {
+    } else if has(&["SSL required", "SSL connection is required", "connection is insecure"]) {
         let without_feature = "enable the feature `tls` of this crate, and set `sslmode` in the URL";
         (Rejected, if cfg!(feature = "tls") { "write sslmode=verify-full in the URL" } else { without_feature })
     } else if has(&["statement pooling mode"]) {

@@ -33,7 +33,7 @@ use std::time::Duration;
 
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Renew, Renewal, Stop, Undone};
-use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
 use tokio::time::sleep;
 
 use super::arrivals::{Arrival, Arrivals};
@@ -54,6 +54,9 @@ use crate::wire::value::Value;
 
 /// How often one attempt looks at a row that another transaction has locked for a moment.
 const LOOKS: u32 = 5;
+
+/// How often one attempt searches for that transaction. A lock that is in new hands each time is busy.
+const SEARCHES: u32 = 2;
 
 /// How soon a waiter tries again if the lock is free, but another transaction has locked its row, or it is the turn of
 /// a reader. Nothing wakes the waiter when that transaction or turn ends.
@@ -105,7 +108,7 @@ impl Table {
     }
 
     /// Tries once. If the lease has ended but a transaction blocks the lock, ends that one if its client has stopped,
-    /// or else names it.
+    /// or else names it. A commit that does not end is an error, because nobody holds the lock.
     async fn attempt(
         &self,
         claim: &Claim,
@@ -114,14 +117,18 @@ impl Table {
         searches: &Searches<'_>,
     ) -> Result<Attempt> {
         let mut attempt = self.take(claim, id, waiter).await?;
-        // The answer "locked" stands even if this search fails.
-        if attempt.is_none()
-            && searches.may_begin()
-            && let Ok((has_ended_one, blocker)) = self.blockers().end_stalled(&claim.key).await
-        {
-            searches.report(blocker.as_ref());
-            if has_ended_one {
-                attempt = self.take(claim, id, waiter).await?;
+        if attempt.is_none() && searches.may_begin() {
+            for _ in 0..SEARCHES {
+                let cleared = Box::pin(self.blockers().clear(&claim.key)).await;
+                let (has_gone, blocker) =
+                    cleared.map_err(|failure| explain(failure, NAME, "acquire").with_key(&claim.key))?;
+                searches.report(blocker.as_ref());
+                if has_gone {
+                    attempt = self.take(claim, id, waiter).await?;
+                }
+                if !has_gone || attempt.is_some() {
+                    break;
+                }
             }
         }
         if attempt.is_some() {
@@ -135,11 +142,18 @@ impl Table {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
         let ttl = ttl.map_err(|error| error.with_key(&claim.key))?;
-        let (mut looks, mut is_repeated) = (0, false);
+        let (mut looks, mut is_repeated, mut give_up_at) = (0, false, None);
         loop {
             let ticket = waiter.map(Waiter::ticket);
             let answer = if claim.mode.is_exclusive() {
-                let Some(answer) = self.ask_as_writer(claim, id, ttl, ticket, looks).await? else { return Ok(None) };
+                let Some(answer) = self.ask_as_writer(claim, id, ttl, ticket, looks).await? else {
+                    let limit = self.connections.limit();
+                    if !give_up_at.get_or_insert_with(|| Moment::now().saturating_add(limit)).remaining().is_zero() {
+                        continue;
+                    }
+                    let failure = Failure::Uncommitted { by: "another transaction".to_owned(), limit };
+                    return Err(explain(if is_repeated { Failure::Repeated(Some(failure.into())) } else { failure }));
+                };
                 answer
             } else {
                 let arrival = Arrival { claim: claim.clone(), ttl, ticket };
@@ -157,14 +171,15 @@ impl Table {
                     };
                     return Ok(Some(Attempt::Granted(grant)));
                 }
-                Some(Reply::Held { remaining, entered }) => {
+                Some(Reply::Held { remaining, entered, may_be_blocked }) => {
                     let must_look = waiter
                         .zip(entered)
                         .is_some_and(|(waiter, (ticket, is_first))| waiter.listen(ticket) && is_first);
                     // A release at the same moment did not see the new entry, and woke nobody if the queue was empty.
                     // So look once more. If messages do not arrive yet, the waiter is woken when they do.
                     if !must_look {
-                        return Ok(Some(Attempt::Busy { remaining: Some(remaining.min(heartbeat(ttl))) }));
+                        let remaining = Some(remaining.min(heartbeat(ttl)));
+                        return Ok((!may_be_blocked).then_some(Attempt::Busy { remaining }));
                     }
                 }
                 // The first request of this claim may have come before the reader, and may still be granted.
@@ -174,8 +189,8 @@ impl Table {
                         waiter.listen(place);
                     }
                     self.wake_those_that_fit(&claim.key).await;
-                    // If this is not the first attempt, a transaction may keep the lock from the others too.
-                    return Ok((ticket == Some(0)).then_some(Attempt::Busy { remaining: Some(LOCKED) }));
+                    // A transaction may keep the lock from the others too.
+                    return Ok(None);
                 }
                 // The other transaction may be the first request of this claim, which may still be granted.
                 Some(Reply::Locked) | None if looks == LOOKS && is_repeated => {

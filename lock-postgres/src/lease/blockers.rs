@@ -3,6 +3,9 @@
 //! To end one is safe: it can then commit nothing, and only then does the server unlock the row.
 //!
 //! A reader fences the row of its group, so its stalled transaction is ended only when the group has no hold left.
+//!
+//! A request also keeps the row locked until its commit ends, and for ever while a synchronous replica is away. Such a
+//! *pending* transaction holds no lock, so it is awaited, and counts as an outage if it outlasts the request limit.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -22,6 +25,9 @@ use crate::wire::value::{Value, literal};
 
 /// How often a client looks whether a transaction that it has ended is gone.
 const LOOK: Duration = Duration::from_millis(20);
+
+/// The first and the longest pause between two looks at a pending transaction.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
 
 /// How often a waiter asks which transaction blocks the lock. That reads all locks of the server.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,23 +62,53 @@ pub(crate) struct Blocker {
     application: Option<String>,
     since: Option<String>,
     is_stalled: bool,
+    is_pending: bool,
 }
 
 impl Blockers<'_> {
     pub(crate) async fn of(&self, key: &LockKey) -> Result<Vec<Blocker>, Failure> {
-        self.find(&self.statements.blockers, key.as_str()).await
+        Ok(self.await_pending(key).await?.1)
     }
 
     pub(crate) async fn with_prefix(&self, prefix: &str) -> Result<Vec<Blocker>, Failure> {
-        self.find(&self.statements.blockers_with_prefix, prefix).await
+        let mut found = self.find(&self.statements.blockers_with_prefix, prefix).await?;
+        found.retain(|blocker| !blocker.is_pending);
+        Ok(found)
     }
 
-    /// Ends the transactions whose clients have stopped, if this user may. Returns whether there was one, and a
-    /// transaction that still blocks the lock.
-    pub(crate) async fn end_stalled(&self, key: &LockKey) -> Result<(bool, Option<Blocker>), Failure> {
-        let blockers = self.of(key).await?;
+    /// Waits for pending transactions, and ends those whose clients have stopped, if this user may. Returns whether one
+    /// has gone, and a transaction that still blocks the lock.
+    pub(crate) async fn clear(&self, key: &LockKey) -> Result<(bool, Option<Blocker>), Failure> {
+        let (has_waited, blockers) = match self.await_pending(key).await {
+            // The server hides its views. This way needs none, but locks the row itself for a moment.
+            Err(failure) if failure.is_refusal() => {
+                self.connections.run(&self.statements.await_writers, &[Value::Text(key.as_str())]).await?;
+                return Ok((false, None));
+            }
+            found => found?,
+        };
         let ended = self.end(key, blockers.iter().filter(|blocker| blocker.is_stalled)).await?;
-        Ok((!ended.is_empty(), blockers.into_iter().find(|blocker| !ended.contains(&blocker.xid))))
+        Ok((has_waited || !ended.is_empty(), blockers.into_iter().find(|blocker| !ended.contains(&blocker.xid))))
+    }
+
+    /// If only pending transactions have locked the row, waits for the first. Returns whether it did, and the others.
+    async fn await_pending(&self, key: &LockKey) -> Result<(bool, Vec<Blocker>), Failure> {
+        let limit = self.connections.limit();
+        let (mut pause, mut awaited) = (PAUSES.0, None);
+        loop {
+            let (asked_at, mut found) = (Moment::now(), self.find(&self.statements.blockers, key.as_str()).await?);
+            let pending = found.iter().find(|one| awaited.as_ref().is_none_or(|(xid, _)| one.xid == *xid));
+            let Some(pending) = pending.filter(|_| found.iter().all(|one| one.is_pending)) else {
+                found.retain(|one| !one.is_pending);
+                return Ok((awaited.is_some(), found));
+            };
+            let (_, end) = awaited.get_or_insert_with(|| (pending.xid.clone(), Moment::now().saturating_add(limit)));
+            if asked_at >= *end {
+                return Err(Failure::Uncommitted { by: pending.to_string(), limit });
+            }
+            sleep(pause.min(end.remaining())).await;
+            pause = PAUSES.1.min(pause * 2);
+        }
     }
 
     /// Ends all those of the grant with the token `seen`. Returns whether there was one.
@@ -109,7 +145,7 @@ impl Blockers<'_> {
         }
         let give_up_at = Moment::now().saturating_add(self.connections.limit());
         while !ending.is_empty() {
-            let left = self.of(key).await?;
+            let left = self.find(&self.statements.blockers, key.as_str()).await?;
             let is_left = |xid: &String| left.iter().any(|blocker| blocker.xid == *xid);
             if !ending.iter().any(is_left) || give_up_at.remaining().is_zero() {
                 ending.retain(|xid| !is_left(xid));
@@ -159,6 +195,7 @@ impl Blocker {
             application: row.try_get("application_name")?,
             since: row.try_get("since")?,
             is_stalled: row.try_get("is_stalled")?,
+            is_pending: row.try_get("is_pending")?,
         })
     }
 

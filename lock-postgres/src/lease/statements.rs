@@ -22,6 +22,8 @@ pub(crate) struct Statements {
     pub(crate) blockers: Statement,
     /// As `blockers`, for all locks whose names begin with `$1`.
     pub(crate) blockers_with_prefix: Statement,
+    /// Waits for the requests that write the row of a lock, but not for fences.
+    pub(crate) await_writers: Statement,
     pub(crate) end: Statement,
     pub(crate) sweep: Statement,
     pub(crate) oldest: Statement,
@@ -72,6 +74,7 @@ impl Statements {
             list: statement("list", None, include_str!("../sql/list.sql")),
             blockers: statement("blockers", None, blockers),
             blockers_with_prefix: statement("blockers", None, &with_prefix),
+            await_writers: statement("blockers", None, "SELECT FROM hasp_lease WHERE name = $1 FOR SHARE"),
             end: statement("end", None, include_str!("../sql/end.sql")),
             sweep: statement("sweep", None, include_str!("../sql/sweep.sql")),
             oldest: statement("oldest", None, include_str!("../sql/oldest.sql")),

@@ -5,6 +5,9 @@
 --
 -- A transaction is stalled if it waits for its client inside a statement, where the limit for idle ones does not apply,
 -- and the lease has been over for a second. Only its own role, and members of pg_read_all_stats, see that.
+--
+-- A transaction is pending if only the server keeps it from ending. That is one that waits for a replica, or a request
+-- that writes the row, unless it is seen to wait for its client after a second.
 WITH ended AS MATERIALIZED (
     SELECT l.name, l.claim, l.label, l.token, l.tableoid AS table_id, l.xmax AS marker,
         -- A released group keeps the end of its longest hold, which may be that of another client.
@@ -22,7 +25,10 @@ WITH ended AS MATERIALIZED (
 SELECT l.name, l.claim, l.label, l.token, l.xid::text, running.pid, prepared.gid, a.usename::text, a.application_name,
     to_char(a.xact_start AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI:SS') AS since,
     coalesce(a.state = 'active' AND a.wait_event_type = 'Client'
-        AND greatest(l.expires_at, a.query_start) < clock_timestamp() - interval '1 second', false) AS is_stalled
+        AND greatest(l.expires_at, a.query_start) < clock_timestamp() - interval '1 second', false) AS is_stalled,
+    a.wait_event IS NOT DISTINCT FROM 'SyncRep' OR writes AND running.pid IS NOT NULL AND NOT coalesce(
+        a.wait_event_type = 'Client' AND a.xact_start < clock_timestamp() - interval '1 second', false
+    ) AS is_pending
 FROM lockers l
 JOIN locks running ON running.transactionid = l.xid AND running.mode = 'ExclusiveLock'
 JOIN LATERAL (
@@ -33,6 +39,4 @@ JOIN LATERAL (
 ) AS in_our_table ON true
 LEFT JOIN pg_stat_activity a ON a.pid = running.pid
 LEFT JOIN pg_prepared_xacts prepared ON prepared.transaction = l.xid
--- A request that takes or sweeps the lock at this moment is no blocker.
-WHERE NOT writes OR running.pid IS NULL OR a.xact_start < clock_timestamp() - interval '1 second'
 ORDER BY l.name, a.xact_start

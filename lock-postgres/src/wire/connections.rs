@@ -231,7 +231,10 @@ impl Connections {
             Sql::Text(text) => text.to_owned(),
             Sql::Statement(statement, values) if self.has_pooler => {
                 let (limit, statement) = (millis(self.limit()), statement.for_pooler(values));
-                format!("{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; SET LOCAL jit = off; {statement}")
+                format!(
+                    "{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; SET LOCAL jit = off; \
+                     SET LOCAL client_min_messages = warning; {statement}"
+                )
             }
             Sql::Statement(statement, values) if statement.is_script => statement.with_values(values),
             Sql::Statement(statement, values) => return Ok(client.prepared(&statement.sql, values).await?),
@@ -282,6 +285,8 @@ fn settings(limit: Duration) -> Vec<(&'static str, String)> {
     vec![
         // A grant must be on disk, and on the synchronous replicas, before the client acts on it.
         ("synchronous_commit", "on".to_owned()),
+        // Only a warning tells that the wait for them was cancelled.
+        ("client_min_messages", "warning".to_owned()),
         ("default_transaction_isolation", r"read\ committed".to_owned()),
         ("lock_timeout", millis(LOCK_LIMIT.min(limit / 2)).to_string()),
         ("statement_timeout", millis(limit).to_string()),

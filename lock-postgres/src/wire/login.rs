@@ -12,6 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio_postgres::config::{ChannelBinding, SslMode};
 use tokio_postgres::{Config, NoTls};
 
+use super::addresses;
 use super::client::driven::Driven;
 use super::client::{Client, Library};
 use super::tls::{self, Connector};
@@ -38,12 +39,18 @@ pub(super) struct Attempt {
     passwords: Vec<String>,
     /// The certificates, and a connector with them. A problem matters only if the server speaks TLS.
     tls: Result<(Login, Connector), String>,
+    limit: Duration,
     pub(super) uses_files: bool,
 }
 
 impl Attempt {
     /// What is set in `login` replaces that of the address.
-    pub(super) async fn prepare(address: Arc<Address>, host: usize, login: Login) -> Result<Self, Failure> {
+    pub(super) async fn prepare(
+        address: Arc<Address>,
+        host: usize,
+        login: Login,
+        limit: Duration,
+    ) -> Result<Self, Failure> {
         let has_password = login.password().is_some() || address.password.is_some();
         let may_block = !has_password || address.security.may_read_files();
         let read = move || {
@@ -54,7 +61,7 @@ impl Attempt {
             let uses_files = !found.is_empty() || security.certificate.is_some() || security.authority.is_some();
             let passwords = if found.is_empty() { vec![password.unwrap_or_default()] } else { found };
             let tls = security.prepare(login, |login| tls::connector(security, &host, login));
-            Self { address, host, user, passwords, tls, uses_files }
+            Self { address, host, user, passwords, tls, limit, uses_files }
         };
         // The program may keep all threads for blocking work busy.
         if !may_block {
@@ -130,18 +137,17 @@ impl Attempt {
         if self.host.is_socket() {
             return self.open(config.clone(), mode).await;
         }
-        let unreached = |error: io::Error| Failure::Connect(error.into());
-        let mut last = unreached(io::Error::other("failed to lookup address"));
-        for found in lookup_host((&*self.host.target, self.host.port)).await.map_err(unreached)? {
+        let found = lookup_host((&*self.host.target, self.host.port)).await;
+        let found: Vec<_> = found.map_err(|error| Failure::Connect(error.into()))?.map(|one| one.ip()).collect();
+        let open = |address, reply_limit| {
             let mut config = config.clone();
-            config.hostaddr(found.ip());
-            match self.open(config, mode).await {
-                Err(failure) if failure.says("database does not allow writes") => last = Failure::Replica,
-                Err(failure) if failure.is_unreached() => last = failure,
-                connected => return connected,
+            config.hostaddr(address);
+            if let Some(limit) = reply_limit {
+                config.connect_timeout(limit);
             }
-        }
-        Err(last)
+            self.open(config, mode)
+        };
+        addresses::first_that_answers(&found, self.limit, open).await
     }
 
     async fn open(&self, mut config: Config, mode: SslMode) -> Result<Driven, Failure> {

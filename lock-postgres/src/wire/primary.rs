@@ -13,6 +13,7 @@ use lock_core::Moment;
 use lock_core::backend::timeout;
 
 use super::client::Client;
+use super::replicas;
 use crate::address::hosts::Host;
 use crate::error::Failure;
 
@@ -33,14 +34,14 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Asks the known primary, and then all other hosts at once. After the first primary, the others have `patience` to
-    /// answer. Two primaries would both grant a lock, so neither is used. The known one is no exception, because a
-    /// client may have missed the failover that has replaced it.
+    /// Asks the known primary, and then all other hosts at once. After the first primary, the others have a quarter of
+    /// `limit` to answer. Two primaries would both grant a lock, so neither is used. The known one is no exception,
+    /// because a client may have missed the failover that has replaced it.
     pub(super) async fn run<F: Future<Output = Result<Client, Failure>> + Send>(
         &self,
         hosts: &[Host],
         connect: impl Fn(usize) -> F + Send + Sync,
-        patience: Duration,
+        limit: Duration,
     ) -> Result<Client, Failure> {
         let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let favourite = known().filter(|_| self.asks_known_first.swap(false, Ordering::Relaxed));
@@ -49,7 +50,7 @@ impl Search {
         let mut answers = FuturesUnordered::from_iter(favourite.map(ask)).chain(others);
 
         let (began, mut failures) = (Moment::now(), Vec::new());
-        let (host, primary) = loop {
+        let (host, mut primary) = loop {
             match answers.next().await {
                 Some((host, Ok(primary))) => break (host, primary),
                 Some((host, Err(failure))) => failures.push((host, failure)),
@@ -65,7 +66,7 @@ impl Search {
             }
         };
         // If logins are slow, those of the other hosts are, too.
-        let until = Moment::now().saturating_add(patience.max(Moment::now().saturating_duration_since(began)));
+        let until = Moment::now().saturating_add((limit / 4).max(Moment::now().saturating_duration_since(began)));
         while let Ok(Some((other, answer))) = timeout(until.remaining(), answers.next()).await {
             match answer {
                 Ok(rival) if rival.started != primary.started => return Err(Failure::TwoPrimaries),
@@ -74,10 +75,16 @@ impl Search {
             }
         }
         // A client that stays with its primary goes on, so that a replica's restart costs no lock.
-        if *known() != Some(host)
-            && let Some((other, refusal)) = failures.into_iter().find(|(_, failure)| failure.may_leave_sessions())
-        {
-            return Err(Failure::UnknownRole(hosts[other].to_string(), refusal.into()));
+        failures.retain(|(_, failure)| failure.may_leave_sessions());
+        if *known() != Some(host) {
+            for (other, refusal) in failures {
+                let proof =
+                    timeout(limit, Box::pin(replicas::is_streaming(&mut primary.client, hosts, host, other))).await;
+                if !matches!(proof, Ok(Ok(true))) {
+                    tracing::debug!(?proof, "the primary does not show that a host is its replica");
+                    return Err(Failure::UnknownRole(hosts[other].to_string(), refusal.into()));
+                }
+            }
         }
         *known() = Some(host);
         self.asks_known_first.store(true, Ordering::Relaxed);

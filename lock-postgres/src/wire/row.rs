@@ -21,6 +21,8 @@ pub(crate) enum Reply {
     Held {
         remaining: Duration,
         entered: Option<(i64, bool)>,
+        /// Only waiters are in the way of this reader or permit, and a transaction may be in theirs.
+        may_be_blocked: bool,
     },
     /// The lock is free, but it is the turn of an earlier reader or permit.
     Behind {
@@ -41,7 +43,12 @@ impl Reply {
             "held" => {
                 let ticket: Option<i64> = row.try_get("ticket")?;
                 let is_first: Option<bool> = row.try_get("is_first")?;
-                Self::Held { remaining: duration(row.try_get("remaining")?), entered: ticket.zip(is_first) }
+                let may_be_blocked = row.len() > EXCLUSIVE_COLUMNS && row.try_get("may_be_blocked")?;
+                Self::Held {
+                    remaining: duration(row.try_get("remaining")?),
+                    entered: ticket.zip(is_first),
+                    may_be_blocked,
+                }
             }
             "behind" => Self::Behind { ticket: row.try_get("ticket")? },
             _ => Self::Locked,

@@ -92,7 +92,9 @@ impl Server {
         let has_worked = self.has_logged_in.fetch_or(connected.is_ok(), Ordering::Relaxed);
         connected.map_err(|failure| {
             // `tokio-postgres` takes a server that cannot start a process for one without TLS.
-            let may_pass = self.may_rotate() && failure.is_refused_secret() || failure.lacks_tls();
+            let may_pass = self.may_rotate() && failure.is_refused_secret()
+                || failure.is_refused_by_proxy()
+                || failure.lacks_tls();
             if has_worked && may_pass { Failure::Outdated(failure.into()) } else { failure }
         })
     }
@@ -139,14 +141,14 @@ impl Server {
         let is_first = !self.has_logged_in.load(Ordering::Relaxed);
         let login = &login;
         let connect = |host| async move {
-            let attempt = Attempt::prepare(Arc::clone(address), host, login.clone()).await?;
+            let attempt = Attempt::prepare(Arc::clone(address), host, login.clone(), limits.connect).await?;
             self.may_rotate.fetch_or(attempt.uses_files, Ordering::Relaxed);
             attempt.connect(profile, is_first).await
         };
         if address.hosts.len() == 1 {
             return connect(0).await;
         }
-        self.search.run(&address.hosts, connect, limits.request / 4).await
+        self.search.run(&address.hosts, connect, limits.request).await
     }
 }
 

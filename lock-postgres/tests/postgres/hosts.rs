@@ -130,3 +130,38 @@ async fn a_full_server_or_pooler_may_hide_a_primary() {
         assert!(error.to_string().contains(&format!("{full} may be a former primary")), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_full_host_is_passed_over_only_while_the_primary_proves_that_it_is_a_replica() {
+    let (primary, stranger) = (Fixture::own().await, Fixture::empty().server);
+    primary.add_user("app");
+    let replica = PostgresServer::builder().replica_of(&primary.server);
+    let slots: u32 = primary.value("SHOW max_connections").unwrap().parse().unwrap();
+    let replica = replica.config("superuser_reserved_connections", &(slots - 1).to_string()).start().unwrap();
+    let mut sessions = Vec::new();
+    eventually("the replica is full", async || {
+        sessions.push(PgConnection::connect(&replica.url()).await.unwrap());
+        PgConnection::connect(&replica.url_as("app")).await.is_err()
+    })
+    .await;
+    let connect = async |hosts: &[SocketAddr], limit| {
+        Lease::connect_with(&url(hosts).replace("hasp@", "app@"), patient().with_request_limit(limit)).await
+    };
+    let is_refused = async |hosts: &[SocketAddr], limit| {
+        connect(hosts, limit).await.is_err_and(|error| error.to_string().contains("may be a former primary"))
+    };
+    let both = [primary.server.addr(), replica.addr()];
+    assert!(is_refused(&both, LONG).await, "the user may not see the streams");
+    primary.server.query("GRANT pg_read_all_stats TO app").unwrap();
+    connect(&both, LONG).await.unwrap();
+
+    assert!(is_refused(&[both[0], both[1], stranger.addr()], LONG).await, "one stream proves only one host");
+    let tunnel = Proxy::start_opaque(both[0]).unwrap();
+    assert!(is_refused(&[tunnel.addr(), both[1]], LONG).await, "the primary has other addresses than we");
+
+    replica.isolate();
+    replica.promote().unwrap();
+    assert!(primary.value("SELECT pid FROM pg_stat_replication WHERE state = 'streaming'").is_some());
+    // On a busy machine, a host may answer too late to count.
+    eventually("a silent stream proves nothing", async || is_refused(&both, Duration::from_secs(1)).await).await;
+}

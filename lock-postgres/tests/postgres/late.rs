@@ -29,13 +29,14 @@ async fn an_attempt_that_met_a_locked_table_does_not_end_the_later_grant_of_its_
     lease.release(&acquire(&lease, &claim("a", LONG)).await).await.unwrap();
     let late = proxy.when(Request::command("hasp release")).hold_request();
     admin.execute("BEGIN; LOCK TABLE hasp_lease").await.unwrap();
-    let (first, ()) = tokio::join!(lease.try_acquire(&wanted), async {
+    let (first, later) = tokio::join!(lease.try_acquire(&wanted), async {
         soon(late.seen()).await;
         admin.execute("COMMIT").await.unwrap();
-        acquire(&lease, &wanted).await;
+        let later = acquire(&lease, &wanted).await;
         late.release();
+        later
     });
-    assert!(first.unwrap().is_none());
+    assert_eq!(first.unwrap().expect("its next request finds the grant").fencing_token, later.fencing_token);
     assert!(lease.inspect(&wanted.key).await.unwrap().held);
 }
 

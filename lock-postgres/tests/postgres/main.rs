@@ -8,6 +8,7 @@ mod advisory;
 mod batches;
 mod blockers;
 mod cancel;
+mod commits;
 mod connections;
 mod errors;
 mod fence;
@@ -20,6 +21,7 @@ mod logging;
 mod logins;
 mod names;
 mod pooler;
+mod proxies;
 #[cfg(feature = "tls")]
 mod psql;
 mod readme;

@@ -31,7 +31,7 @@ async fn the_holders_own_fence_hinders_neither_renewal_nor_release() {
 #[tokio::test]
 async fn two_clients_that_create_a_lock_at_once_do_not_both_get_it() {
     let fixture = Fixture::start().await;
-    let (lease, mut connection) = (fixture.lease().await, fixture.connection().await);
+    let mut connection = fixture.connection().await;
     // This client waits for the other transaction until the test has seen that.
     let unlimited = "WHERE set_config('lock_timeout', '0', true) = '0' AND NOT EXISTS";
     let waiting = lab::with_statements(fixture.lease().await, |sql| sql.replace("WHERE NOT EXISTS", unlimited));
@@ -40,7 +40,6 @@ async fn two_clients_that_create_a_lock_at_once_do_not_both_get_it() {
             .execute("BEGIN; INSERT INTO hasp_lease VALUES ('a', 'other', 1, now() + interval '1 h')")
             .await
             .unwrap();
-        assert!(soon(lease.try_acquire(&claim("a", LONG))).await.unwrap().is_none(), "the other has not ended");
         let wanted = claim("a", LONG);
         let (granted, ()) = tokio::join!(waiting.try_acquire(&wanted), async {
             let waits = "SELECT count(*) FROM pg_locks WHERE NOT granted";

@@ -44,6 +44,9 @@ async fn a_blocker_has_locked_the_row_of_an_ended_lease_and_is_no_request_of_our
         ("'ended'", &["UPDATE pg_locks SET granted = false WHERE locktype = 'relation'"], ""),
         ("'ended'", &[WRITES], ""),
         ("'ended'", &[WRITES, LATER], "one - f"),
+        ("'ended'", &[WRITES, LATER, "UPDATE pg_stat_activity SET wait_event_type = 'IO'"], ""),
+        ("'ended'", &[WRITES, LATER, "DELETE FROM pg_stat_activity"], ""),
+        ("'ended'", &["UPDATE pg_stat_activity SET wait_event = 'SyncRep'"], ""),
         ("'ended'", &[WRITES, PREPARED], "- ours f"),
         ("'ended'", &[ACTIVE], "one - f"),
         ("'released'", &[ACTIVE, LONG_AGO], "one - f"),
@@ -53,7 +56,9 @@ async fn a_blocker_has_locked_the_row_of_an_ended_lease_and_is_no_request_of_our
     ];
     for (name, changes, expected) in cases {
         let blockers = statement(include_str!("../../src/sql/blockers.sql"), &[name]);
-        let blockers = format!("SELECT application_name, gid, is_stalled FROM ({blockers}) AS found ORDER BY 1");
+        let blockers = format!(
+            "SELECT application_name, gid, is_stalled FROM ({blockers}) AS found WHERE NOT is_pending ORDER BY 1"
+        );
         assert_eq!(session.answer_after(&changes.concat(), &blockers).await, *expected, "{name} after {changes:?}");
     }
 }

@@ -8,6 +8,7 @@ COMMIT;
 -- waits only if its transaction has written something.
 SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
 SET LOCAL synchronous_commit = on;
+SET LOCAL client_min_messages = warning;
 SET LOCAL lock_timeout = 500;
 INSERT INTO hasp_lease (name, token, expires_at) VALUES (chr(3) || pg_current_xact_id(), 0, now());
 DELETE FROM hasp_lease WHERE name = chr(3) || pg_current_xact_id()

@@ -17,7 +17,7 @@ use tracing::subscriber::NoSubscriber;
 use tracing::{Dispatch, dispatcher};
 
 use super::row::Row;
-use crate::error::convert;
+use crate::error::{convert, unreplicated};
 use crate::wire::value::Value;
 
 pub(crate) struct Driven {
@@ -32,6 +32,8 @@ struct Socket {
     /// Only a listener gets any, and it takes them after each request.
     messages: VecDeque<String>,
     listens: bool,
+    /// The warning of a commit that has stopped waiting for its replicas. The server then reports success.
+    unreplicated: Option<sqlx::Error>,
 }
 
 impl Driven {
@@ -40,7 +42,11 @@ impl Driven {
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let events = stream::poll_fn(move |context| connection.poll_message(context)).boxed();
-        Self { client, socket: Socket { events, messages: VecDeque::new(), listens: false }, statements: Vec::new() }
+        Self {
+            client,
+            socket: Socket { events, messages: VecDeque::new(), listens: false, unreplicated: None },
+            statements: Vec::new(),
+        }
     }
 
     /// Keeps the messages of LISTEN. Otherwise they are for another client of a pooler.
@@ -84,7 +90,7 @@ impl Driven {
 impl Socket {
     async fn drive<T>(&mut self, request: impl Future<Output = Result<T, Error>> + Send) -> Result<T> {
         let mut request = pin!(request);
-        poll_fn(|context| {
+        let answer = poll_fn(|context| {
             if let Poll::Ready(answer) = request.as_mut().poll(context) {
                 return Poll::Ready(answer.map_err(convert));
             }
@@ -96,7 +102,8 @@ impl Socket {
                 (Poll::Pending, end) => end.map(Err),
             }
         })
-        .await
+        .await;
+        self.unreplicated.take().map_or(answer, Err)
     }
 
     /// Sends and receives until the connection ends.
@@ -105,6 +112,9 @@ impl Socket {
             match ready!(self.events.poll_next_unpin(context)) {
                 Some(Ok(AsyncMessage::Notification(message))) if self.listens => {
                     self.messages.push_back(message.payload().to_owned());
+                }
+                Some(Ok(AsyncMessage::Notice(notice))) => {
+                    self.unreplicated = self.unreplicated.take().or_else(|| unreplicated(notice));
                 }
                 Some(Ok(_)) => {}
                 Some(Err(error)) => break convert(error),

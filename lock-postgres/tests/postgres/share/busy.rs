@@ -62,26 +62,30 @@ async fn an_invalid_label_fails_only_its_own_claim() {
     }
 }
 
-/// The replica never confirms. A commit whose wait for it is cancelled succeeds.
 #[tokio::test]
 async fn a_request_of_a_busy_group_unlocks_the_row_and_then_waits_until_it_is_durable() {
-    async fn durably<T>(fixture: &Fixture, proxy: &Proxy, call: impl Future<Output = T>) -> T {
+    async fn durably<T>(
+        fixture: &Fixture,
+        replica: &PostgresServer,
+        proxy: &Proxy,
+        call: impl Future<Output = T>,
+    ) -> T {
+        replica.stop().unwrap();
         let (answer, ()) = tokio::join!(when_busy(fixture, proxy, call), async {
             let waiting = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
             eventually("it waits", async || fixture.value(&format!("SELECT pid {waiting}")).is_some()).await;
             fixture.server.query(&format!("SET LOCAL lock_timeout = 1000; {BUSY}; ROLLBACK")).unwrap();
-            fixture.server.query(&format!("SELECT pg_cancel_backend(pid) {waiting}")).unwrap();
+            replica.cont().unwrap();
         });
         answer
     }
-    let server = PostgresServer::builder().config("synchronous_standby_names", "absent");
-    let fixture = Fixture { server: server.config("synchronous_commit", "off").start().unwrap().into() };
-    fixture.server.query(&fixture.lease().await.migration()).unwrap();
+    let fixture = Fixture::over(PostgresServer::builder().config("synchronous_commit", "off").start().unwrap()).await;
+    let replica = PostgresServer::builder().replica_of(&fixture.server).synchronous().start().unwrap();
     for pooler in [false, true] {
         let (proxy, lease) = behind_proxy(&fixture, pooler).await;
-        let hold = durably(&fixture, &proxy, acquire(&lease, &permit("a", 2))).await;
-        durably(&fixture, &proxy, renew(&lease, &hold, LONG)).await.unwrap();
-        assert_eq!(durably(&fixture, &proxy, lease.release(&hold)).await.unwrap(), Release::Released);
+        let hold = durably(&fixture, &replica, &proxy, acquire(&lease, &permit("a", 2))).await;
+        durably(&fixture, &replica, &proxy, renew(&lease, &hold, LONG)).await.unwrap();
+        assert_eq!(durably(&fixture, &replica, &proxy, lease.release(&hold)).await.unwrap(), Release::Released);
         assert_eq!(fixture.value("SELECT count(*) FROM hasp_lease").unwrap(), "1");
     }
 }

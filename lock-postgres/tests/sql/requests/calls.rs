@@ -115,3 +115,22 @@ async fn arrivals_and_releases_need_the_turn_and_a_renewal_does_not() {
     let flush = include_str!("../../../src/sql/hold/flush.sql");
     assert_eq!(session.answer(&format!("{turn}; {release}; {flush}; SELECT name FROM hasp_lease")).await, "t, b");
 }
+
+#[tokio::test]
+async fn a_permit_behind_a_waiter_learns_whether_a_transaction_may_block_both() {
+    let session = Session::migrated("doubts").await;
+    for (end, released, locked, awaited, expected) in [
+        (90, "NULL", "b", "b", "t"),
+        (200, "now()", "b", "b", "t"),
+        (200, "NULL", "b", "b", "f"),
+        (90, "NULL", "a", "b", "f"),
+        (90, "NULL", "b", "a", "f"),
+    ] {
+        let setup = format!(
+            "INSERT INTO hasp_lease VALUES ('a', 'w', 7, 'epoch', NULL), ('b', 'w', 7, to_timestamp({end}), {released});
+             INSERT INTO hasp_waiter VALUES ('{awaited}', 'x', 1, to_timestamp(110));
+             SELECT FROM hasp_lease WHERE name = '{locked}' FOR UPDATE"
+        );
+        assert_eq!(session.answer_after(&setup, &permit(60)).await.split(' ').nth(5), Some(expected), "{setup}");
+    }
+}

@@ -1,0 +1,63 @@
+//! The refusals of the proxies of Neon, Supabase and RDS.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use lock_core::Effect;
+use lock_core::ErrorKind::{InvalidInput, Rejected, Unavailable};
+use lock_core::backend::Backend as _;
+use lock_testkit::fault::Proxy;
+use lock_testkit::support::renewed_claim as claim;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
+use crate::fixture::{Fixture, lease_at};
+
+/// Answers each login without TLS with this error.
+async fn refusing(code: &str, message: &str) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (addr, fields) = (listener.local_addr().unwrap(), format!("SFATAL\0C{code}\0M{message}\0\0"));
+    let reply = [b"E", &u32::try_from(fields.len() + 4).unwrap().to_be_bytes()[..], fields.as_bytes()].concat();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let length = client.read_u32().await.unwrap() as usize;
+            client.read_exact(&mut vec![0; length - 4]).await.unwrap();
+            client.write_all(&reply).await.unwrap();
+        }
+    });
+    addr
+}
+
+#[tokio::test]
+async fn a_proxy_that_refuses_a_login_that_has_worked_is_an_outage() {
+    let fixture = Fixture::start().await;
+    let no_options = "Feature not supported: RDS Proxy currently doesn’t support command-line options.";
+    for (code, message, at_first, later, advice) in [
+        ("XX000", "Couldn't connect to compute node", Unavailable, Unavailable, "check the logs"),
+        ("XX000", "Max client connections reached", Unavailable, Unavailable, "use fewer connections"),
+        ("XX000", "Tenant or user not found", Rejected, Unavailable, "check the host and the user"),
+        ("XX000", "password authentication failed for user 'app'", Rejected, Unavailable, "check user and password"),
+        ("0A000", no_options, InvalidInput, InvalidInput, "with_pooler(true)"),
+    ] {
+        let proxy = Proxy::start_opaque(fixture.server.addr()).unwrap();
+        let url = fixture.server.url_at(proxy.addr()) + "?sslmode=disable";
+        let running = lease_at(&url).await.unwrap();
+        proxy.set_server(refusing(code, message).await);
+        proxy.cut_connections();
+        let error = lease_at(&url).await.unwrap_err();
+        assert!(error.kind() == at_first && error.to_string().contains(advice), "{error}");
+        let error = running.list("").await.unwrap_err();
+        assert!(error.kind() == later && error.to_string().contains(message), "{error}");
+    }
+}
+
+/// A proxy may lose its server after the commit.
+#[tokio::test]
+async fn an_internal_error_of_a_request_is_an_outage_with_an_unknown_effect() {
+    let fixture = Fixture::start().await;
+    let refuse = "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE internal_error; END';
+        CREATE TRIGGER refuse BEFORE INSERT ON hasp_lease EXECUTE FUNCTION refuse()";
+    fixture.server.query(refuse).unwrap();
+    let error = fixture.lease().await.try_acquire(&claim("a", Duration::from_secs(300))).await.unwrap_err();
+    assert_eq!((error.kind(), error.effect()), (Unavailable, Effect::Unknown), "{error}");
+}
