@@ -122,12 +122,7 @@ impl Etcd {
         }
         let endpoints = endpoints::parse_all(urls)?;
         // The library would log in as a part of the request, and so within its limit.
-        let mut client = options.client.clone().with_require_leader(true).with_auto_token_refresh(false);
-        // The library divides this time among the addresses of a name, and without it stays with a silent one. Only
-        // `Debug` shows whether the program has set it.
-        if format!("{:?}", client.clone().with_user("", "")).contains(" connect_timeout: None") {
-            client = client.with_connect_timeout(options.connect_limit.max(options.request_limit));
-        }
+        let client = options.limited_client().with_require_leader(true).with_auto_token_refresh(false);
         let secrets = options.secrets.clone();
         Self::new(options, |cluster, limits| Endpoints::open(endpoints, &client, secrets.as_ref(), cluster, limits))
             .await

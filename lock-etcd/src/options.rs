@@ -129,6 +129,15 @@ impl EtcdOptions {
         }
         Ok(Limits { request: self.request_limit, connect: self.connect_limit.max(self.request_limit) })
     }
+
+    /// The client's options with a connect timeout. The library divides it among the addresses of a name, and without
+    /// one it stays with a silent address.
+    pub(crate) fn limited_client(&self) -> ConnectOptions {
+        // Only `Debug` shows whether the program has set one.
+        let is_unset = format!("{:?}", self.client.clone().with_user("", "")).contains(" connect_timeout: None");
+        let client = self.client.clone();
+        if is_unset { client.with_connect_timeout(self.connect_limit.max(self.request_limit)) } else { client }
+    }
 }
 
 impl Default for EtcdOptions {

@@ -42,3 +42,11 @@ proptest! {
         prop_assert!(!shown.contains("hunter2"), "{shown}");
     }
 }
+
+#[test]
+fn the_addresses_of_a_name_share_the_connect_limit_or_the_programs_own_timeout() {
+    let mut options = crate::EtcdOptions::new();
+    assert!(format!("{:?}", options.limited_client()).contains("connect_timeout: Some(10s)"));
+    options.client = options.client.with_connect_timeout(std::time::Duration::from_secs(3));
+    assert!(format!("{:?}", options.limited_client()).contains("connect_timeout: Some(3s)"));
+}

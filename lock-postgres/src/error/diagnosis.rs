@@ -212,7 +212,11 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str)
         }
         "57P03" => (Unavailable, "it is starting or stopping, so try again later"),
         "57014" => (Unavailable, "the statement took too long or was cancelled, so check the server's load"),
-        "55P03" => (Unavailable, "another transaction has locked our tables (see pg_locks), or the key is overloaded"),
+        "55P03" => {
+            let advice = "another transaction has locked our tables (see pg_locks) or waits for a synchronous replica, \
+                          or the key is overloaded";
+            (Unavailable, advice)
+        }
         "40001" | "40P01" => (Unavailable, "another transaction was in the way, so try again"),
         "53300" => {
             let advice = "raise max_connections, or use fewer connections (`LeaseOptions::with_connections`; `Advisory` \
