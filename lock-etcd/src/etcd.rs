@@ -125,7 +125,7 @@ impl Etcd {
         }
         let endpoints = endpoints::parse_all(urls)?;
         // The library would log in as a part of the request, and so within its limit.
-        let client = options.client.clone().with_require_leader(true).with_auto_token_refresh(false);
+        let client = options.limited_client().with_require_leader(true).with_auto_token_refresh(false);
         let secrets = options.secrets.clone();
         Self::new(options, |cluster, limits| Endpoints::open(endpoints, &client, secrets.as_ref(), cluster, limits))
             .await

@@ -138,6 +138,15 @@ impl EtcdOptions {
     pub(crate) fn has_default_request_limit(&self) -> bool {
         !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
     }
+
+    /// The client's options with a connect timeout. The library divides it among the addresses of a name, and without
+    /// one it stays with a silent address.
+    pub(crate) fn limited_client(&self) -> ConnectOptions {
+        // Only `Debug` shows whether the program has set one.
+        let is_unset = format!("{:?}", self.client.clone().with_user("", "")).contains(" connect_timeout: None");
+        let client = self.client.clone();
+        if is_unset { client.with_connect_timeout(self.connect_limit.max(self.request_limit)) } else { client }
+    }
 }
 
 impl Default for EtcdOptions {
