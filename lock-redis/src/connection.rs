@@ -3,6 +3,7 @@
 //! Long functions that are rarely awaited return a `BoxFuture`, so that they are compiled only once. The compiler
 //! translates the body of an `async fn` again in each crate that awaits it, and several times in this one.
 
+pub(crate) mod background;
 mod channel;
 mod client;
 pub(crate) mod credentials;
@@ -237,9 +238,9 @@ impl Connection {
     /// credentials.
     ///
     /// All sentinels are asked at once, and the majority decides. Fewer decide only if they agree, and confirm that
-    /// they reach a majority themselves (`SENTINEL CKQUORUM`). They are asked again whenever the connection is lost, or
-    /// when the server refuses a request because it is a replica. Such a request fails with `Unavailable`, and the
-    /// driver retries it. A failover may lose locks: see [`Token`](crate::Token).
+    /// they reach a majority themselves (`SENTINEL CKQUORUM`). The connection keeps listening to them, and leaves a
+    /// master that they have replaced. A request may then fail with `Unavailable`, and the driver retries it. Each held
+    /// lock is confirmed at the new master, or reported as lost: see [`Token`](crate::Token).
     ///
     /// # Errors
     ///
@@ -408,7 +409,7 @@ impl Connection {
     /// [`Unlock::Watch`](crate::Unlock::Watch), and over a connection manager also
     /// [`min_replicas`](crate::TokenOptions::with_min_replicas).
     ///
-    /// The pool does not follow a failover, so under Sentinel use [`Unlock::Script`](crate::Unlock::Script). Needs the
+    /// The pool does not follow a failover, so after one under Sentinel, locks are released by a script. Needs the
     /// feature `deadpool`.
     ///
     /// # Examples
@@ -663,6 +664,7 @@ impl Connection {
         if !connection.checks_later() {
             connection.transport.check_server().await?;
         }
+        connection.transport.watch_masters(None);
         Ok(connection)
     }
 
@@ -695,6 +697,14 @@ impl Connection {
             (None, Some(pool)) => Pinned::from_pool(pool, self.options.request_limit).await.map(Some),
             (pinned, _) => Ok(pinned),
         }
+    }
+
+    /// The first of `candidates` for a test whose key is on a master that answers. Another master of a cluster may be
+    /// down, which must not keep a client from the other locks.
+    pub(crate) fn testable<T>(&self, candidates: impl Fn(u32) -> T, key: impl Fn(&T) -> String) -> T {
+        // If the prefix has a hash tag, all candidates have the same slot.
+        let find = |cluster: &Cluster| (0..1_000).map(&candidates).find(|one| cluster.has_answered_for(&key(one)));
+        self.cluster().and_then(find).unwrap_or_else(|| candidates(0))
     }
 
     /// The cluster, if this is a connection to one.

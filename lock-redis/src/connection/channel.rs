@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join, join3};
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Grant, Stop, WakeUp};
-use lock_core::{Release, Result};
+use lock_core::{ErrorKind, Release, Result};
 
 use crate::connection::Connection;
 use crate::error::{CONNECT, Failure, explain};
@@ -29,8 +29,24 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Tests the user's rights on `sample`, a channel with the same kind of name as those of the locks.
-    pub(crate) async fn probe(connection: &Connection, sample: &str, backend: &str) -> Result<Self> {
+    /// Tests the user's rights on the channel that `channel_of` returns for the name of a test lock.
+    pub(crate) async fn probe(
+        connection: &Connection,
+        channel_of: &(dyn Fn(&str) -> String + Sync),
+        backend: &str,
+    ) -> Result<Self> {
+        // The usual name comes first, because the user's rights may name it.
+        match (Self::probe_on(connection, &channel_of("probe"), backend).await, connection.cluster()) {
+            (Err(error), Some(cluster)) if error.kind() == ErrorKind::Unavailable => {
+                cluster.find_answering().await;
+                let sample = connection.testable(|number| channel_of(&format!("probe-{number}")), String::clone);
+                Self::probe_on(connection, &sample, backend).await
+            }
+            (probed, _) => probed,
+        }
+    }
+
+    async fn probe_on(connection: &Connection, sample: &str, backend: &str) -> Result<Self> {
         connection.transport().open_pubsub().await.map_err(|failure| explain(&failure.at_start(), backend, CONNECT))?;
         let rights = if connection.checks_later() {
             let (checked, rights) =
@@ -54,6 +70,10 @@ impl Channel {
             poll_interval: connection.options().poll_interval,
             has_warned: AtomicBool::new(false),
         }
+    }
+
+    pub(crate) const fn duplicate(&self) -> Self {
+        Self { has_warned: AtomicBool::new(false), ..*self }
     }
 
     /// The same channel, whose waiters try again at least every `interval` if they poll.

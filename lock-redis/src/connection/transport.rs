@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 pub(crate) mod connector;
 pub(crate) mod dedicated;
 pub(crate) mod dialer;
+pub(crate) mod failovers;
 mod greeting;
 pub(crate) mod link;
 pub(crate) mod manager;
@@ -32,11 +33,15 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
 use redis::{Cmd, FromRedisValue, Pipeline, Value};
+use tokio::runtime::Handle;
 
+use crate::connection::background::Background;
 use crate::connection::identity::Identity;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply};
 use crate::connection::transport::cluster::Cluster;
+use crate::connection::transport::connector::Server;
 use crate::connection::transport::dedicated::{Dedicated, Purpose};
+use crate::connection::transport::failovers::Failovers;
 use crate::connection::transport::manager::Managed;
 use crate::connection::transport::multiplexed::Multiplexed;
 use crate::connection::transport::permit::WaiterPermit;
@@ -60,6 +65,8 @@ pub(crate) struct Transport {
     identity: Mutex<Option<(Moment, Arc<Identity>)>>,
     /// The first version that the server has reported.
     version: OnceLock<(u32, u32)>,
+    /// Looks out for failovers.
+    watch: Background,
 }
 
 pub(crate) enum ConnectionKind {
@@ -82,6 +89,7 @@ impl Transport {
             limit,
             identity: Mutex::default(),
             version: OnceLock::new(),
+            watch: Background::default(),
         }
     }
 
@@ -93,6 +101,7 @@ impl Transport {
             limit: self.limit,
             identity: Mutex::default(),
             version: self.version.clone(),
+            watch: Background::default(),
         }
     }
 
@@ -147,6 +156,34 @@ impl Transport {
         })
     }
 
+    /// The failovers so far, under Sentinel and in a cluster. Other connections do not learn of them.
+    pub(crate) fn failovers(&self) -> Option<&Failovers> {
+        match self.own().map(|multiplexed| multiplexed.server()) {
+            Some(Server::Under(sentinels)) => Some(&sentinels.failovers),
+            Some(Server::At(_)) => None,
+            None => self.cluster().map(|cluster| &cluster.failovers),
+        }
+    }
+
+    /// Makes sure that a task looks out for failovers, on `runtime` if that is given.
+    pub(crate) fn watch_masters(&self, runtime: Option<&Handle>) {
+        if self.failovers().is_none() {
+            return;
+        }
+        self.watch.ensure(runtime, || {
+            let connection = Arc::clone(&self.connection);
+            Box::pin(async move {
+                if let ConnectionKind::Cluster(cluster) = &*connection {
+                    cluster::watch::run(cluster).await;
+                } else if let ConnectionKind::Own(multiplexed) = &*connection
+                    && let Server::Under(sentinels) = multiplexed.server()
+                {
+                    sentinel::watch::run(&multiplexed.connector, sentinels).await;
+                }
+            })
+        });
+    }
+
     /// Whether the server can keep readers and permits. One that hides its version is given the chance.
     pub(crate) fn has_groups(&self) -> bool {
         self.version.get().is_none_or(|version| *version >= info::GROUPS)
@@ -154,6 +191,7 @@ impl Transport {
 
     /// Returns the reply as the server sent it. The callers convert it, so that this is compiled only once.
     pub(crate) async fn send(&self, request: Request<'_>) -> Result<Value, Failure> {
+        self.watch_masters(None);
         let answer = match &*self.connection {
             ConnectionKind::Own(multiplexed) => multiplexed.send(request, self.limit).await,
             ConnectionKind::Manager(managed) => managed.send(request, self.limit).await,

@@ -1,6 +1,7 @@
 //! [`Fair`], its constructors and its inspection. The algorithm is in [`queue`](super::queue), and that of shared locks
 //! and permits in [`holds`].
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use lock_core::backend::{
@@ -10,6 +11,7 @@ use lock_core::{LockKey, Mode, Owner, Release, Result};
 
 use crate::connection::{Call, Connection, Script, guarantees};
 use crate::strategy::entry::{Found, is_group};
+use crate::strategy::ledger::Ledger;
 use crate::strategy::queue::options::FairOptions;
 use crate::strategy::queue::texts::Texts;
 use crate::strategy::queue::{Queue, holds};
@@ -82,6 +84,7 @@ const NAME: &str = "redis-fair";
 pub struct Fair {
     pub(crate) queue: Queue,
     inspect: Script,
+    ledger: Ledger,
 }
 
 impl Fair {
@@ -131,23 +134,29 @@ impl Fair {
     /// Cancel safe: nothing is kept.
     pub async fn from_connection(connection: Connection, options: FairOptions) -> Result<Self> {
         let queue = Queue::new(connection.clone(), options, NAME).await?;
-        let mut fair = Self { queue, inspect: Script::new(include_str!("queue/inspect.lua")) };
+        let mut fair = Self::new(queue);
         if !fair.queue.connection.options().quick_start {
             let entries = fair.queue.entries.clone();
             let is_prefixed = !entries.prefix.is_empty();
             fair.queue.entries = entries.of_test_lock();
-            probe::rehearse(&fair, is_prefixed).await?;
+            probe::rehearse(&fair, probe::claim(&connection, &entries.prefix), is_prefixed).await?;
             fair.rehearse_waiting().await.or_else(|error| probe::passed(error, is_prefixed))?;
             connection.enable_batches(&entries.prefix, &mut fair.queue.batched_scripts()).await;
             fair.queue.entries = entries;
         }
-        Ok(fair)
+        let ledger =
+            Ledger::new(&connection, &fair.queue.entries.prefix, || Arc::new(Self::new(fair.queue.duplicate())));
+        Ok(Self { ledger, ..fair })
+    }
+
+    fn new(queue: Queue) -> Self {
+        Self { queue, inspect: Script::new(include_str!("queue/inspect.lua")), ledger: Ledger::default() }
     }
 
     /// Lets a claim wait for a test lock and acquire it. So a missing right or command is reported now, and not when a
     /// real lock is busy.
     async fn rehearse_waiting(&self) -> Result<()> {
-        let holder = probe::claim();
+        let holder = probe::claim(&self.queue.connection, &self.queue.entries.prefix);
         let next = Claim::new(holder.key.clone(), Owner::random(), holder.lease);
         let (texts, ticket) = (Texts::new(&self.queue, &next, "acquire")?, AtomicU64::new(0));
         self.queue.try_acquire(&holder).await?;
@@ -177,20 +186,20 @@ impl Backend for Fair {
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        self.queue.try_acquire(claim).await
+        Ok(self.ledger.granted(self.queue.try_acquire(claim).await?))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-        self.queue.acquire(claim, stop).await
+        Ok(self.ledger.granted(self.queue.acquire(claim, stop).await?))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        self.queue.renew(batch).await
+        self.ledger.renew(batch, || self.queue.renew(batch)).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.queue.release(&grant.claim, grant.fencing_token, "release").await
+        self.ledger.release(grant, || self.queue.release(&grant.claim, grant.fencing_token, "release")).await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {

@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use lock_core::backend::{Backend, Claim, Grant, Renew};
 use lock_core::{Effect, Error, Lease, LockKey, Moment, Owner, Result};
 
+use crate::connection::Connection;
 use crate::error::is_acceptable;
 use crate::strategy::keys;
 
@@ -16,9 +17,8 @@ const TTL: Duration = Duration::from_secs(10);
 /// held. Afterwards the server has the scripts.
 ///
 /// `is_prefixed`: the keys of all locks have the same prefix as the key of the test lock.
-pub(crate) fn rehearse(backend: &dyn Backend, is_prefixed: bool) -> BoxFuture<'_, Result<()>> {
+pub(crate) fn rehearse(backend: &dyn Backend, claim: Claim, is_prefixed: bool) -> BoxFuture<'_, Result<()>> {
     Box::pin(async move {
-        let claim = claim();
         let passed = |error| passed(error, is_prefixed);
         let grant = match backend.try_acquire(&claim).await {
             Ok(grant) => grant,
@@ -35,8 +35,12 @@ pub(crate) fn rehearse(backend: &dyn Backend, is_prefixed: bool) -> BoxFuture<'_
     })
 }
 
-/// A claim for a new test lock.
-pub(crate) fn claim() -> Claim {
+/// A claim for a new test lock, whose key begins with `prefix`.
+pub(crate) fn claim(connection: &Connection, prefix: &str) -> Claim {
+    connection.testable(|_| random_claim(), |claim| keys::joined(&[prefix, claim.key.as_str()]))
+}
+
+fn random_claim() -> Claim {
     let mut name = "hasp-probe-".to_owned();
     let owner = Owner::random();
     keys::push_hex(&mut name, owner.bits());

@@ -308,11 +308,27 @@ impl Queue {
     pub(crate) async fn new(connection: Connection, options: FairOptions, name: &'static str) -> Result<Self> {
         options.check(name)?;
         let entries = Entries::new(name, &options.prefix, Some(options.fence_outlives))?;
-        let sample = texts::channels(&connection, &format!("{}probe", entries.prefix)) + "probe";
+        let sample = |name: &str| texts::channels(&connection, &format!("{}{name}", entries.prefix)) + "probe";
         let channel = Channel::probe(&connection, &sample, name).await?;
         // A lock is kept for the pickup ttl until its next holder asks for it.
         let channel = channel.with_longest_poll_interval(options.pickup_ttl() / 2);
-        Ok(Self {
+        Ok(Self::with_channel(connection, entries, channel, options, format!("{:016x}", Owner::random().bits() >> 64)))
+    }
+
+    /// The queues of the same client, without batches.
+    pub(crate) fn duplicate(&self) -> Self {
+        let Self { connection, entries, channel, options, client, .. } = self;
+        Self::with_channel(connection.clone(), entries.clone(), channel.duplicate(), options.clone(), client.clone())
+    }
+
+    fn with_channel(
+        connection: Connection,
+        entries: Entries,
+        channel: Channel,
+        options: FairOptions,
+        client: String,
+    ) -> Self {
+        Self {
             connection,
             entries,
             channel,
@@ -322,10 +338,10 @@ impl Queue {
             life: options.life().as_millis().to_string(),
             pickup_ttl: options.pickup_ttl().as_millis().to_string(),
             options,
-            client: format!("{:016x}", Owner::random().bits() >> 64),
+            client,
             tickets: Tickets::default(),
             hears_token: false,
-        })
+        }
     }
 }
 

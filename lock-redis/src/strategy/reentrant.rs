@@ -14,6 +14,7 @@ mod clash;
 pub(crate) mod layout;
 pub(crate) mod options;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::wait::Attempt;
@@ -24,6 +25,7 @@ use self::layout::{Names, Reader, id, label, owner};
 use self::options::ReentrantOptions;
 use crate::connection::{Call, Calls, Channel, Connection, Script, Ttl, guarantees};
 use crate::error::{Failure, explain};
+use crate::strategy::ledger::Ledger;
 use crate::strategy::{Scripts, answer, fence, force, renewal};
 
 const NAME: &str = "redis-reentrant";
@@ -36,6 +38,7 @@ pub struct Reentrant {
     channel: Channel,
     reader: Reader,
     pub(crate) scripts: Scripts<Script>,
+    ledger: Ledger,
 }
 
 impl Reentrant {
@@ -128,22 +131,23 @@ impl Backend for Reentrant {
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;
-        Ok(answer::granted(self.attempt(claim, &ttl, &names).await?))
+        Ok(self.ledger.granted(answer::granted(self.attempt(claim, &ttl, &names).await?)))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;
         let (channel, is_pinned) = (|| names.channel.clone(), self.options.min_replicas.is_some());
-        self.channel.wait(&self.connection, channel, stop, is_pinned, || self.attempt(claim, &ttl, &names)).await
+        let attempt = || self.attempt(claim, &ttl, &names);
+        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_pinned, attempt).await?))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        self.prolong(batch).await
+        self.ledger.renew(batch, || self.prolong(batch)).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.end_hold(&grant.claim, grant.fencing_token, "release").await
+        self.ledger.release(grant, || self.end_hold(&grant.claim, grant.fencing_token, "release")).await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
@@ -239,7 +243,18 @@ impl Reentrant {
     ///
     /// Cancel safe: nothing is kept.
     pub async fn from_connection(connection: Connection, options: ReentrantOptions) -> Result<Self> {
-        options.connect(connection).await
+        let reentrant = options.connect(connection).await?;
+        // The ledger waits for no replicas, because it moves no deadline.
+        let options = ReentrantOptions { min_replicas: None, ..reentrant.options };
+        let plain = || Self::plain(reentrant.connection.clone(), options, reentrant.channel.duplicate());
+        let ledger = Ledger::new(&reentrant.connection, "", || Arc::new(plain()));
+        Ok(Self { ledger, ..reentrant })
+    }
+
+    /// The strategy without batches and without a ledger.
+    fn plain(connection: Connection, options: ReentrantOptions, channel: Channel) -> Self {
+        let scripts = Self::SCRIPTS.map(Script::new);
+        Self { connection, options, channel, reader: Reader::default(), scripts, ledger: Ledger::default() }
     }
 }
 

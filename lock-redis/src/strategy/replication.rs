@@ -36,7 +36,8 @@ impl MinReplicas {
                     "`min_replicas` needs a count of at least 1, and a limit from 1 ms to 365 days; correct the value";
                 return refused(ErrorKind::InvalidInput, message);
             }
-            let pinned = match connection.pin("", Purpose::Test).await {
+            let key = connection.testable(|number| number.to_string(), String::clone);
+            let pinned = match connection.pin(&key, Purpose::Test).await {
                 Ok(Some(pinned)) => pinned,
                 Ok(None) => {
                     let message = "`min_replicas` needs a dedicated connection; add a pool (`Connection::with_pool`)";

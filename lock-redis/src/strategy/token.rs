@@ -19,6 +19,8 @@
 pub(crate) mod options;
 mod permits;
 
+use std::sync::Arc;
+
 use lock_core::backend::wait::Attempt;
 use lock_core::backend::{
     Backend, Claim, Fencing, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait,
@@ -30,9 +32,13 @@ use crate::connection::{Call, Channel, Connection, Script, SetIfAbsent, Ttl, gua
 use crate::error::Failure;
 use crate::strategy::entry::{self, Entries, is_group};
 use crate::strategy::force::Target;
+use crate::strategy::ledger::Ledger;
 use crate::strategy::{Scripts, answer, fence, keys, renewal};
 #[cfg(feature = "deadpool")]
-use crate::{connection::transport::pool::NamedPool, strategy::watch};
+use crate::{
+    connection::transport::{failovers::Failovers, pool::NamedPool},
+    strategy::watch,
+};
 
 #[doc = include_str!("token/doc.md")]
 #[derive(Debug)]
@@ -42,7 +48,8 @@ pub struct Token {
     entries: Entries,
     channel: Channel,
     pub(crate) scripts: Scripts<Script>,
-    permits: Lazy,
+    permits: Arc<Lazy>,
+    ledger: Ledger,
 }
 
 impl Token {
@@ -110,9 +117,11 @@ impl Token {
         let channel = self.channel.to_publish(keys::channel_of(&key));
         let value = keys::of_claim(claim);
         let answer = match (self.options.unlock, self.connection.pool()) {
-            // Boxed, so that the future of a release by script does not have its size.
             #[cfg(feature = "deadpool")]
-            (Unlock::Watch, Some(pool)) => Box::pin(self.unlock_by_watch(pool, &key, &value, token, &channel)).await,
+            (Unlock::Watch, Some(pool)) if self.pool_leads_to_master() => {
+                // Boxed, so that the future of a release by script does not have its size.
+                Box::pin(self.unlock_by_watch(pool, &key, &value, token, &channel)).await
+            }
             (Unlock::Script | Unlock::Watch, _) => self.unlock_by_script(&key, &value, token, &channel).await,
         };
         Ok(self.channel.released(answer.map_err(|failure| self.entries.explain(&failure, operation, &claim.key))?))
@@ -127,6 +136,12 @@ impl Token {
     ) -> Result<i64, Failure> {
         let args = [value, channel, self.channel.publish(), &fence::argument(token)];
         fence::release(&self.scripts.release, &self.connection, key, &args).await
+    }
+
+    /// A pool does not follow the sentinels.
+    #[cfg(feature = "deadpool")]
+    fn pool_leads_to_master(&self) -> bool {
+        self.connection.transport().failovers().is_none_or(Failovers::is_empty)
     }
 
     /// Compares and deletes in a transaction, and leaves two cases to the script.
@@ -186,7 +201,7 @@ impl Backend for Token {
         }
         let ttl = self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let key = self.entries.key(&claim.key, "acquire")?;
-        Ok(answer::granted(self.attempt(claim, &ttl, &key).await?))
+        Ok(self.ledger.granted(answer::granted(self.attempt(claim, &ttl, &key).await?)))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
@@ -197,21 +212,22 @@ impl Backend for Token {
         let key = self.entries.key(&claim.key, "acquire")?;
         let channel = || keys::channel_of(&key);
         let is_pinned = self.options.min_replicas.is_some();
-        self.channel.wait(&self.connection, channel, stop, is_pinned, || self.attempt(claim, &ttl, &key)).await
+        let attempt = || self.attempt(claim, &ttl, &key);
+        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_pinned, attempt).await?))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         if batch.iter().any(|renew| self.is_permit(&renew.grant.claim)) {
-            return self.renew_with_permits(batch).await;
+            return self.ledger.renew(batch, || self.renew_with_permits(batch)).await;
         }
-        self.prolong(batch).await
+        self.ledger.renew(batch, || self.prolong(batch)).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
         if self.is_permit(&grant.claim) {
-            return self.permits.release(grant).await;
+            return self.ledger.release(grant, || self.permits.release(grant)).await;
         }
-        self.unlock(&grant.claim, grant.fencing_token, "release").await
+        self.ledger.release(grant, || self.unlock(&grant.claim, grant.fencing_token, "release")).await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
@@ -311,6 +327,21 @@ impl Token {
     ///
     /// Cancel safe: nothing is kept.
     pub async fn from_connection(connection: Connection, options: TokenOptions) -> Result<Self> {
-        options.connect(connection).await
+        let token = options.connect(connection).await?;
+        let ledger = Ledger::new(&token.connection, &token.entries.prefix, || Arc::new(token.plain()));
+        Ok(Self { ledger, ..token })
+    }
+
+    /// The same strategy for the ledger. It waits for no replicas, because it moves no deadline.
+    fn plain(&self) -> Self {
+        Self {
+            connection: self.connection.clone(),
+            options: TokenOptions { min_replicas: None, ..self.options.clone() },
+            entries: self.entries.clone(),
+            channel: self.channel.duplicate(),
+            scripts: Self::SCRIPTS.map(Script::new),
+            permits: Arc::clone(&self.permits),
+            ledger: Ledger::default(),
+        }
     }
 }

@@ -11,6 +11,7 @@ mod cluster;
 mod credentials;
 mod demoted;
 mod errors;
+mod failovers;
 mod fair;
 mod fair_messages;
 mod fair_server;

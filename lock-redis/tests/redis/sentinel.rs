@@ -5,6 +5,7 @@ use std::sync::Arc;
 use lock_core::backend::{Backend, Stop};
 use lock_core::{Effect, ErrorKind, LossReason, Release};
 use lock_redis::{Connection, ConnectionOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
+use lock_testkit::fault::Proxy;
 use lock_testkit::support::{acquire, acquire_with_retries, eventually, fixed_claim, soon};
 use lock_testkit::{RedisSentinel, RedisServer};
 
@@ -13,6 +14,12 @@ use crate::fixture::{LONG, SHORT_LIMIT, fixed, key_of, long_limit, millis, renew
 async fn connect(redis: &RedisSentinel) -> Connection {
     let master = format!("redis://{}", RedisSentinel::NAME);
     Connection::connect_sentinel(&redis.urls(), &master, long_limit()).await.unwrap()
+}
+
+/// A connection that reaches its sentinel only through `proxy`.
+async fn connect_through(proxy: &Proxy) -> Connection {
+    let master = format!("redis://{}", RedisSentinel::NAME);
+    Connection::connect_sentinel([format!("redis://{}", proxy.addr())], &master, long_limit()).await.unwrap()
 }
 
 async fn token(redis: &RedisSentinel) -> Arc<dyn Backend> {
@@ -35,7 +42,7 @@ fn is_replica(server: &RedisServer) -> bool {
 }
 
 /// Cuts the replica off from its master. It stays a replica, and gets no more writes.
-fn cut_off(replica: &RedisServer) {
+pub(crate) fn cut_off(replica: &RedisServer) {
     // A master without a password refuses a replica that sends one.
     replica.command::<()>(&["CONFIG", "SET", "masterauth", "wrong"]).unwrap();
     replica.command::<u64>(&["CLIENT", "KILL", "TYPE", "master"]).unwrap();
@@ -88,10 +95,8 @@ async fn a_failover_to_a_replica_without_the_lock_grants_it_to_a_second_holder()
     replace_master(&redis).await;
 
     let theirs = acquire_with_retries(&*b, &fixed_claim("fixed", LONG)).await;
-    assert!(fixed.is_held(), "two clients hold the lock, as S33 describes");
-    // A lock that is renewed is reported as lost, because the new master does not have it.
-    eventually("a renewal is answered", async || kept_alive.extend(LONG).await.unwrap_err().kind() == ErrorKind::Lost)
-        .await;
+    // Until the first holder has asked the new master, two clients hold the lock, as S33 describes.
+    assert_eq!(soon(fixed.lost()).await, LossReason::NotHeld);
     assert_eq!(soon(kept_alive.lost()).await, LossReason::NotHeld);
     assert_eq!(b.release(&theirs).await.unwrap(), Release::Released);
     assert_eq!(fixed.release().await.unwrap(), Release::NotHeld);
@@ -139,10 +144,12 @@ async fn a_waiter_is_subscribed_again_at_the_new_master() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_resumed_old_master_grants_a_second_holder_inside_the_lease_of_the_first() {
+async fn a_resumed_old_master_grants_a_held_lock_to_a_client_that_reaches_no_sentinel() {
     let redis = start_sentinel();
     let [first, _] = redis.servers() else { panic!("there are two") };
-    let stale = token(&redis).await;
+    let proxy = Proxy::start(redis.sentinels()[0].addr()).unwrap();
+    let stale = Token::from_connection(connect_through(&proxy).await, TokenOptions::new()).await.unwrap();
+    proxy.black_hole();
     first.stop().unwrap();
     replace_master(&redis).await;
     let held = fixed(&token(&redis).await, millis(60_000)).lock("a").unwrap().acquire().await.unwrap();
@@ -156,6 +163,7 @@ async fn a_resumed_old_master_grants_a_second_holder_inside_the_lease_of_the_fir
     assert!(grant.is_some() && held.is_held(), "two clients hold the lock, as S35 describes");
 
     // When the sentinels are back, the stale client finds the new master.
+    proxy.heal();
     for sentinel in redis.sentinels() {
         sentinel.cont().unwrap();
     }
@@ -176,21 +184,26 @@ async fn a_resumed_old_master_grants_a_second_holder_inside_the_lease_of_the_fir
 async fn with_min_replicas_a_resumed_old_master_grants_nothing() {
     let redis = start_sentinel();
     let [first, _] = redis.servers() else { panic!("there are two") };
+    let proxy = Proxy::start(redis.sentinels()[0].addr()).unwrap();
     let stale: [Arc<dyn Backend>; 2] = [
         Arc::new(
-            Token::from_connection(connect(&redis).await, TokenOptions::new().with_min_replicas(1, millis(300)))
-                .await
-                .unwrap(),
+            Token::from_connection(
+                connect_through(&proxy).await,
+                TokenOptions::new().with_min_replicas(1, millis(300)),
+            )
+            .await
+            .unwrap(),
         ),
         Arc::new({
             let options = ReentrantOptions::new().with_min_replicas(1, millis(300));
-            Reentrant::from_connection(connect(&redis).await, options).await.unwrap()
+            Reentrant::from_connection(connect_through(&proxy).await, options).await.unwrap()
         }),
     ];
     for stale in &stale {
         let grant = acquire_with_retries(&**stale, &fixed_claim("a", millis(30_000))).await;
         assert_eq!(stale.release(&grant).await.unwrap(), Release::Released);
     }
+    proxy.black_hole();
     first.stop().unwrap();
     replace_master(&redis).await;
     let held = fixed(&token(&redis).await, millis(60_000)).lock("a").unwrap().acquire().await.unwrap();

@@ -29,7 +29,7 @@ pub struct Endpoint {
     pub redis: RedisAccess,
 }
 
-/// A way to connect to Redis. The maps lead from the ports that servers announce to those of their proxies.
+/// A way to connect to Redis. The maps lead from the ports that servers announce to those of their proxies, if any.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum RedisAccess {

@@ -12,6 +12,9 @@
 //! then fail with `Unavailable` and are retried. This also affects a free lock whose fence still exists. Renewals are
 //! sent separately, so a node that is down does not fail the renewals on other nodes.
 
+mod slots;
+pub(super) mod watch;
+
 use lock_core::backend::timeout;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
@@ -20,15 +23,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use futures_util::stream::{FuturesUnordered, StreamExt};
+use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use lock_core::Moment;
 use lock_core::backend::wait::Turn;
-use redis::{Arg, Client, Cmd, ConnectionInfo, FromRedisValue, Pipeline, RedisResult, ServerError, Value};
+use redis::{Client, Cmd, ConnectionInfo, FromRedisValue, Pipeline, RedisResult, ServerError, Value};
 
+use self::slots::{Slots, master_in, masters_in, slot_of, slots};
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply, Subscriptions};
 use crate::connection::transport::connector::Server;
 use crate::connection::transport::dedicated::{Dedicated, Purpose};
+use crate::connection::transport::failovers::{self, Failovers};
 use crate::connection::transport::multiplexed::Multiplexed;
 use crate::error::{Cause, Failure, server_code};
 use crate::wire::address::{Address, client_at};
@@ -41,6 +46,9 @@ const MAX_NODES_PER_REQUEST: usize = 4;
 
 /// How long the slots are used before they are read again.
 const SLOTS_LIFETIME: Duration = Duration::from_millis(100);
+
+/// How many masters are asked at once, to find one that answers.
+const MASTERS_AT_ONCE: usize = 3;
 
 /// The masters of a cluster, and our connections to them.
 pub(crate) struct Cluster {
@@ -55,6 +63,7 @@ pub(crate) struct Cluster {
     topology: Mutex<Topology>,
     /// Held by the request that reads the slots; the others wait for it.
     learning: Turn,
+    pub(super) failovers: Failovers,
 }
 
 #[derive(Default)]
@@ -63,15 +72,11 @@ struct Topology {
     nodes: HashMap<Address, Arc<Node>>,
     /// Nodes that may no longer be masters. A request for one of them reads the slots again first.
     suspected: HashSet<Address>,
+    /// Masters that have been replaced. One that is cut off from its peers does not know that.
+    former: HashSet<Address>,
+    /// The master that has last reported the slots. It gets the requests that any master can answer.
+    answering: Option<Address>,
     learnt_at: Option<Moment>,
-}
-
-/// A range of slots and its master.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Slots {
-    first: u16,
-    last: u16,
-    master: Address,
 }
 
 struct Node {
@@ -96,6 +101,7 @@ impl Cluster {
             sharded: AtomicBool::new(false),
             topology: Mutex::default(),
             learning: Turn::default(),
+            failovers: Failovers::default(),
         })
     }
 
@@ -109,7 +115,24 @@ impl Cluster {
             let connections = nodes.iter().flat_map(|node| [&*node.requests, &node.pushes]);
             let _reported_by_the_first_request = join_all(connections.map(Multiplexed::ensure_open)).await;
         }
+        if self.topology().answering.is_none() {
+            self.find_answering().await;
+        }
         Ok(())
+    }
+
+    /// Asks the masters until one answers. If none does, the next request reports why.
+    pub(crate) async fn find_answering(&self) {
+        let (masters, limit) = (self.known_masters(), self.options.request_limit);
+        let questions: Vec<_> = masters.iter().map(|master| self.ask_for_slots(master, limit)).collect();
+        let mut answers = stream::iter(questions).buffer_unordered(MASTERS_AT_ONCE);
+        while let Some(Err(_)) = answers.next().await {}
+    }
+
+    /// Whether `key` is on the master that has last reported the slots.
+    pub(crate) fn has_answered_for(&self, key: &str) -> bool {
+        let topology = self.topology();
+        master_in(&topology.masters, slot(key)) == topology.answering.as_ref()
     }
 
     pub(crate) fn is_sharded(&self) -> bool {
@@ -154,7 +177,7 @@ impl Cluster {
         let mut address = self.master_of(slot).await?;
         let mut asking = false;
         for _ in 0..MAX_NODES_PER_REQUEST {
-            let node = self.node(&address)?;
+            let (node, sent_at) = (self.node(&address)?, Moment::now());
             let answer = if asking {
                 node.ask(command, until.remaining()).await
             } else {
@@ -181,11 +204,19 @@ impl Cluster {
                         failure
                     });
                 }
+                Ok(_) if slot.is_some_and(|slot| self.has_left(&address, slot, sent_at)) => {
+                    return Err(failovers::replaced().at(&address.to_string().into()));
+                }
                 answer => return answer,
             }
         }
         let message = format!("{address} and other nodes disagree on slot {}", slot.unwrap_or_default());
         Err(Cause::Master(message).into())
+    }
+
+    /// Whether the node at `address` has been replaced as the master of `slot` since a request was sent to it.
+    fn has_left(&self, address: &Address, slot: u16, sent_at: Moment) -> bool {
+        self.failovers.since(sent_at, slot).is_some() && self.topology().former.contains(address)
     }
 
     /// A dedicated connection to the node that has `key`.
@@ -292,7 +323,7 @@ impl Cluster {
     }
 
     fn known_masters(&self) -> HashSet<Address> {
-        self.topology().masters.iter().map(|slots| slots.master.clone()).collect()
+        masters_in(&self.topology().masters)
     }
 
     fn known_master(&self, slot: Option<u16>) -> Option<Address> {
@@ -300,14 +331,15 @@ impl Cluster {
         let master = match slot {
             Some(slot) => master_in(&topology.masters, slot),
             None => {
-                topology.masters.iter().map(|slots| &slots.master).find(|master| !topology.suspected.contains(*master))
+                let mut masters = topology.answering.iter().chain(topology.masters.iter().map(|slots| &slots.master));
+                masters.find(|master| !topology.suspected.contains(*master))
             }
         };
         master.filter(|master| !topology.suspected.contains(*master)).cloned()
     }
 
     /// Asks all nodes for the slots at once, so that a silent node delays nothing. Uses the first answer from a node
-    /// that is not suspected.
+    /// that is neither suspected nor outdated.
     fn learn(&self, limit: Duration) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(self.ask_all(limit))
     }
@@ -327,6 +359,7 @@ impl Cluster {
                 // A node that has just been started or reset.
                 Ok(masters) if masters.is_empty() => {}
                 Ok(masters) if suspected.contains(address) => from_suspect = Some(masters),
+                Ok(masters) if self.may_be_outdated(address, &masters) => from_suspect = from_suspect.or(Some(masters)),
                 Ok(masters) => {
                     self.learnt(&masters);
                     return Ok(());
@@ -344,13 +377,25 @@ impl Cluster {
         }
     }
 
+    /// Whether a node that is none of our masters names a former one. It may have missed the failover.
+    fn may_be_outdated(&self, node: &Address, answer: &[Slots]) -> bool {
+        let topology = self.topology();
+        answer.iter().any(|slots| topology.former.contains(&slots.master))
+            && topology.masters.iter().all(|slots| slots.master != *node)
+    }
+
     /// Uses the connection for requests, because the node may accept no other.
     async fn ask_for_slots(&self, address: &Address, limit: Duration) -> Result<Vec<Slots>, Failure> {
         let node = self.node(address)?;
         let answer: Vec<Value> =
             typed(node.requests.send(Request::One(redis::cmd("CLUSTER").arg("SLOTS")), limit).await)?;
         let slots = answer.into_iter().filter_map(|range| slots(range, address));
-        Ok(slots.map(|slots| Slots { master: self.options.reachable(slots.master), ..slots }).collect())
+        let slots = Vec::from_iter(slots.map(|slots| Slots { master: self.options.reachable(slots.master), ..slots }));
+        let mut topology = self.topology();
+        if slots.iter().any(|slots| slots.master == *address) && !topology.former.contains(address) {
+            topology.answering = Some(address.clone());
+        }
+        Ok(slots)
     }
 
     /// The names in errors of the nodes that are asked for the slots.
@@ -370,6 +415,15 @@ impl Cluster {
             let before = std::mem::replace(&mut topology.masters, masters.to_vec());
             // A former master would keep our subscriptions for as long as its connections are open.
             let kept: HashSet<_> = masters.iter().map(|slots| &slots.master).collect();
+            topology.answering.take_if(|master| !kept.contains(&*master));
+            topology.former.retain(|master| !kept.contains(master));
+            // A master that keeps other slots has moved these, and no write is lost.
+            for slots in before.iter().filter(|slots| !kept.contains(&slots.master)) {
+                self.failovers.note(slots.first..=slots.last);
+                if topology.former.insert(slots.master.clone()) {
+                    tracing::info!(old = %slots.master, "a master of the Redis Cluster has been replaced");
+                }
+            }
             (before, topology.nodes.extract_if(|address, _| !kept.contains(address)).collect())
         };
         // Dropped outside the lock, because closing these connections wakes their waiters.
@@ -419,80 +473,8 @@ impl Node {
     }
 }
 
-fn master_in(masters: &[Slots], slot: u16) -> Option<&Address> {
-    masters.iter().find(|slots| (slots.first..=slots.last).contains(&slot)).map(|slots| &slots.master)
-}
-
-/// The slot of the key or the channel in one of our commands; `None` for a command without a key.
-fn slot_of(command: &Cmd) -> Option<u16> {
-    let argument = |at| match command.args_iter().nth(at) {
-        Some(Arg::Simple(argument)) => std::str::from_utf8(argument).ok(),
-        _ => None,
-    };
-    let key = match argument(0)? {
-        "EVAL" | "EVALSHA" if argument(2)? == "0" => return None,
-        "EVAL" | "EVALSHA" => argument(3)?,
-        "INFO" | "SCRIPT" | "SCAN" | "PUBSUB" | "CLUSTER" | "ROLE" => return None,
-        _ => argument(1)?,
-    };
-    Some(slot(key))
-}
-
-/// Reads one range of CLUSTER SLOTS: the first slot, the last slot, the master (host, port, and more), and its
-/// replicas.
-fn slots(range: Value, answered_by: &Address) -> Option<Slots> {
-    let (first, last, master): (u16, u16, Vec<Value>) = {
-        let Value::Array(mut parts) = range else { return None };
-        parts.truncate(3);
-        redis::from_redis_value(Value::Array(parts)).ok()?
-    };
-    let mut master = master.into_iter();
-    let host = redis::from_redis_value::<Option<String>>(master.next()?).ok()?;
-    let port = redis::from_redis_value(master.next()?).ok()?;
-    // A node that does not know its own host leaves it out. Then the master is the node that was asked.
-    let host = host.filter(|host| !matches!(&**host, "" | "?")).unwrap_or_else(|| answered_by.host.clone());
-    Some(Slots { first, last, master: Address { host, port } })
-}
-
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Cluster").field("seeds", &self.seeds).field("masters", &self.topology().masters).finish()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_command_goes_to_the_node_of_its_key() {
-        let command = |words: &[&str]| redis::cmd(words[0]).arg(&words[1..]).to_owned();
-        for (words, key) in [
-            (&["EVALSHA", "abc", "2", "a", "b", "c"][..], Some("a")),
-            (&["EVAL", "return 1", "0"], None),
-            (&["GET", "a"], Some("a")),
-            (&["SPUBLISH", "x:{a}", "0"], Some("a")),
-            (&["SCAN", "0", "MATCH", "a"], None),
-            (&["PUBSUB", "SHARDNUMSUB", "a"], None),
-            (&["INFO", "server"], None),
-        ] {
-            assert_eq!(slot_of(&command(words)), key.map(slot), "{words:?}");
-        }
-    }
-
-    #[test]
-    fn the_slots_of_each_server_version_are_understood() {
-        let answered_by = Address { host: "seed".into(), port: 1 };
-        let range = |text: &str| slots(redis::parse_redis_value(text.as_bytes()).unwrap(), &answered_by);
-        let expected =
-            |host: &str| Some(Slots { first: 0, last: 5, master: Address { host: host.into(), port: 7000 } });
-        let seven = "*3\r\n:0\r\n:5\r\n*4\r\n$2\r\nh1\r\n:7000\r\n$2\r\nid\r\n*2\r\n$8\r\nhostname\r\n$1\r\nx\r\n";
-        assert_eq!(range(seven), expected("h1"));
-        assert_eq!(range("*3\r\n:0\r\n:5\r\n*2\r\n$2\r\nh1\r\n:7000\r\n"), expected("h1"));
-        for unknown in ["$-1", "$0\r\n", "$1\r\n?"] {
-            assert_eq!(range(&format!("*3\r\n:0\r\n:5\r\n*2\r\n{unknown}\r\n:7000\r\n")), expected("seed"));
-        }
-        assert_eq!(range("*1\r\n:0\r\n"), None);
-        assert_eq!(range("+OK\r\n"), None);
     }
 }

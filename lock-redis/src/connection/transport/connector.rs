@@ -1,7 +1,7 @@
 //! Finds the server of a multiplexed connection, and logs in.
 
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -53,9 +53,49 @@ pub(crate) struct Connector {
     pub(crate) server: Server,
     pub(crate) options: ConnectionOptions,
     pub(crate) shared: Shared<Link>,
+    /// The master that the sentinels name, and since when this client knows that.
+    master: Mutex<Option<(Arc<str>, Moment)>>,
 }
 
 impl Connector {
+    pub(crate) fn new(server: Server, options: &ConnectionOptions, shared: Shared<Link>) -> Self {
+        Self { server, options: options.clone(), shared, master: Mutex::default() }
+    }
+
+    pub(crate) fn master(&self) -> Option<(Arc<str>, Moment)> {
+        self.lock_master().clone()
+    }
+
+    /// Leaves any master other than the one that the sentinels have named. Returns false if their answer is outdated.
+    pub(crate) fn follow(&self, named: &Arc<str>, asked_at: Moment) -> bool {
+        let mut master = self.lock_master();
+        match &*master {
+            Some((ours, _)) if ours == named => return true,
+            Some((_, since)) if asked_at < *since => return false,
+            _ => {}
+        }
+        if let Some((old, _)) = master.replace((Arc::clone(named), Moment::now()))
+            && let Server::Under(sentinels) = &self.server
+        {
+            // A former master must get no request, even if it answers before the new one does.
+            if let Some(link) = self.shared.alive() {
+                self.shared.discard(&link);
+            }
+            sentinels.failovers.note(0..=u16::MAX);
+            tracing::info!(old = &*old, new = &**named, "the sentinels name another master");
+        }
+        true
+    }
+
+    /// Whether the sentinels have replaced the server of `link`.
+    pub(crate) fn has_left(&self, link: &Link) -> bool {
+        matches!(self.server, Server::Under(_)) && self.master().is_some_and(|(ours, _)| ours != link.server)
+    }
+
+    fn lock_master(&self) -> MutexGuard<'_, Option<(Arc<str>, Moment)>> {
+        self.master.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// One attempt to connect. The new connection replaces `old`.
     pub(crate) fn attempt(
         self: &Arc<Self>,
@@ -68,6 +108,11 @@ impl Connector {
                 Server::At(client) => connector.open(client.clone(), limit).await?,
                 Server::Under(sentinels) => connector.open_master(sentinels, &old, limit).await?,
             };
+            // Locked until the link is stored, so that `follow` cannot miss it.
+            let master = connector.lock_master();
+            if master.as_ref().is_some_and(|(ours, _)| *ours != link.server) {
+                return Err(no_longer_named(&link.server));
+            }
             connector.shared.put(link, &old);
             Ok(())
         })
@@ -75,20 +120,22 @@ impl Connector {
 
     async fn open_master(&self, sentinels: &Sentinels, old: &Weak<Link>, limit: Duration) -> Result<Link, Failure> {
         // The sentinels get half of the limit, so that time is left to connect to the master.
+        let asked_at = Moment::now();
         let client = sentinels.master(&self.options, limit / 2).await?;
+        let named = address::name(client.get_connection_info().addr());
+        if !self.follow(&named, asked_at) {
+            return Err(no_longer_named(&named));
+        }
         let is_at = |link: &Link, client: &Client| link.server == address::name(client.get_connection_info().addr());
-        match old.upgrade() {
-            Some(old) if is_at(&old, &client) => old.trust_if_recovered(),
-            // A former master must get no request, even if it answers again before the new one does.
-            Some(old) => self.shared.discard(&old),
-            None => {}
+        if let Some(old) = old.upgrade().filter(|old| is_at(old, &client)) {
+            old.trust_if_recovered();
         }
         let outdated_at = Moment::now().saturating_add(self.options.request_limit);
         let mut link = self.open(client, limit).await?;
         check_role(&mut link.session.connection, &link.server).await?;
         // A master that was paused during the login may have been replaced, and not know it yet.
         if Moment::now() > outdated_at && !is_at(&link, &sentinels.master(&self.options, limit / 2).await?) {
-            return Err(Cause::Master(format!("the sentinels no longer name {}", link.server)).into());
+            return Err(no_longer_named(&link.server));
         }
         Ok(link)
     }
@@ -135,6 +182,10 @@ impl Connector {
         };
         Failure::from(cause).before_sending().at(&self.server.name())
     }
+}
+
+fn no_longer_named(server: &str) -> Failure {
+    Cause::Master(format!("the sentinels no longer name {server}")).into()
 }
 
 /// Refuses a server that is not a master. It may have been demoted before the sentinels report it.

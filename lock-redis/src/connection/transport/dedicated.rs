@@ -7,6 +7,7 @@ use lock_core::backend::timeout;
 use redis::{AsyncConnectionConfig, Value};
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::connection::transport::failovers;
 use crate::connection::transport::link::Link;
 use crate::connection::transport::multiplexed::Multiplexed;
 use crate::connection::transport::session::Session;
@@ -61,6 +62,9 @@ impl Dedicated {
     }
 
     pub(crate) async fn send(&mut self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
+        if self.multiplexed.connector.has_left(&self.link) {
+            return Err(failovers::replaced().before_sending().at(&self.link.server));
+        }
         let Some(session) = &mut self.session else {
             // Always the same link, because WAIT covers only the writes of its own connection.
             let (mut connection, _in_flight) = self.link.session.for_request();

@@ -27,6 +27,7 @@ use crate::connection::subscriptions::{PubSubReply, Subscriptions};
 use crate::connection::transport::attempts::Attempts;
 use crate::connection::transport::connector::{Connector, Server};
 use crate::connection::transport::dedicated::Purpose;
+use crate::connection::transport::failovers;
 use crate::connection::transport::link::Link;
 use crate::connection::transport::refusals::Refusals;
 use crate::connection::transport::shared::Shared;
@@ -56,7 +57,7 @@ impl Multiplexed {
     pub(crate) fn new(server: Server, options: &ConnectionOptions, subscriptions: Arc<Subscriptions>) -> Self {
         let permits = options.pinned_connections.min(Semaphore::MAX_PERMITS);
         Self {
-            connector: Arc::new(Connector { server, options: options.clone(), shared: Shared::new(subscriptions) }),
+            connector: Arc::new(Connector::new(server, options, Shared::new(subscriptions))),
             attempts: Attempts::new(options),
             refusals: Refusals::default(),
             grants: Arc::new(Semaphore::new(permits)),
@@ -246,8 +247,12 @@ impl Multiplexed {
         self.check(link, answer)
     }
 
-    /// Discards the connection if the server answers as a replica, and replaces it if the server keeps refusing.
+    /// Discards the connection if the server answers as a replica, and replaces it if the server keeps refusing. The
+    /// reply of a master that the sentinels have replaced does not count.
     pub(crate) fn check(&self, link: &Arc<Link>, answer: Result<Value, Failure>) -> Result<Value, Failure> {
+        if answer.is_ok() && self.connector.has_left(link) {
+            return Err(failovers::replaced().at(&link.server));
+        }
         if from_replica(&answer) {
             if link.is_older_than(RECONNECT_AFTER) {
                 tracing::debug!(server = &*link.server, "the server is now a replica; reconnecting");

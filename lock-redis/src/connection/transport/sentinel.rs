@@ -1,5 +1,7 @@
 //! Asks the sentinels which server is the master (redis.io, "Sentinel client spec").
 
+pub(super) mod watch;
+
 use std::collections::HashSet;
 use std::fmt;
 use std::sync::Arc;
@@ -10,11 +12,12 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use lock_core::backend::timeout;
 use lock_core::{Login, Moment};
 use redis::aio::MultiplexedConnection;
-use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisError};
+use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisError, RedisResult};
 use tokio::task::JoinSet;
 
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::dialer::Dialer;
+use crate::connection::transport::failovers::Failovers;
 use crate::error::{Cause, Failure};
 use crate::wire::address::{self, Address, client_at};
 
@@ -24,6 +27,7 @@ pub(crate) struct Sentinels {
     /// The connection settings for the master. The host is its name in Sentinel.
     master: ConnectionInfo,
     name: String,
+    pub(super) failovers: Failovers,
 }
 
 /// The answer of one sentinel.
@@ -41,7 +45,7 @@ impl Sentinels {
         let mut named = HashSet::new();
         sentinels.retain(|sentinel| named.insert(name(sentinel)));
         let name = Address::of(master.addr())?.host;
-        Some(Self { sentinels, master, name })
+        Some(Self { sentinels, master, name, failovers: Failovers::default() })
     }
 
     /// A client for the server that the sentinels name as the master. The caller must check that this server is a
@@ -141,10 +145,8 @@ async fn ask(
     let asking = async {
         let (config, mut tasks) = (AsyncConnectionConfig::new().set_response_timeout(Some(limit)), JoinSet::new());
         let mut connection = Dialer::new(sentinel, options, login)?.connect_within(limit, config, &mut tasks).await?;
-        let mut command = redis::cmd("SENTINEL");
-        command.arg("GET-MASTER-ADDR-BY-NAME").arg(master);
-        let answer: Option<(String, u16)> = command.query_async(&mut connection).await?;
-        Ok(answer.map(|(host, port)| Vote { master: Address { host, port }, sentinel: connection, _tasks: tasks }))
+        let answer = master_address(&mut connection, master).await?;
+        Ok(answer.map(|master| Vote { master, sentinel: connection, _tasks: tasks }))
     };
     asking.await.map_err(|error: RedisError| {
         let may_be_tls = error.is_io_error() || error.kind() == redis::ErrorKind::InvalidClientConfig;
@@ -153,8 +155,16 @@ async fn ask(
     })
 }
 
-fn name(sentinel: &Client) -> Arc<str> {
-    address::name(sentinel.get_connection_info().addr())
+/// `None` if the sentinel knows no master of this name.
+async fn master_address(sentinel: &mut MultiplexedConnection, master: &str) -> RedisResult<Option<Address>> {
+    let mut command = redis::cmd("SENTINEL");
+    command.arg("GET-MASTER-ADDR-BY-NAME").arg(master);
+    let answer: Option<(String, u16)> = command.query_async(sentinel).await?;
+    Ok(answer.map(|(host, port)| Address { host, port }))
+}
+
+fn name(server: &Client) -> Arc<str> {
+    address::name(server.get_connection_info().addr())
 }
 
 impl fmt::Debug for Sentinels {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind, Lease, Result};
 
-use super::layout::{CHANNEL, Reader};
+use super::layout::CHANNEL;
 use super::{NAME, Reentrant};
-use crate::connection::{Channel, Connection, Script, Ttl};
+use crate::connection::{Channel, Connection, Ttl};
 use crate::error::CONNECT;
 use crate::strategy::replication::MinReplicas;
 use crate::strategy::{Scripts, keys, probe};
@@ -56,15 +56,15 @@ impl ReentrantOptions {
         if let Some(min_replicas) = &self.min_replicas {
             min_replicas.check(&connection, NAME).await?;
         }
-        let channel = Channel::probe(&connection, &keys::redisson(CHANNEL, "hasp-probe"), NAME).await?;
-        let scripts = Reentrant::SCRIPTS.map(Script::new);
+        let sample = |name: &str| keys::redisson(CHANNEL, &format!("hasp-{name}"));
+        let channel = Channel::probe(&connection, &sample, NAME).await?;
         if connection.options().quick_start {
-            return Ok(Reentrant { connection, options: self, channel, reader: Reader::default(), scripts });
+            return Ok(Reentrant::plain(connection, self, channel));
         }
         // The fence of the test lock expires at once, and the test lock does not wait for replicas.
         let options = Self { min_replicas: None, fence_outlives: Duration::ZERO };
-        let mut reentrant = Reentrant { connection, options, channel, reader: Reader::default(), scripts };
-        probe::rehearse(&reentrant, false).await?;
+        let mut reentrant = Reentrant::plain(connection, options, channel);
+        probe::rehearse(&reentrant, probe::claim(&reentrant.connection, ""), false).await?;
         let Scripts { acquire, renew, release, .. } = &mut reentrant.scripts;
         reentrant.connection.enable_batches("", &mut [acquire, renew, release]).await;
         Ok(Reentrant { options: self, ..reentrant })

@@ -1,5 +1,6 @@
 //! The options of [`Token`], and the checks of its constructor.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::{Effect, Error, ErrorKind, Result};
@@ -7,6 +8,7 @@ use lock_core::{Effect, Error, ErrorKind, Result};
 use super::{Token, permits};
 use crate::connection::{Channel, Connection, Script, Ttl};
 use crate::strategy::entry::Entries;
+use crate::strategy::ledger::Ledger;
 use crate::strategy::replication::MinReplicas;
 use crate::strategy::{Scripts, keys, probe};
 
@@ -131,22 +133,24 @@ impl TokenOptions {
         if let Some(min_replicas) = &self.min_replicas {
             min_replicas.check(&connection, name).await?;
         }
-        let sample = keys::channel_of(&format!("{}probe", self.prefix));
+        let sample = |name: &str| keys::channel_of(&format!("{}{name}", self.prefix));
         let channel = Channel::probe(&connection, &sample, name).await?;
         let scripts = if self.fencing { Token::SCRIPTS } else { Token::UNFENCED_SCRIPTS }.map(Script::new);
-        let permits = permits::backend(&connection, &self, &channel, false);
+        let permits = Arc::new(permits::backend(&connection, &self, &channel, false));
+        let ledger = Ledger::default();
         if connection.options().quick_start {
-            return Ok(Token { connection, options: self, entries, channel, scripts, permits });
+            return Ok(Token { connection, options: self, entries, channel, scripts, permits, ledger });
         }
         // The test lock does not wait for replicas.
         let min_replicas = self.min_replicas.take();
-        let mut token = Token { connection, options: self, entries: entries.of_test_lock(), channel, scripts, permits };
-        probe::rehearse(&token, !entries.prefix.is_empty()).await?;
+        let mut token =
+            Token { connection, options: self, entries: entries.of_test_lock(), channel, scripts, permits, ledger };
+        probe::rehearse(&token, probe::claim(&token.connection, &entries.prefix), !entries.prefix.is_empty()).await?;
         token.options.min_replicas = min_replicas;
         let Scripts { acquire, renew, release, .. } = &mut token.scripts;
         let has_batches = token.connection.enable_batches(&entries.prefix, &mut [acquire, renew, release]).await;
         let permits = permits::backend(&token.connection, &token.options, &token.channel, has_batches);
-        Ok(Token { entries, permits, ..token })
+        Ok(Token { entries, permits: Arc::new(permits), ..token })
     }
 }
 

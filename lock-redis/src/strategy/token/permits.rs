@@ -49,7 +49,7 @@ impl Token {
             if let Some(grant) = granted.as_mut().filter(|_| !self.options.fencing) {
                 grant.fencing_token = None;
             }
-            Ok(granted)
+            Ok(self.ledger.granted(granted))
         })
     }
 

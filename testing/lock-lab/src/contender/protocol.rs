@@ -173,6 +173,8 @@ pub(crate) struct Limits {
     pub(crate) replicas: Option<u32>,
     /// Whether it connects to a pooler.
     pub(crate) pooler: bool,
+    /// The port of a private sentinel, which it asks for its Redis.
+    pub(crate) sentinel: Option<u16>,
 }
 
 /// The answer to a command.

@@ -28,7 +28,14 @@ impl Setup {
     /// Limits that are so long that no scenario reaches them.
     pub(crate) const fn lenient() -> Self {
         let session = Duration::from_secs(30);
-        let limits = Limits { request: STEP_LIMIT, session, unavailable_after: None, replicas: None, pooler: false };
+        let limits = Limits {
+            request: STEP_LIMIT,
+            session,
+            unavailable_after: None,
+            replicas: None,
+            pooler: false,
+            sentinel: None,
+        };
         Self { limits, current_thread: false }
     }
 
@@ -57,6 +64,12 @@ impl Setup {
     /// Connects to a pooler instead of the server.
     pub(crate) const fn through_pooler(mut self) -> Self {
         self.limits.pooler = true;
+        self
+    }
+
+    /// Connects to the master that the private sentinel at this port names, without a proxy.
+    pub(crate) const fn with_sentinel(mut self, port: u16) -> Self {
+        self.limits.sentinel = Some(port);
         self
     }
 

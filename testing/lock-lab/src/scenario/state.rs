@@ -6,6 +6,7 @@ mod forget;
 mod gray;
 mod members;
 mod pair;
+mod planned;
 mod power;
 mod restart;
 mod servers;
@@ -20,6 +21,7 @@ pub(super) const ALL: &[Scenario] = &[
     failover::SPLIT_BRAIN,
     failover::SPLIT_BRAIN_FENCED,
     demoted::DEMOTED,
+    planned::PLANNED,
     restart::RESTART,
     power::KILL,
     power::CUT_EVERYSEC,

@@ -58,7 +58,9 @@ fn naive(at: &Endpoint) -> NaiveOptions {
 /// Connects in the way that the endpoint names.
 pub async fn connection(at: &Endpoint) -> Result<Connection> {
     let options = || ConnectionOptions::new().with_request_limit(at.request_limit);
-    let through = |ports: HashMap<u16, u16>| options().with_address_map(move |host, port| (host.into(), ports[&port]));
+    let through = |ports: HashMap<u16, u16>| {
+        options().with_address_map(move |host, port| (host.into(), *ports.get(&port).unwrap_or(&port)))
+    };
     match at.redis.clone() {
         RedisAccess::Direct => Connection::connect_with(at.url(), options()).await,
         RedisAccess::Pool => {

@@ -1,3 +1,5 @@
+use std::collections::HashMap;
+
 use lock_core::{Lock, Locks, Options};
 use lock_memory::Memory;
 use lock_testkit::history::{Actor, History};
@@ -5,7 +7,7 @@ use lock_testkit::history::{Actor, History};
 use crate::contender::protocol::{Limits, LockSpec};
 use crate::failure::Failure;
 use crate::named;
-use crate::strategy::endpoint::Endpoint;
+use crate::strategy::endpoint::{Endpoint, RedisAccess};
 
 /// A client's locks, and its actor in the history.
 #[derive(Clone)]
@@ -23,12 +25,14 @@ impl Client {
         memory: &Memory,
         history: &History,
     ) -> Result<Self, Failure> {
-        let Limits { request, session, unavailable_after, replicas, pooler } = limits;
+        let Limits { request, session, unavailable_after, replicas, pooler, sentinel } = limits;
+        let under = |port| RedisAccess::Sentinel(vec![format!("redis://127.0.0.1:{port}")], HashMap::new());
         let endpoint = Endpoint {
             request_limit: request,
             session: Some(session),
             replicas,
             pooler,
+            redis: sentinel.map_or(RedisAccess::Direct, under),
             ..Endpoint::new(urls, memory)
         };
         let mut options = Options::new();

@@ -1,0 +1,58 @@
+//! A task that callers start again if its runtime has ended, or is no longer driven.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join};
+use lock_core::Moment;
+use tokio::runtime::{Handle, Id};
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
+
+/// How often the task shows that it runs. It counts as stalled after twice this time.
+const HEARTBEAT: Duration = Duration::from_millis(500);
+
+/// The task ends when this is dropped.
+#[derive(Default)]
+pub(crate) struct Background(Mutex<Option<Running>>);
+
+struct Running {
+    task: AbortHandle,
+    runtime: Id,
+    seen_at: Arc<Mutex<Moment>>,
+}
+
+impl Background {
+    /// Makes sure that `work` runs: on `wanted` if that is given, and otherwise on any runtime.
+    pub(crate) fn ensure(&self, wanted: Option<&Handle>, work: impl FnOnce() -> BoxFuture<'static, ()>) {
+        let runtime = wanted.cloned().unwrap_or_else(Handle::current);
+        let mut running = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(running) = running.as_ref().filter(|running| !running.task.is_finished())
+            && (running.runtime == runtime.id() || (wanted.is_none() && !running.is_stalled()))
+        {
+            return;
+        }
+        let seen_at = Arc::new(Mutex::new(Moment::now()));
+        let task = runtime.spawn(join(work(), beat(Arc::clone(&seen_at)))).abort_handle();
+        *running = Some(Running { task, runtime: runtime.id(), seen_at });
+    }
+}
+
+impl Running {
+    fn is_stalled(&self) -> bool {
+        Moment::now() > self.seen_at.lock().unwrap_or_else(PoisonError::into_inner).saturating_add(HEARTBEAT * 2)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn beat(seen_at: Arc<Mutex<Moment>>) {
+    loop {
+        sleep(HEARTBEAT).await;
+        *seen_at.lock().unwrap_or_else(PoisonError::into_inner) = Moment::now();
+    }
+}

@@ -1,0 +1,143 @@
+//! Notices that the sentinels name another master, although the old one still answers.
+//!
+//! Each sentinel is asked at intervals, because its message `+switch-master` can be lost or forbidden. The message only
+//! makes all sentinels be asked at once. Without an answer that counts, the connection stays as it is.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use lock_core::{ErrorKind, Moment, Secrets};
+use redis::aio::SendError;
+use redis::{AsyncConnectionConfig, Client, ProtocolVersion, PushInfo, PushKind, RedisResult};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::{Sentinels, master_address, name};
+use crate::connection::client::with_settings;
+use crate::connection::transport::connector::Connector;
+use crate::connection::transport::dialer::Dialer;
+use crate::error::Failure;
+
+/// How often each sentinel is asked, and the pause before a lost connection is opened again.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// The additional pause after a sentinel has refused the login or the question.
+const AFTER_REFUSAL: Duration = Duration::from_secs(3);
+
+/// Makes `connector` follow the sentinels. It never returns.
+pub(crate) async fn run(connector: &Connector, sentinels: &Sentinels) {
+    let answers = Mutex::new(vec![None; sentinels.sentinels.len()]);
+    let watch = Watch { connector, sentinels, answers, switched: Arc::default(), in_doubt: Notify::new() };
+    let each = sentinels.sentinels.iter().enumerate().map(|(number, sentinel)| watch.keep_asking(number, sentinel));
+    join(join_all(each), watch.resolve_doubts()).await;
+}
+
+struct Watch<'a> {
+    connector: &'a Connector,
+    sentinels: &'a Sentinels,
+    /// The last answer of each sentinel.
+    answers: Mutex<Vec<Option<Answer>>>,
+    /// A sentinel has announced a failover.
+    switched: Arc<Notify>,
+    /// A minority has left our master.
+    in_doubt: Notify,
+}
+
+#[derive(Clone)]
+struct Answer {
+    master: Arc<str>,
+    asked_at: Moment,
+    /// When this sentinel last named the master that was ours.
+    agreed_at: Option<Moment>,
+}
+
+impl Watch<'_> {
+    async fn keep_asking(&self, number: usize, given: &Client) {
+        // Only with RESP3 can one connection both subscribe and ask.
+        let mut sentinel = Client::open(with_settings(given.get_connection_info())).unwrap_or_else(|_| given.clone());
+        loop {
+            if let Err(error) = self.ask_on_one_connection(number, &sentinel).await {
+                let failure = Failure::from(error).at(&name(given));
+                tracing::trace!(error = failure.problem(), "a sentinel cannot be asked");
+                match failure.kind() {
+                    ErrorKind::Unavailable => {}
+                    ErrorKind::Unsupported => sentinel = given.clone(),
+                    // Reading the secrets again may be expensive, so a sentinel that is down does not cause it.
+                    _ => _ = join(self.connector.options.login(), sleep(AFTER_REFUSAL)).await,
+                }
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Returns after an answer has decided a failover. If the address is that of a load balancer, one outdated sentinel
+    /// could otherwise do so again and again.
+    async fn ask_on_one_connection(&self, number: usize, sentinel: &Client) -> RedisResult<()> {
+        let (options, mut tasks) = (&self.connector.options, JoinSet::new());
+        let limit = options.login_limit();
+        let mut config = AsyncConnectionConfig::new().set_response_timeout(Some(limit));
+        let has_pushes = sentinel.get_connection_info().redis_settings().protocol() != ProtocolVersion::RESP2;
+        if has_pushes {
+            let switched = Arc::clone(&self.switched);
+            config = config.set_push_sender(move |push: PushInfo| {
+                if push.kind == PushKind::Message {
+                    switched.notify_waiters();
+                }
+                Ok::<_, SendError>(())
+            });
+        }
+        let dialer =
+            Dialer::new(sentinel, options, &options.secrets.as_ref().map(Secrets::current).unwrap_or_default())?;
+        let mut connection = dialer.connect_within(limit, config, &mut tasks).await?;
+        if has_pushes && let Err(error) = connection.subscribe("+switch-master").await {
+            let Some(code) = error.code() else { return Err(error) };
+            tracing::debug!(sentinel = &*name(sentinel), code, "the subscription is refused; asking at intervals");
+        }
+        loop {
+            let (switched, asked_at) = (self.switched.notified(), Moment::now());
+            if let Some(master) = master_address(&mut connection, &self.sentinels.name).await?
+                && self.count(number, &options.reachable(master).to_string().into(), asked_at)
+            {
+                return Ok(());
+            }
+            let _ask_either_way = timeout(INTERVAL, switched).await;
+        }
+    }
+
+    /// Counts the answer of one sentinel. Returns whether it has completed a majority for another master.
+    fn count(&self, number: usize, master: &Arc<str>, asked_at: Moment) -> bool {
+        let Some((ours, since)) = self.connector.master() else { return false };
+        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let agreed_before = answers[number].as_ref().and_then(|answer| answer.agreed_at);
+        let agreed_at = if *master == ours { Some(Moment::now()) } else { agreed_before };
+        answers[number] = Some(Answer { master: Arc::clone(master), asked_at, agreed_at });
+        if *master == ours {
+            return false;
+        }
+        let votes = answers.iter().flatten().filter(|answer| answer.master == *master && answer.asked_at >= since);
+        if votes.count() > answers.len() / 2 {
+            return self.connector.follow(master, asked_at);
+        }
+        // A sentinel that has never named our master may have missed the last failover.
+        if agreed_at >= Some(since) {
+            self.in_doubt.notify_one();
+        }
+        false
+    }
+
+    /// A minority decides by the same rule as for a new connection.
+    async fn resolve_doubts(&self) {
+        let options = &self.connector.options;
+        loop {
+            self.in_doubt.notified().await;
+            let asked_at = Moment::now();
+            match self.sentinels.master(options, options.login_limit() / 2).await {
+                Ok(master) => _ = self.connector.follow(&name(&master), asked_at),
+                Err(failure) => tracing::debug!(error = failure.problem(), "staying with the master"),
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+}

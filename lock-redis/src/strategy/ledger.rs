@@ -1,0 +1,168 @@
+//! Brings a new master up to date with what this client has done at the old one.
+//!
+//! Replication is asynchronous, and an old master may go on for a while. So after a failover under Sentinel or in a
+//! cluster, the new master may lack a grant, a renewal or a release.
+//!
+//! - **A held lock is confirmed** by a renewal for the rest of its lease. That restores a lost renewal, and extends no
+//!   lease. If the new master lacks the lock, or cannot be asked for long, the holder is told that it is lost.
+//! - **A release is repeated.** It names its grant, so it ends no other.
+
+mod book;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use lock_core::backend::{Backend, Grant, Renew, Renewal};
+use lock_core::{ErrorKind, Moment, Release, Result};
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+use self::book::{Book, Entry};
+use crate::connection::Connection;
+use crate::connection::background::Background;
+use crate::strategy::keys;
+
+/// How many requests are sent at once.
+const BATCH: usize = 256;
+
+/// The pause before requests that have failed are sent again.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// The grants and releases of one strategy. It does nothing over a connection that learns of no failovers.
+#[derive(Default)]
+pub(crate) struct Ledger(Option<Active>);
+
+struct Active {
+    connection: Connection,
+    prefix: String,
+    book: Arc<Book>,
+    plain: Arc<dyn Backend>,
+    task: Background,
+}
+
+impl Ledger {
+    /// `plain` makes the same strategy without a ledger. The keys of its locks begin with `prefix`.
+    pub(crate) fn new(connection: &Connection, prefix: &str, plain: impl FnOnce() -> Arc<dyn Backend>) -> Self {
+        Self(connection.transport().failovers().map(|failovers| Active {
+            connection: connection.clone(),
+            prefix: prefix.to_owned(),
+            book: Arc::new(Book::new(failovers.clone())),
+            plain: plain(),
+            task: Background::default(),
+        }))
+    }
+
+    /// Records a grant, and gives it the signal for its loss.
+    pub(crate) fn granted(&self, grant: Option<Grant>) -> Option<Grant> {
+        let Some(active) = &self.0 else { return grant };
+        let grant = grant?;
+        active.ensure_running(grant.claim.keeper_runtime().as_ref());
+        let slot = keys::slot(&keys::joined(&[&active.prefix, grant.claim.key.as_str()]));
+        Some(active.book.add(grant, slot))
+    }
+
+    /// Records the renewals that `send` makes.
+    pub(crate) async fn renew<F>(&self, batch: &[Renew<'_>], send: impl FnOnce() -> F + Send) -> Vec<Result<Renewal>>
+    where
+        F: Future<Output = Vec<Result<Renewal>>> + Send,
+    {
+        let Some(active) = &self.0 else { return send().await };
+        active.ensure_running(None);
+        batch.iter().filter(|renew| renew.last).for_each(|renew| active.book.begin_release(renew.grant));
+        let answers = send().await;
+        for (renew, answer) in batch.iter().zip(&answers) {
+            match answer {
+                Ok(last) if renew.last => active.book.released(renew.grant, last.sent_at, last.ttl),
+                Ok(renewal) => active.book.renewed(renew.grant, renewal),
+                Err(_) => {}
+            }
+        }
+        answers
+    }
+
+    /// Records the release that `send` makes. The driver repeats one that fails.
+    pub(crate) async fn release<F>(&self, grant: &Grant, send: impl FnOnce() -> F + Send) -> Result<Release>
+    where
+        F: Future<Output = Result<Release>> + Send,
+    {
+        let Some(active) = &self.0 else { return send().await };
+        active.ensure_running(None);
+        active.book.begin_release(grant);
+        let sent_at = Moment::now();
+        send().await.inspect(|_| active.book.released(grant, sent_at, Duration::ZERO))
+    }
+}
+
+impl fmt::Debug for Ledger {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Ledger")
+    }
+}
+
+impl Active {
+    fn ensure_running(&self, runtime: Option<&Handle>) {
+        self.connection.transport().watch_masters(runtime);
+        self.task.ensure(runtime, || {
+            let (book, plain) = (Arc::clone(&self.book), Arc::clone(&self.plain));
+            // Enough for a slow login, and then for slow replies.
+            let limit = self.connection.options().login_limit().saturating_mul(2);
+            Box::pin(async move {
+                join(confirm_grants(&book, &*plain, limit), repeat_releases(&book, &*plain)).await;
+            })
+        });
+    }
+}
+
+/// A lock that is not confirmed within `limit` of the failover is lost.
+async fn confirm_grants(book: &Book, plain: &dyn Backend, limit: Duration) {
+    let shortest = plain.guarantees().min_ttl;
+    loop {
+        for entries in book.until_some(Book::grants_in_doubt).await.chunks(BATCH) {
+            let rest = |entry: &Entry| entry.ends_at.remaining().max(shortest);
+            let batch: Vec<_> = entries.iter().map(|entry| Renew::new(&entry.grant, rest(entry))).collect();
+            for (entry, answer) in entries.iter().zip(plain.renew(&batch).await) {
+                match answer {
+                    Ok(renewal) => book.confirmed(entry, renewal.sent_at),
+                    Err(error) if error.kind() == ErrorKind::Lost => book.lose(entry),
+                    Err(_) if book.is_in_doubt_for(entry, limit) => {
+                        tracing::warn!(?limit, "the new master has not confirmed a lock in time; it counts as lost");
+                        book.lose(entry);
+                    }
+                    // Only the kind, because the text contains the key.
+                    Err(error) => tracing::debug!(error = ?error.kind(), "the new master has not confirmed a lock yet"),
+                }
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn repeat_releases(book: &Book, plain: &dyn Backend) {
+    loop {
+        for entries in book.until_some(Book::releases_in_doubt).await.chunks(BATCH) {
+            let sent_at = Moment::now();
+            let answers = join_all(entries.iter().map(|entry| repeat(plain, entry))).await;
+            let is_done = |answer: &Result<()>| !answer.as_ref().is_err_and(lock_core::Error::is_temporary);
+            let done = entries.iter().zip(&answers).filter(|(_, answer)| is_done(answer));
+            book.repeated(&done.map(|(entry, _)| entry.grant.claim.id).collect(), sent_at);
+            if !answers.iter().any(is_done) {
+                sleep(PAUSE).await;
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn repeat(plain: &dyn Backend, entry: &Entry) -> Result<()> {
+    let delay = entry.free_at.map(Moment::remaining).unwrap_or_default();
+    if delay.is_zero() {
+        return plain.release(&entry.grant).await.map(drop);
+    }
+    let last = [Renew::last(&entry.grant, delay.max(plain.guarantees().min_ttl))];
+    match plain.renew(&last).await.pop() {
+        Some(Err(error)) if error.kind() != ErrorKind::Lost => Err(error),
+        _ => Ok(()),
+    }
+}

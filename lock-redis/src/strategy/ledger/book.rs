@@ -1,0 +1,185 @@
+//! The data of a [`Ledger`](super::Ledger). An entry is *in doubt* if its last request was sent before a failover.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use lock_core::Moment;
+use lock_core::backend::{ClaimId, Grant, LossSignal, Renewal};
+use tokio::sync::Notify;
+
+use crate::connection::transport::failovers::Failovers;
+
+/// How many releases are kept of brief holds, and of others. A lock whose release is forgotten ends with its ttl.
+const RELEASES: usize = 8_192;
+
+/// A release matters only if the replication has stopped during its hold. So many holds that are shorter than this must
+/// not displace a long one.
+const BRIEF: Duration = Duration::from_millis(100);
+
+pub(super) struct Book {
+    entries: Mutex<Entries>,
+    failovers: Failovers,
+    /// An entry was already in doubt when it was written.
+    late: Notify,
+}
+
+#[derive(Default)]
+struct Entries {
+    held: HashMap<ClaimId, Entry>,
+    /// At this number of grants, those that have ended without a release are removed.
+    prune_at: usize,
+    /// The releases of long holds and of brief ones, oldest first.
+    released: [VecDeque<Entry>; 2],
+}
+
+#[derive(Clone)]
+pub(super) struct Entry {
+    /// It has no loss signal once its release has begun.
+    pub(super) grant: Grant,
+    /// The end of the longest ttl that a master has given.
+    pub(super) ends_at: Moment,
+    /// When a released lock is to become free.
+    pub(super) free_at: Option<Moment>,
+    /// When the last request that has succeeded was sent.
+    sent_at: Moment,
+    slot: u16,
+}
+
+impl Book {
+    pub(super) fn new(failovers: Failovers) -> Self {
+        Self { entries: Mutex::default(), failovers, late: Notify::new() }
+    }
+
+    pub(super) fn add(&self, grant: Grant, slot: u16) -> Grant {
+        let mut entries = self.entries();
+        if entries.held.len() >= entries.prune_at {
+            entries.held.retain(|_, entry| !entry.has_ended());
+            entries.prune_at = 2 * entries.held.len() + 64;
+        }
+        // A repeated acquire finds its own grant.
+        let same = entries.of(&grant).map(|same| (same.grant.loss.clone(), same.ends_at));
+        let (signal, ends_at) = same.unwrap_or((None, grant.sent_at));
+        let grant = grant.with_loss_signal(signal.unwrap_or_default());
+        let ends_at = ends_at.max(grant.sent_at.saturating_add(grant.ttl));
+        let entry = Entry { grant: grant.clone(), ends_at, free_at: None, sent_at: grant.sent_at, slot };
+        self.notify_if_late(&entry);
+        entries.held.insert(grant.claim.id, entry);
+        grant
+    }
+
+    pub(super) fn renewed(&self, grant: &Grant, renewal: &Renewal) {
+        if let Some(entry) = self.entries().of(grant) {
+            entry.sent_at = renewal.sent_at;
+            entry.ends_at = entry.ends_at.max(renewal.sent_at.saturating_add(renewal.ttl));
+            self.notify_if_late(entry);
+        }
+    }
+
+    /// From now on it is no loss if the lock is gone.
+    pub(super) fn begin_release(&self, grant: &Grant) {
+        if let Some(entry) = self.entries().of(grant) {
+            entry.grant.loss = None;
+        }
+    }
+
+    /// Records a release that frees the lock after `delay`.
+    pub(super) fn released(&self, grant: &Grant, sent_at: Moment, delay: Duration) {
+        let mut entries = self.entries();
+        let Some(entry) = entries.take(grant) else { return };
+        let free_at = sent_at.saturating_add(delay);
+        let entry = Entry { ends_at: entry.ends_at.max(free_at), free_at: Some(free_at), sent_at, ..entry };
+        self.notify_if_late(&entry);
+        let released = &mut entries.released[usize::from(free_at < grant.sent_at.saturating_add(BRIEF))];
+        while released.len() >= RELEASES || released.front().is_some_and(|oldest| oldest.ends_at < sent_at) {
+            released.pop_front();
+        }
+        released.push_back(entry);
+    }
+
+    /// Waits until `find` returns entries.
+    pub(super) async fn until_some(&self, find: fn(&Self) -> Vec<Entry>) -> Vec<Entry> {
+        loop {
+            let (mut failovers, late) = (self.failovers.subscribe(), self.late.notified());
+            let found = find(self);
+            if !found.is_empty() {
+                return found;
+            }
+            tokio::select! {
+                _never_closed = failovers.changed() => {}
+                () = late => {}
+            }
+        }
+    }
+
+    pub(super) fn grants_in_doubt(&self) -> Vec<Entry> {
+        let is_due = |entry: &&Entry| entry.grant.loss.is_some() && self.in_doubt_since(entry).is_some();
+        self.entries().held.values().filter(is_due).cloned().collect()
+    }
+
+    /// Without the claims that hold their lock again, because only a fencing token tells their grants apart.
+    pub(super) fn releases_in_doubt(&self) -> Vec<Entry> {
+        let entries = self.entries();
+        let newest_first = entries.released.iter().flat_map(|released| released.iter().rev());
+        let in_doubt = newest_first.filter(|entry| self.in_doubt_since(entry).is_some());
+        in_doubt.filter(|entry| !entries.held.contains_key(&entry.grant.claim.id)).cloned().collect()
+    }
+
+    pub(super) fn is_in_doubt_for(&self, asked: &Entry, time: Duration) -> bool {
+        let since = self.entries().of(&asked.grant).and_then(|entry| self.in_doubt_since(entry));
+        since.is_some_and(|since| Moment::now() > since.saturating_add(time))
+    }
+
+    /// The confirmation does not cover a renewal that was recorded in the meantime.
+    pub(super) fn confirmed(&self, asked: &Entry, sent_at: Moment) {
+        if let Some(entry) = self.entries().of(&asked.grant).filter(|entry| entry.ends_at == asked.ends_at) {
+            entry.sent_at = sent_at;
+        }
+    }
+
+    /// Tells the holder, unless the lease has ended by itself or is being released.
+    pub(super) fn lose(&self, asked: &Entry) {
+        let take = |entry: &mut Entry| entry.grant.loss.take().filter(|_| !entry.has_ended());
+        let signal = self.entries().of(&asked.grant).and_then(take);
+        signal.iter().for_each(LossSignal::fire);
+    }
+
+    /// The releases stay, because the next master may lack them again.
+    pub(super) fn repeated(&self, claims: &HashSet<ClaimId>, sent_at: Moment) {
+        let mut entries = self.entries();
+        for entry in entries.released.iter_mut().flatten().filter(|entry| claims.contains(&entry.grant.claim.id)) {
+            entry.sent_at = sent_at;
+        }
+    }
+
+    fn in_doubt_since(&self, entry: &Entry) -> Option<Moment> {
+        self.failovers.since(entry.sent_at, entry.slot).filter(|_| !entry.has_ended())
+    }
+
+    fn notify_if_late(&self, entry: &Entry) {
+        if self.in_doubt_since(entry).is_some() {
+            self.late.notify_waiters();
+        }
+    }
+
+    fn entries(&self) -> MutexGuard<'_, Entries> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Entries {
+    fn of(&mut self, grant: &Grant) -> Option<&mut Entry> {
+        self.held.get_mut(&grant.claim.id).filter(|entry| entry.grant.fencing_token == grant.fencing_token)
+    }
+
+    fn take(&mut self, grant: &Grant) -> Option<Entry> {
+        self.of(grant)?;
+        self.held.remove(&grant.claim.id)
+    }
+}
+
+impl Entry {
+    fn has_ended(&self) -> bool {
+        self.ends_at.remaining().is_zero()
+    }
+}
