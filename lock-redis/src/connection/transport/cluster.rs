@@ -437,6 +437,13 @@ impl Cluster {
         }
     }
 
+    fn close_former(&self) {
+        let _dropped_outside_the_lock: Vec<_> = {
+            let Topology { nodes, former, .. } = &mut *self.topology();
+            nodes.extract_if(|address, _| former.contains(address)).collect()
+        };
+    }
+
     fn suspect(&self, address: &Address) {
         self.topology().suspected.insert(address.clone());
     }

@@ -57,6 +57,8 @@ async fn check(cluster: &Cluster, master: &Address) {
     let Ok(slots) = cluster.ask_for_slots(master, limit).await else { return };
     let theirs = masters_in(&slots);
     if theirs.is_empty() || theirs == ours {
+        // A node that lagged behind may have led us to a former master again.
+        cluster.close_former();
         return;
     }
     let mut answers: FuturesUnordered<_> = ours.union(&theirs).map(|node| cluster.ask_for_slots(node, limit)).collect();
