@@ -21,6 +21,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
@@ -63,6 +64,8 @@ pub(crate) struct Cluster {
     topology: Mutex<Topology>,
     /// Held by the request that reads the slots; the others wait for it.
     learning: Turn,
+    /// Notified when a slow master has confirmed the slots.
+    confirmed: Notify,
     pub(super) failovers: Failovers,
 }
 
@@ -101,6 +104,7 @@ impl Cluster {
             sharded: AtomicBool::new(false),
             topology: Mutex::default(),
             learning: Turn::default(),
+            confirmed: Notify::new(),
             failovers: Failovers::default(),
         })
     }
@@ -310,7 +314,10 @@ impl Cluster {
         };
         // Another request may have read the slots meanwhile.
         if self.known_master(slot).is_none() && !self.has_just_learnt() {
-            self.learn(if Moment::now() < late_at { limit } else { limit / 2 }).await?;
+            tokio::select! {
+                learnt = self.learn(if Moment::now() < late_at { limit } else { limit / 2 }) => learnt?,
+                () = self.confirmed.notified() => {}
+            }
         }
         self.known_master(slot)
             .ok_or_else(|| Cause::Master(format!("according to {}, no node has this slot", self.names())).into())
@@ -391,9 +398,10 @@ impl Cluster {
 
     /// Uses the connection for requests, because the node may accept no other.
     async fn ask_for_slots(&self, address: &Address, limit: Duration) -> Result<Vec<Slots>, Failure> {
-        let node = self.node(address)?;
+        let (node, asked_at) = (self.node(address)?, Moment::now());
         let answer: Vec<Value> =
             typed(node.requests.send(Request::One(redis::cmd("CLUSTER").arg("SLOTS")), limit).await)?;
+        node.requests.limit().note_delay(Moment::now().saturating_duration_since(asked_at));
         let slots = answer.into_iter().filter_map(|range| slots(range, address));
         let slots = Vec::from_iter(slots.map(|slots| Slots { master: self.options.reachable(slots.master), ..slots }));
         let mut topology = self.topology();
@@ -439,6 +447,17 @@ impl Cluster {
                 let slot = slot(channel);
                 master_in(&before, slot) != master_in(masters, slot)
             });
+        }
+    }
+
+    /// Ends the suspicions if a slow master that is not suspected names the known slots. Asking again would take as
+    /// long once more.
+    fn confirm(&self, by: &Address, slots: &[Slots]) {
+        let mut topology = self.topology();
+        let is_slow = topology.nodes.get(by).is_some_and(|node| node.requests.limit().grown().is_some());
+        if is_slow && topology.masters == slots && !topology.suspected.contains(by) {
+            topology.suspected.clear();
+            self.confirmed.notify_waiters();
         }
     }
 

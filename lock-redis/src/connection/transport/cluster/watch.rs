@@ -59,6 +59,7 @@ async fn check(cluster: &Cluster, master: &Address) {
     if theirs.is_empty() || theirs == ours {
         // A node that lagged behind may have led us to a former master again.
         cluster.close_former();
+        cluster.confirm(master, &slots);
         return;
     }
     let mut answers: FuturesUnordered<_> = ours.union(&theirs).map(|node| cluster.ask_for_slots(node, limit)).collect();
