@@ -17,6 +17,8 @@ pub struct Endpoint {
     pub memory: Memory,
     /// The longest time for one request. ZooKeeper's client uses it only if `session` is set.
     pub request_limit: Duration,
+    /// Whether our strategies keep their own limit instead, which grows while the store is slow.
+    pub has_default_limit: bool,
     /// The session timeout of ZooKeeper, or how long a session of PostgreSQL may be idle; the default if none.
     pub session: Option<Duration>,
     /// How many replicas must confirm a lock, if the strategy supports that; no confirmation if none.
@@ -52,12 +54,18 @@ impl Endpoint {
             urls,
             memory: memory.clone(),
             request_limit,
+            has_default_limit: false,
             session: None,
             replicas: None,
             pooler: false,
             is_migrated: false,
             redis: RedisAccess::Direct,
         }
+    }
+
+    /// Gives `options` the request limit, unless they keep their own.
+    pub(crate) fn limited<O>(&self, options: O, with_limit: fn(O, Duration) -> O) -> O {
+        if self.has_default_limit { options } else { with_limit(options, self.request_limit) }
     }
 
     /// The first address, or an empty string.

@@ -34,7 +34,7 @@ impl Client for EtcdClient {
     async fn connect(&self, _: Kind, at: &Endpoint) -> lock_core::Result<Arc<dyn Backend>> {
         let EtcdAddress { endpoints, options, prefix } = EtcdAddress::new(&at.urls);
         let options = EtcdOptions::new().with_client(options).with_prefix(prefix);
-        Ok(Arc::new(Etcd::connect_with(endpoints, options.with_request_limit(at.request_limit)).await?))
+        Ok(Arc::new(Etcd::connect_with(endpoints, at.limited(options, EtcdOptions::with_request_limit)).await?))
     }
 
     async fn floor(&self, at: &Endpoint) -> Result<Arc<dyn Floor>, Failure> {

@@ -36,7 +36,7 @@ impl Client for KubernetesClient {
     /// The private servers have one clock, so they need no margin. That makes an early end easier to see.
     async fn connect(&self, _: Kind, at: &Endpoint) -> lock_core::Result<Arc<dyn Backend>> {
         let options = KubernetesOptions::new().with_kubeconfig_text(kubeconfig(at.url()));
-        let options = options.with_clock_margin(Duration::ZERO).with_request_limit(at.request_limit);
+        let options = at.limited(options.with_clock_margin(Duration::ZERO), KubernetesOptions::with_request_limit);
         Ok(Arc::new(Kubernetes::connect_with(NAMESPACE, options).await?))
     }
 

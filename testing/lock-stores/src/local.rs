@@ -19,7 +19,7 @@ impl Client for LocalClient {
     }
 
     async fn connect(&self, _: Kind, at: &Endpoint) -> lock_core::Result<Arc<dyn Backend>> {
-        Ok(Arc::new(Local::open_with(at.url(), Options::new().with_request_limit(at.request_limit)).await?))
+        Ok(Arc::new(Local::open_with(at.url(), at.limited(Options::new(), Options::with_request_limit)).await?))
     }
 
     /// A run never uses a folder of the user, and its own folder is removed as a whole.

@@ -153,7 +153,7 @@ async fn advisory(at: &Endpoint) -> Result<Advisory> {
 }
 
 async fn lease(at: &Endpoint) -> Result<Lease> {
-    let options = LeaseOptions::new().with_request_limit(at.request_limit).with_pooler(at.pooler);
+    let options = at.limited(LeaseOptions::new(), LeaseOptions::with_request_limit).with_pooler(at.pooler);
     let lease = Lease::connect_with(at.url(), options).await?;
     if !at.is_migrated {
         lease.migrate().await?;

@@ -165,6 +165,8 @@ impl LockSpec {
 pub(crate) struct Limits {
     /// The longest time for one request.
     pub(crate) request: Duration,
+    /// Whether the strategy keeps its own request limit and session timeout instead.
+    pub(crate) are_default: bool,
     /// The session timeout of ZooKeeper.
     pub(crate) session: Duration,
     /// How long an acquire retries while the store cannot be reached; the driver's default if none.

@@ -30,6 +30,7 @@ impl Setup {
         let session = Duration::from_secs(30);
         let limits = Limits {
             request: STEP_LIMIT,
+            are_default: false,
             session,
             unavailable_after: None,
             replicas: None,
@@ -47,6 +48,11 @@ impl Setup {
 
     pub(crate) const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.limits.request = limit;
+        self
+    }
+
+    pub(crate) const fn with_default_limits(mut self) -> Self {
+        self.limits.are_default = true;
         self
     }
 

@@ -3,6 +3,7 @@
 mod cut;
 mod forgotten;
 mod quorum;
+mod slow;
 
 use super::Scenario;
 
@@ -13,4 +14,5 @@ pub(super) const ALL: &[Scenario] = &[
     cut::IN_FLIGHT,
     forgotten::FORGOTTEN,
     quorum::CANCELLED,
+    slow::SLOW,
 ];

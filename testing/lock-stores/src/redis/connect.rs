@@ -52,12 +52,12 @@ pub(super) fn pool(url: &str) -> Result<Pool> {
 }
 
 fn naive(at: &Endpoint) -> NaiveOptions {
-    NaiveOptions::new().with_request_limit(at.request_limit)
+    at.limited(NaiveOptions::new(), NaiveOptions::with_request_limit)
 }
 
 /// Connects in the way that the endpoint names.
 pub async fn connection(at: &Endpoint) -> Result<Connection> {
-    let options = || ConnectionOptions::new().with_request_limit(at.request_limit);
+    let options = || at.limited(ConnectionOptions::new(), ConnectionOptions::with_request_limit);
     let through = |ports: HashMap<u16, u16>| {
         options().with_address_map(move |host, port| (host.into(), *ports.get(&port).unwrap_or(&port)))
     };
@@ -99,7 +99,8 @@ pub fn reentrant(at: &Endpoint) -> ReentrantOptions {
 
 /// The limit for each node is long, because the machine may be busy.
 pub async fn redlock(at: &Endpoint) -> Result<Redlock> {
-    let connection = ConnectionOptions::new().with_request_limit(at.request_limit);
-    let options = RedlockOptions::new().with_node_limit(Duration::from_millis(500)).with_connection(connection);
+    let connection = at.limited(ConnectionOptions::new(), ConnectionOptions::with_request_limit);
+    let mut options = RedlockOptions::new().with_connection(connection);
+    options.node_limit = (!at.has_default_limit).then_some(Duration::from_millis(500));
     Redlock::connect_with(&at.urls, options).await
 }

@@ -25,11 +25,12 @@ impl Client {
         memory: &Memory,
         history: &History,
     ) -> Result<Self, Failure> {
-        let Limits { request, session, unavailable_after, replicas, pooler, sentinel } = limits;
+        let Limits { request, are_default, session, unavailable_after, replicas, pooler, sentinel } = limits;
         let under = |port| RedisAccess::Sentinel(vec![format!("redis://127.0.0.1:{port}")], HashMap::new());
         let endpoint = Endpoint {
             request_limit: request,
-            session: Some(session),
+            has_default_limit: are_default,
+            session: (!are_default).then_some(session),
             replicas,
             pooler,
             redis: sentinel.map_or(RedisAccess::Direct, under),
