@@ -31,7 +31,10 @@ pub(super) async fn outlast<T>(acquire: impl AsyncFn() -> Result<T>) -> Result<T
             Some(since) if began.duration_since(since) >= LONGEST_OUTAGE => return Err(error),
             Some(_) => {}
             None => {
-                tracing::warn!("waiting up to {} for the store to come back: {error}", format_duration(LONGEST_OUTAGE));
+                tracing::warn!(
+                    "{error}; waiting for the store, and trying again for at least {}",
+                    format_duration(LONGEST_OUTAGE)
+                );
                 outage_since = Some(Instant::now());
             }
         }

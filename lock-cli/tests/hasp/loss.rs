@@ -10,6 +10,7 @@ use crate::program::{Running, hasp, run, status};
 use crate::servers::{ZOOKEEPER, quick_etcd, start_zookeeper};
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::block_until;
+use lock_testkit::tier::quick_or_full;
 use lock_testkit::{PostgresServer, RedisServer, TempFolder};
 use nix::sys::signal::Signal;
 
@@ -293,14 +294,20 @@ fn messages_that_nobody_reads_do_not_delay_the_end() {
 fn a_standby_waits_through_an_outage() {
     let server = RedisServer::start().unwrap();
     let (holder, _input) = Running::hold(&server.url(), "k");
-    let mut standby = Running::start(&mut hasp(&server.url(), "run k --restart -- echo leads"));
-    standby.wait_for_message("waiting for `k`");
+    let start = |flag| Running::start(&mut hasp(&server.url(), &format!("run k{flag} -- echo leads")));
+    let standbys = ["", " --restart"].map(start);
+    let all_say = |text| standbys.iter().for_each(|standby| standby.wait_for_message(text));
+    all_say("waiting for `k`");
     server.kill().unwrap();
-    standby.wait_for_message("trying again");
+    all_say("waiting for the store");
+    // The length of the outage.
+    sleep(Duration::from_secs(quick_or_full(0, 120)));
     server.restart().unwrap();
     drop(holder);
-    assert_eq!(standby.line(), "leads");
-    assert_eq!(standby.end().code, 0);
+    for mut standby in standbys {
+        assert_eq!(standby.line(), "leads");
+        assert_eq!(standby.end().code, 0);
+    }
 }
 
 #[test]

@@ -56,3 +56,49 @@ fn a_request_without_an_answer_names_the_limit_and_its_option() {
         server.cont().unwrap();
     }
 }
+
+#[test]
+fn the_default_limit_grows_for_a_slow_store_and_the_same_limit_is_kept_if_it_is_set() {
+    let server = RedisServer::start().unwrap();
+    let proxy = Proxy::start_opaque(server.addr()).unwrap();
+    proxy.set_delay(Direction::ToClient, Duration::from_millis(1_100));
+    let start = |flags| Running::start(&mut hasp(&server.url_at(proxy.addr()), &format!("status k {flags}")));
+    let [grown, kept] = ["--connect-limit 1m", "--connect-limit 2s --request-limit 1s"].map(start).map(Running::end);
+    assert!(grown.output.contains("free"), "{grown:?}");
+    assert_eq!(kept.code, 69, "{kept:?}");
+}
+
+mod full {
+    use lock_testkit::ZooKeeperEnsemble;
+
+    use super::*;
+
+    #[test]
+    fn a_holder_and_its_standby_outlast_a_slow_store_with_the_default_options() {
+        let (redis, postgres) = (RedisServer::start().unwrap(), PostgresServer::start().unwrap());
+        let etcd = quick_etcd().start().unwrap();
+        let zookeeper = ZooKeeperEnsemble::builder(1).tick(Duration::from_secs(2)).start().unwrap();
+        thread::scope(|scope| {
+            for (store, server) in [
+                ("redis://HOST", redis.addr()),
+                ("redlock:redis://HOST/1", redis.addr()),
+                ("etcd://HOST", etcd.member(0).addr()),
+                ("zookeeper://HOST", zookeeper.addr(0)),
+                ("postgres://hasp@HOST/hasp", postgres.addr()),
+            ] {
+                scope.spawn(move || {
+                    let proxy = Proxy::start_opaque(server).unwrap();
+                    let store = store.replace("HOST", &proxy.addr().to_string());
+                    let mut holder = Running::start(hasp(&store, "run k -- sh -c").arg("echo runs; sleep 45"));
+                    assert_eq!(holder.line(), "runs", "{store}: {}", holder.messages());
+                    let standby = Running::start(&mut hasp(&store, "run k -- sleep 15"));
+                    standby.wait_for_message("waiting for `k`");
+                    proxy.set_delay(Direction::ToClient, DELAY);
+                    for ended in [holder.end(), standby.end()] {
+                        assert_eq!(ended.code, 0, "{store}: {ended:?}");
+                    }
+                });
+            }
+        });
+    }
+}

@@ -31,6 +31,7 @@ mod rows;
 mod schemas;
 mod settings;
 mod share;
+mod slow;
 mod torn;
 mod upgrade;
 mod upkeep;

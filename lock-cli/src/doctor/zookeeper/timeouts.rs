@@ -11,7 +11,7 @@ use crate::doctor::finding::Finding;
 /// The session that `hasp` asks for without `--ttl`. A lease is at most half of its session.
 const DEFAULT_SESSION: Duration = Duration::from_secs(30);
 /// How long the client stays with a server that does not answer.
-const SILENT_SERVER: Duration = Duration::from_secs(3);
+const SILENT_SERVER: Duration = Duration::from_secs(4);
 /// Until the followers have elected a leader, and have synchronised with it.
 const ELECTION: Duration = Duration::from_secs(4);
 /// The settings of `zoo_sample.cfg`.
@@ -78,7 +78,7 @@ mod tests {
             ),
             ("tickTime=2000\nmaxSessionTimeout=90000\nsyncLimit=5", "use --ttl 45s"),
             // The default lease is only 15 s here.
-            ("tickTime=500\nmaxSessionTimeout=90000\nsyncLimit=2", "use --ttl 30s"),
+            ("tickTime=200\nmaxSessionTimeout=90000\nsyncLimit=2", "use --ttl 30s"),
             (
                 "conf is not executed because it is not in the whitelist.",
                 "with tickTime=2000 and syncLimit=5, use --ttl 45s, which needs maxSessionTimeout=90000",

@@ -1,0 +1,65 @@
+//! A server that answers late, and a client with the default request limit.
+
+use std::time::Duration;
+
+use lock_core::backend::{Backend as _, Grant, Renew};
+use lock_postgres::Lease;
+use lock_testkit::fault::{Direction, Proxy, Request};
+use lock_testkit::support::{acquire_with_retries, eventually, renewed_claim as claim};
+
+use crate::fixture::Fixture;
+
+const LONG: Duration = Duration::from_secs(300);
+
+async fn holder(url: &str) -> (Lease, Grant) {
+    let mut lease = None;
+    eventually("the client connects", async || {
+        lease = Lease::connect(url).await.ok();
+        lease.is_some()
+    })
+    .await;
+    let lease = lease.unwrap();
+    let held = acquire_with_retries(&lease, &claim("a", LONG)).await;
+    (lease, held)
+}
+
+async fn until_renewed(lease: &Lease, held: &Grant) {
+    eventually("a renewal is confirmed", async || lease.renew(&[Renew::new(held, LONG)]).await[0].is_ok()).await;
+}
+
+#[tokio::test]
+async fn a_statement_may_run_for_longer_than_the_usual_limit() {
+    let fixture = Fixture::start().await;
+    let (lease, held) = holder(&fixture.server.url()).await;
+    let slow =
+        "CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(1.1); RETURN NEW; END';
+        CREATE TRIGGER slow BEFORE UPDATE ON hasp_lease FOR EACH ROW EXECUTE FUNCTION slow()";
+    fixture.server.query(slow).unwrap();
+    until_renewed(&lease, &held).await;
+}
+
+#[tokio::test]
+async fn a_connection_that_answers_late_renews_without_a_login() {
+    let fixture = Fixture::start().await;
+    let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
+    let (lease, held) = holder(&fixture.server.url_at(proxy.addr())).await;
+    proxy.set_connect_delay(LONG);
+    proxy.set_delay(Direction::ToClient, Duration::from_millis(1_100));
+    until_renewed(&lease, &held).await;
+}
+
+/// Only the former primary has the lock.
+#[tokio::test]
+async fn a_connection_that_answers_late_is_not_used_once_a_login_has_found_another_primary() {
+    let (former, new) = (Fixture::start().await, Fixture::start().await);
+    let proxy = Proxy::start_postgres(former.server.addr()).unwrap();
+    let (lease, held) = holder(&former.server.url_at(proxy.addr())).await;
+    let late = proxy.when(Request::command("hasp inspect")).hold_reply();
+    proxy.set_server(new.server.addr());
+    let is_at_new = async || lease.inspect(&held.claim.key).await.is_ok_and(|lock| !lock.held);
+    eventually("the client uses the new primary", is_at_new).await;
+    late.release();
+    let sessions =
+        "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
+    eventually("the client has left the former primary", async || former.value(sessions).unwrap() == "0").await;
+}
