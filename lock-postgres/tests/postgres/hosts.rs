@@ -133,7 +133,9 @@ async fn a_full_server_or_pooler_may_hide_a_primary() {
 
 #[tokio::test]
 async fn a_full_host_is_passed_over_only_while_the_primary_proves_that_it_is_a_replica() {
-    let (primary, stranger) = (Fixture::own().await, Fixture::empty().server);
+    // It never drops a silent stream from its list.
+    let primary = PostgresServer::builder().config("wal_sender_timeout", "0").start().unwrap();
+    let (primary, stranger) = (Fixture::over(primary).await, Fixture::empty().server);
     primary.add_user("app");
     let replica = PostgresServer::builder().replica_of(&primary.server);
     let slots: u32 = primary.value("SHOW max_connections").unwrap().parse().unwrap();
