@@ -1,5 +1,5 @@
-//! The strategies, and what they share: the names of keys, the renewal, the queue with its holds, the wait for replicas,
-//! the ledger for failovers and the test lock.
+//! The strategies, and what they share: the names of keys, the renewal, the queue with its holds, the wait for
+//! replicas, the ledger for failovers and the test lock.
 //!
 //! A script is the text of its own file, after those with the functions that it calls: `mint.lua`, `fence.lua`,
 //! `replica.lua` and `force.lua`. Errors about rights read the names of its keys from `… = unpack(KEYS)`.

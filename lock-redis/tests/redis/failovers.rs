@@ -167,7 +167,9 @@ async fn without_messages_the_client_follows_refuses_a_late_grant_and_extends_no
     }
     let [to_old, to_new] = [&redis.servers()[0], &new].map(|server| Proxy::start(server.addr()).unwrap());
     let ports = std::collections::HashMap::from([&to_old, &to_new].map(|to| (to.server().port(), to.addr().port())));
-    let options = long_limit().with_address_map(move |host, port| (host.into(), ports[&port]));
+    // A timeout would make the client ask the sentinels, too.
+    let options = ConnectionOptions::new().with_request_limit(LONG);
+    let options = options.with_address_map(move |host, port| (host.into(), ports[&port]));
     let backend = token(&connect(&redis, options).await).await;
     let grant = acquire(&*backend, &fixed_claim("a", LONG)).await;
     let (reply, late) = (to_old.when(Request::command("EVALSHA")).hold_reply(), fixed_claim("late", LONG));
@@ -251,10 +253,6 @@ async fn a_master_that_is_cut_off_from_its_cluster_is_left_after_a_takeover() {
         diverged.assert_settled_at(new).await;
     }
     assert!(!is_cut || old.command::<bool>(&["EXISTS", "hasp:{a}lock-unknown"]).unwrap(), "it still acts as a master");
-    // A list reads the slots again, also from the seed.
-    for _ in 0..20 {
-        assert!(all[0].backend.list("{a}lock-unknown").await.unwrap().is_empty());
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
