@@ -95,12 +95,12 @@ async fn hundreds_of_holds_enter_a_free_key_in_one_round_trip() {
         let proxy = proxy(&cluster);
         let etcd = etcd_at(url(&proxy)).await;
         let replies = proxy.when(Request::command("Txn")).every_time().hold_reply();
-        let enter = async |_| etcd.acquire(&renewed_claim(key, secs(600)).with_mode(mode), &Stop::new()).await;
+        let enter = async |_| etcd.acquire(&renewed_claim(key, secs(600)).with_mode(mode), &Stop::new()).await.unwrap();
         let (grants, ()) = tokio::join!(soon(join_all((0..HOLDS).map(enter))), async {
             eventually("no claim waits for the reply to another", async || proxy.count("Txn") == HOLDS as u64).await;
             replies.release();
         });
-        assert!(grants.into_iter().all(|grant| grant.unwrap().is_some()));
+        assert!(grants.into_iter().all(|grant| grant.is_some()));
         assert_eq!((proxy.count("LeaseGrant"), proxy.count("Txn")), (1, HOLDS as u64));
     }
 }

@@ -151,8 +151,11 @@ impl RedisCluster {
             let [first, next] = [number, number + 1].map(|number: u16| number * (SLOTS / MASTERS + 1));
             let last = next.min(SLOTS) - 1;
             master.command::<()>(&["CLUSTER", "ADDSLOTSRANGE", &first.to_string(), &last.to_string()])?;
-            // Different from the start, so that the masters need not resolve a collision.
-            master.command::<()>(&["CLUSTER", "SET-CONFIG-EPOCH", &(number + 1).to_string()])?;
+        }
+        // Different from the start, so that no collision is resolved. That could leave a replica with the greatest epoch,
+        // which it would not raise for a takeover.
+        for (epoch, node) in (1_u16..).zip(replicas.iter().chain(masters)) {
+            node.command::<()>(&["CLUSTER", "SET-CONFIG-EPOCH", &epoch.to_string()])?;
         }
         self.meet()?;
         self.settle("every node knows every other", |node| {
