@@ -147,7 +147,7 @@ impl Table {
             let ticket = waiter.map(Waiter::ticket);
             let answer = if claim.mode.is_exclusive() {
                 let Some(answer) = self.ask_as_writer(claim, id, ttl, ticket, looks).await? else {
-                    let limit = self.connections.limit();
+                    let limit = self.connections.current_limit();
                     if !give_up_at.get_or_insert_with(|| Moment::now().saturating_add(limit)).remaining().is_zero() {
                         continue;
                     }

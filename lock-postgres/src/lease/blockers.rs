@@ -93,7 +93,7 @@ impl Blockers<'_> {
 
     /// If only pending transactions have locked the row, waits for the first. Returns whether it did, and the others.
     async fn await_pending(&self, key: &LockKey) -> Result<(bool, Vec<Blocker>), Failure> {
-        let limit = self.connections.limit();
+        let limit = self.connections.current_limit();
         let (mut pause, mut awaited) = (PAUSES.0, None);
         loop {
             let (asked_at, mut found) = (Moment::now(), self.find(&self.statements.blockers, key.as_str()).await?);

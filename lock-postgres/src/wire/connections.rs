@@ -78,6 +78,10 @@ impl Connections {
         self.server.limit.grown()
     }
 
+    pub(crate) fn current_limit(&self) -> Duration {
+        self.grown_limit().unwrap_or(self.limits.request)
+    }
+
     /// How long a request may take, with its wait for a connection.
     pub(crate) fn longest_request(&self) -> Duration {
         longest_wait(self.limits).saturating_add(self.limit().saturating_mul(2))

@@ -53,7 +53,7 @@ struct State {
     queues: [Queue; 2],
     /// The task that opens a connection. It outlives the request that needed it.
     login: Option<AbortHandle>,
-    /// How many logins have succeeded.
+    /// How many logins have found a primary.
     logins: u64,
 }
 
@@ -231,18 +231,26 @@ impl State {
         self.idle.append(&mut self.doubted);
     }
 
+    /// A login has found a primary, which may not be theirs.
+    fn drop_the_doubted(&mut self) {
+        self.logins += 1;
+        self.doubted.clear();
+        self.idle.retain(|open| !open.is_replaced(self.logins));
+    }
+
     /// Returns whether the login has failed, and other connections will serve those who wait.
     fn note_login(&mut self, login: Result<Client, Failure>, began: Moment) -> bool {
         let failure = match login {
             Ok(connection) => {
-                self.logins += 1;
-                self.doubted.clear();
-                self.idle.retain(|open| !open.is_replaced(self.logins));
+                self.drop_the_doubted();
                 self.idle.push(Open { connection, since: Moment::now(), doubted_at: None });
                 return false;
             }
             Err(failure) => failure,
         };
+        if matches!(failure, Failure::TwoPrimaries | Failure::UnknownRole(..)) {
+            self.drop_the_doubted();
+        }
         self.trust_the_doubted();
         if !self.idle.is_empty() || self.queues.iter().any(|queue| queue.lent > 0) {
             return true;

@@ -59,6 +59,26 @@ async fn a_connection_that_answers_late_is_not_used_once_a_login_has_found_anoth
     let is_at_new = async || lease.inspect(&held.claim.key).await.is_ok_and(|lock| !lock.held);
     eventually("the client uses the new primary", is_at_new).await;
     late.release();
+    until_left(&former).await;
+}
+
+#[tokio::test]
+async fn nor_once_a_login_has_found_two_primaries() {
+    let (former, new) = (Fixture::start().await, Fixture::start().await);
+    let [to_former, to_new] = [&former, &new].map(|at| Proxy::start_postgres(at.server.addr()).unwrap());
+    to_new.refuse_connections();
+    let (lease, held) = holder(&format!("postgres://hasp@{},{}/hasp", to_former.addr(), to_new.addr())).await;
+    let late = to_former.when(Request::command("hasp inspect")).every_time().hold_reply();
+    to_new.accept_connections().unwrap();
+    eventually("the client finds both primaries", async || {
+        lease.inspect(&held.claim.key).await.unwrap_err().to_string().contains("two of the hosts are primaries")
+    })
+    .await;
+    late.release();
+    until_left(&former).await;
+}
+
+async fn until_left(former: &Fixture) {
     let sessions =
         "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
     eventually("the client has left the former primary", async || former.value(sessions).unwrap() == "0").await;
