@@ -9,6 +9,7 @@
 
 mod book;
 
+use std::error::Error as _;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use tokio::time::sleep;
 use self::book::{Book, Entry};
 use crate::connection::Connection;
 use crate::connection::background::Background;
+use crate::error::server_code;
 use crate::strategy::keys;
 
 /// How many requests are sent at once.
@@ -115,27 +117,39 @@ impl Active {
     }
 }
 
-/// A lock that is not confirmed within `limit` of the failover is lost.
+/// A lock is lost if the new master cannot be asked about it within `limit` of the failover.
 async fn confirm_grants(book: &Book, plain: &dyn Backend, limit: Duration) {
     let shortest = plain.guarantees().min_ttl;
     loop {
         for entries in book.until_some(Book::grants_in_doubt).await.chunks(BATCH) {
             let rest = |entry: &Entry| entry.ends_at.remaining().max(shortest);
             let batch: Vec<_> = entries.iter().map(|entry| Renew::new(&entry.grant, rest(entry))).collect();
-            for (entry, answer) in entries.iter().zip(plain.renew(&batch).await) {
+            join_all(entries.iter().zip(plain.renew(&batch).await).map(async |(entry, answer)| {
                 match answer {
                     Ok(renewal) => book.confirmed(entry, renewal.sent_at),
                     Err(error) if error.kind() == ErrorKind::Lost => book.lose(entry),
-                    Err(_) if book.is_in_doubt_for(entry, limit) => {
+                    Err(_) if book.is_in_doubt_for(entry, limit) && !may_be_kept(plain, entry).await => {
                         tracing::warn!(?limit, "the new master has not confirmed a lock in time; it counts as lost");
                         book.lose(entry);
                     }
                     // Only the kind, because the text contains the key.
                     Err(error) => tracing::debug!(error = ?error.kind(), "the new master has not confirmed a lock yet"),
                 }
-            }
+            }))
+            .await;
         }
         sleep(PAUSE).await;
+    }
+}
+
+/// Whether the new master shows the lock as held, or serves nobody. It may refuse writes until it has a replica.
+async fn may_be_kept(plain: &dyn Backend, entry: &Entry) -> bool {
+    match plain.inspect(&entry.grant.claim.key).await {
+        Ok(found) => found.held,
+        Err(error) => {
+            let code = error.source().and_then(|source| source.downcast_ref()).and_then(server_code);
+            matches!(code, Some("CLUSTERDOWN" | "LOADING" | "BUSY" | "NOREPLICAS"))
+        }
     }
 }
 

@@ -53,6 +53,12 @@ async fn until_replicated(master: &RedisServer, replica: &RedisServer) {
     eventually("the replica has all writes", async || offset(replica) >= written).await;
 }
 
+/// The number after `label` in the server's statistics.
+fn count(server: &RedisServer, label: &str) -> u64 {
+    let info = server.command::<String>(&["INFO", "everything"]).unwrap();
+    info.lines().find_map(|line| line.strip_prefix(label)?.split(',').next()?.parse().ok()).unwrap_or(0)
+}
+
 async fn until_lost(grant: &Grant) {
     soon(grant.loss.as_ref().unwrap().fired()).await;
 }
@@ -209,6 +215,10 @@ async fn sentinels_that_are_down_or_outdated_cost_no_lock_and_the_last_one_can_l
 
     name_master(&sentinels[..1], &redis.servers()[0]);
     until_asked().await;
+    let replica = &redis.servers()[1];
+    name_master(&sentinels[..1], replica);
+    eventually("the replica is asked twice", async || count(replica, "cmdstat_role:calls=") >= 2).await;
+    acquire(&*backend, &fixed_claim("b", LONG)).await;
     name_master(&sentinels[..1], &other);
     until_lost(&grant).await;
 }
@@ -273,5 +283,24 @@ async fn a_new_client_connects_whichever_other_masters_are_down() {
             acquire(&**backend, &fixed_claim(&name, LONG)).await;
         }
         assert!(fixed(&backends[0], LONG).semaphore(name + "s", 2).unwrap().try_acquire().await.unwrap().is_some());
+    }
+}
+
+mod full {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_new_master_that_refuses_writes_for_long_costs_no_lock() {
+        let redis = start_sentinel();
+        let [old, new] = redis.servers() else { panic!("there are two") };
+        let backend = token(&connect(&redis, ConnectionOptions::new().with_request_limit(millis(10_000))).await).await;
+        let grant = acquire(&*backend, &fixed_claim("a", LONG)).await;
+        until_replicated(old, new).await;
+        new.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
+        new.command::<()>(&["REPLICAOF", "NO", "ONE"]).unwrap();
+        name_master(redis.sentinels(), new);
+        // At most five a second, so this lasts for more than twice the connect limit.
+        eventually("the confirmation is repeated", async || count(new, "errorstat_NOREPLICAS:count=") >= 110).await;
+        assert!(!grant.loss.as_ref().unwrap().is_fired());
     }
 }

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use lock_core::{ErrorKind, Moment, Secrets};
+use lock_core::{ErrorKind, Moment, Secrets, backend};
 use redis::aio::SendError;
-use redis::{AsyncConnectionConfig, Client, ProtocolVersion, PushInfo, PushKind, RedisResult};
+use redis::{AsyncConnectionConfig, Client, ProtocolVersion, PushInfo, PushKind, RedisResult, Role};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -18,7 +18,9 @@ use super::{Sentinels, master_address, name};
 use crate::connection::client::with_settings;
 use crate::connection::transport::connector::Connector;
 use crate::connection::transport::dialer::Dialer;
+use crate::connection::transport::session::Session;
 use crate::error::Failure;
+use crate::wire::address::Address;
 
 /// How often each sentinel is asked, and the pause before a lost connection is opened again.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -98,7 +100,10 @@ impl Watch<'_> {
         loop {
             let (switched, asked_at) = (self.switched.notified(), Moment::now());
             if let Some(master) = master_address(&mut connection, &self.sentinels.name).await?
-                && self.count(number, &options.reachable(master).to_string().into(), asked_at)
+                && let master = options.reachable(master)
+                && self.count(number, &master.to_string().into(), asked_at)
+                && let Ok(master) = self.sentinels.client(&master)
+                && self.follow(&master, asked_at).await
             {
                 return Ok(());
             }
@@ -118,13 +123,32 @@ impl Watch<'_> {
         }
         let votes = answers.iter().flatten().filter(|answer| answer.master == *master && answer.asked_at >= since);
         if votes.count() > answers.len() / 2 {
-            return self.connector.follow(master, asked_at);
+            return true;
         }
         // A sentinel that has never named our master may have missed the last failover.
         if agreed_at >= Some(since) {
             self.in_doubt.notify_one();
         }
         false
+    }
+
+    /// Leaves our master for the `named` one, unless that is its replica. Sentinels name a replica if they have
+    /// restarted with a configuration from before the last failover.
+    async fn follow(&self, named: &Client, asked_at: Moment) -> bool {
+        let options = &self.connector.options;
+        // By default, this and the interval are less than a second.
+        let limit = options.request_limit / 5 * 2;
+        let role = async {
+            let mut session = Session::open(named, AsyncConnectionConfig::new(), options, limit).await?;
+            Ok::<_, Failure>(redis::cmd("ROLE").query_async(&mut session.connection).await?)
+        };
+        if let Ok(Ok(Role::Replica { primary_ip, primary_port, .. })) = backend::timeout(limit, role).await
+            && let Some((ours, _)) = self.connector.master()
+            && options.reachable(Address { host: primary_ip, port: primary_port }).to_string() == *ours
+        {
+            return false;
+        }
+        self.connector.follow(&name(named), asked_at)
     }
 
     /// A minority decides by the same rule as for a new connection.
@@ -134,7 +158,7 @@ impl Watch<'_> {
             self.in_doubt.notified().await;
             let asked_at = Moment::now();
             match self.sentinels.master(options, options.login_limit() / 2).await {
-                Ok(master) => _ = self.connector.follow(&name(&master), asked_at),
+                Ok(master) => _ = self.follow(&master, asked_at).await,
                 Err(failure) => tracing::debug!(error = failure.problem(), "staying with the master"),
             }
             sleep(INTERVAL).await;
