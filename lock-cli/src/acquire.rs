@@ -139,12 +139,11 @@ impl AcquireOptions {
             // It waits all the same, because it may run in the background and outlive the outer command.
             tracing::error!("{}", nested(key));
         }
-        let acquired = async {
-            match limit {
-                Some(limit) => set.acquire_within(limit).await,
-                None => outage::outlast(async || set.acquire().await).await,
-            }
+        let acquire = async |limit| match limit {
+            Some(limit) => set.acquire_within(limit).await,
+            None => set.acquire().await,
         };
+        let acquired = async { if limit.is_some() { acquire(limit).await } else { outage::outlast(acquire).await } };
         let error = tokio::select! {
             biased;
             acquired = acquired => match acquired {

@@ -3,60 +3,62 @@
 use std::time::Duration;
 
 use humantime::format_duration;
-use lock_core::{ErrorKind, Result};
+use lock_core::{Error, ErrorKind, Result};
 use tokio::time::{Instant, sleep};
 
 /// Longer than a switchover or a failover. There is a limit, so that the jobs of a broken store do not pile up.
 const LONGEST_OUTAGE: Duration = Duration::from_secs(180);
 
-/// An acquisition gives up within this time even on a slow store. One that has lasted longer has waited for the lock.
-const LONGEST_FAILURE: Duration = Duration::from_secs(40);
+/// How long one acquisition lasts during an outage. It is enough for a slow store.
+const ROUND: Duration = Duration::from_secs(30);
 
-const PAUSE: Duration = Duration::from_millis(250);
+/// After an error that the library does not retry.
+const PAUSE: Duration = Duration::from_secs(1);
 
-/// Repeats `acquire` until it ends for another reason than an outage, or the outage has lasted too long.
+/// Calls `acquire` with or without a limit, until it ends for another reason than an outage, or one lasts too long.
 ///
 /// The option `unavailable_after` is not used, because it would also delay releases and the records of runs.
-pub(super) async fn outlast<T>(acquire: impl AsyncFn() -> Result<T>) -> Result<T> {
-    let mut outage_since = None;
+pub(super) async fn outlast<T>(acquire: impl AsyncFn(Option<Duration>) -> Result<T>) -> Result<T> {
     loop {
-        let began = Instant::now();
-        let error = match acquire().await {
-            Err(error) if error.kind() == ErrorKind::Unavailable => error,
-            // A proxy may report the rest of the outage with an unknown error.
-            Err(error) if error.kind() == ErrorKind::Backend && outage_since.is_some() => error,
+        match acquire(None).await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
+                let longest = format_duration(LONGEST_OUTAGE);
+                tracing::warn!("{error}; waiting for the store, and trying again for at least {longest}");
+            }
             acquired => return acquired,
-        };
-        match outage_since.filter(|_| began.elapsed() < LONGEST_FAILURE) {
-            Some(since) if began.duration_since(since) >= LONGEST_OUTAGE => return Err(error),
-            Some(_) => {}
-            None => {
-                tracing::warn!(
-                    "{error}; waiting for the store, and trying again for at least {}",
-                    format_duration(LONGEST_OUTAGE)
-                );
-                outage_since = Some(Instant::now());
+        }
+        let give_up_at = Instant::now() + LONGEST_OUTAGE;
+        // Only a call with a limit shows that the store is back, if the lock is still busy.
+        loop {
+            let acquired = acquire(Some(ROUND)).await;
+            match acquired.as_ref().map_err(Error::kind) {
+                Err(ErrorKind::TimedOut) => break,
+                Err(ErrorKind::Unavailable) if Instant::now() < give_up_at => {}
+                // A proxy may report the rest of the outage with an unknown error.
+                Err(ErrorKind::Backend) if Instant::now() < give_up_at => sleep(PAUSE).await,
+                _ => return acquired,
             }
         }
-        sleep(PAUSE).await;
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
     use std::iter::repeat_n;
+    use std::sync::Mutex;
 
-    use lock_core::ErrorKind::{Backend, Rejected, Unavailable};
-    use lock_core::{Effect, Error};
+    use lock_core::Effect;
+    use lock_core::ErrorKind::{Backend, Rejected, TimedOut, Unavailable};
 
     use super::*;
 
     /// Each acquisition fails after so many seconds, and the next one succeeds.
-    async fn wait(failures: impl IntoIterator<Item = (u64, ErrorKind)>) -> Result<(), ErrorKind> {
-        let failures = RefCell::new(failures.into_iter());
-        let acquire = async || {
-            let Some((seconds, kind)) = failures.borrow_mut().next() else { return Ok(()) };
+    async fn wait(
+        failures: impl IntoIterator<Item = (u64, ErrorKind), IntoIter: Send> + Send,
+    ) -> Result<(), ErrorKind> {
+        let failures = Mutex::new(failures.into_iter());
+        let acquire = async |_| {
+            let Some((seconds, kind)) = failures.lock().unwrap().next() else { return Ok(()) };
             sleep(Duration::from_secs(seconds)).await;
             Err(Error::new(kind, Effect::None, "test", "acquire", "no"))
         };
@@ -65,9 +67,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn each_outage_may_last_for_minutes_but_not_for_ever() {
-        let outage = || [(600, Unavailable)].into_iter().chain(repeat_n((5, Unavailable), 30));
+        let outage = || repeat_n((30, Unavailable), 6).chain([(30, TimedOut)]);
         assert_eq!(wait(outage().chain(outage())).await, Ok(()));
-        assert_eq!(wait(repeat_n((5, Unavailable), 40)).await, Err(Unavailable));
+        assert_eq!(wait(repeat_n((30, Unavailable), 7)).await, Err(Unavailable));
     }
 
     #[tokio::test(start_paused = true)]

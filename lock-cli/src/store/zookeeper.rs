@@ -79,6 +79,10 @@ impl ZooKeeper {
         let shortest = self.options.connect_limit.clamp(Duration::from_secs(5), Duration::from_secs(15)) * 2;
         let session = ttl.saturating_mul(2).clamp(shortest, LONGEST);
         self.options.connector = self.options.connector.clone().with_session_timeout(session);
+        if ttl < Duration::from_secs(15) {
+            // Such a lease cannot wait as long for a silent server as the default one.
+            self.options.connector = self.options.connector.clone().with_connection_timeout(Duration::from_secs(3));
+        }
     }
 
     /// Tries once to connect to one of the servers.
