@@ -92,7 +92,7 @@ impl Api {
         let began = Moment::now();
         let answer = self.send(Method::PUT, &path, lease.to_string().into()).await;
         let answer = answer.map_err(|problem| problem.with_effect(Effect::None))?;
-        self.limit.note_delay(Moment::now().saturating_duration_since(began));
+        self.limit.note_login(Moment::now().saturating_duration_since(began));
         let Err(problem) = self.read::<Lease>(&answer) else { return Ok(()) };
         // The client may have rights for some names only, or only read. A policy or a quota may refuse this Lease.
         let is_about_lease = matches!(answer.code.as_u16(), 400 | 403 | 409 | 422) && status_in(&answer.body).is_some();

@@ -62,7 +62,7 @@ mod tests {
         };
         assert_eq!(limit([0, 0, 0, 3, 3].map(Some)), None);
         assert_eq!(limit([3, 0, 2, 0, 1].map(Some)), Some(3));
-        assert_eq!(limit([Some(0), None, None, Some(2), Some(1)]), Some(6));
+        assert_eq!(limit([Some(0), None, None, Some(2), Some(1)]), Some(5));
         assert_eq!(limit([Some(0), None, None, None, Some(1)]), None);
     }
 }

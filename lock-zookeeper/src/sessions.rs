@@ -202,7 +202,7 @@ impl Sessions {
                 client = self.connect(&refused, options.connect_limit) => client?,
                 failure = self.dialer.refused_by_all() => return Err(failure),
             };
-            self.dialer.limit.note_delay(Moment::now().saturating_duration_since(made));
+            self.dialer.limit.note_login(Moment::now().saturating_duration_since(made));
             let watcher = client.state_watcher();
             let start = |client| Session::start(client, watcher, made, digests, options, Arc::clone(&self.dialer));
             if !self.servers().are_several() {

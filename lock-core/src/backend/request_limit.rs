@@ -14,9 +14,6 @@ use super::timeout::{Timeout, timeout};
 /// No limit grows beyond this. A store that takes longer counts as down.
 const LONGEST: Duration = Duration::from_secs(10);
 
-/// The limit grows to this many times the delay of a late reply, because a request may need two round trips.
-const FACTOR: u32 = 3;
-
 /// How long a late reply is remembered if no other request follows it.
 const MEMORY: Duration = Duration::from_secs(60);
 
@@ -25,9 +22,10 @@ const AWAITED: usize = 8;
 
 /// A backend's limit for one request, which grows while the store is slow. Clones share their state.
 ///
-/// Silence never makes it grow, so a dead connection is noticed within the usual limit. Only a reply that arrives
-/// later than that shows a slow store. The limit then grows to three times the delay, up to 10 s. It falls back when
-/// that much time has passed without another late reply, and a request has ended otherwise; or else after a minute.
+/// Silence never makes it grow, so a dead connection to a quick store is noticed within the usual limit. Only a reply
+/// that arrives later than that shows a slow store. The limit then grows to a little more than twice the delay, up to
+/// 10 s. Once a request has been quick or has failed, it lasts for only that long after the late reply. Otherwise it
+/// lasts for a minute.
 ///
 /// Waiting longer is safe, because a lease counts from the sending of its request.
 #[derive(Clone)]
@@ -44,9 +42,11 @@ struct State {
 
 struct Growth {
     limit: Duration,
-    last_late_reply: Instant,
-    /// Counts from the last late reply.
+    /// When the reply arrived that has set this limit.
+    since: Instant,
     lasts: Duration,
+    /// How long it lasts although other requests are quicker, because perhaps only writes are slow.
+    lasts_at_least: Duration,
 }
 
 impl RequestLimit {
@@ -82,19 +82,29 @@ impl RequestLimit {
         Reply { reply: Timeout::new(at_least, reply), limit: self }
     }
 
-    /// Reports that a reply or a login has taken this long.
+    /// Reports that a reply has taken this long.
     pub fn note_delay(&self, delay: Duration) {
-        if !self.0.may_grow || delay <= self.0.usual || delay > LONGEST {
+        if !self.is_late(delay) {
             return self.note_other_end();
         }
+        let limit = limit_for(delay);
+        tracing::debug!(?delay, ?limit, "the store is slow, so requests wait longer");
+        match &mut *self.growth() {
+            Some(more) if more.limit > limit && more.since.elapsed() < more.lasts_at_least => more.lasts = MEMORY,
+            growth => {
+                *growth = Some(Growth { limit, since: Instant::now(), lasts: MEMORY, lasts_at_least: limit });
+                self.0.has_grown.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Reports that a login has taken this long. Perhaps only logins are slow, so it counts only until a request ends.
+    pub fn note_login(&self, took: Duration) {
         let mut growth = self.growth();
-        let earlier = growth.as_ref().map(|growth| growth.limit);
-        let limit = whole_seconds(delay * FACTOR).clamp(earlier.unwrap_or_default(), LONGEST);
-        *growth = Some(Growth { limit, last_late_reply: Instant::now(), lasts: MEMORY });
-        self.0.has_grown.store(true, Ordering::Relaxed);
-        drop(growth);
-        if earlier.is_none() {
-            tracing::debug!(?delay, ?limit, "the store is slow, so requests wait longer");
+        if growth.is_none() && self.is_late(took) {
+            let limit = limit_for(took);
+            *growth = Some(Growth { limit, since: Instant::now(), lasts: MEMORY, lasts_at_least: Duration::ZERO });
+            self.0.has_grown.store(true, Ordering::Relaxed);
         }
     }
 
@@ -118,19 +128,23 @@ impl RequestLimit {
         });
     }
 
-    /// A request was quick, or has failed. The limit stays for a moment, because perhaps only writes are slow.
+    fn is_late(&self, delay: Duration) -> bool {
+        self.0.may_grow && self.0.usual < delay && delay <= LONGEST
+    }
+
+    /// A request was quick, or has failed.
     fn note_other_end(&self) {
         if self.0.has_grown.load(Ordering::Relaxed)
             && let Some(growth) = &mut *self.growth()
         {
-            growth.lasts = growth.limit;
+            growth.lasts = growth.lasts_at_least;
         }
     }
 
     /// The growth, unless it is over.
     fn growth(&self) -> MutexGuard<'_, Option<Growth>> {
         let mut growth = self.0.growth.lock().unwrap_or_else(PoisonError::into_inner);
-        if growth.take_if(|growth| growth.last_late_reply.elapsed() >= growth.lasts).is_some() {
+        if growth.take_if(|growth| growth.since.elapsed() >= growth.lasts).is_some() {
             self.0.has_grown.store(false, Ordering::Relaxed);
         }
         growth
@@ -143,9 +157,9 @@ impl fmt::Debug for RequestLimit {
     }
 }
 
-/// Rounds up, because errors name the limit.
-fn whole_seconds(duration: Duration) -> Duration {
-    Duration::from_secs(duration.as_secs() + u64::from(duration.subsec_nanos() > 0))
+/// Enough for a request that needs two round trips. It is in whole seconds, because errors name it.
+fn limit_for(delay: Duration) -> Duration {
+    Duration::from_secs((delay * 2 + Duration::from_millis(1_500)).as_secs()).min(LONGEST)
 }
 
 pin_project! {

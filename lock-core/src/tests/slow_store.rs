@@ -25,7 +25,7 @@ async fn request(limit: &RequestLimit, delay: u64) -> Result<(), u64> {
 
 fn grown() -> RequestLimit {
     let limit = RequestLimit::new(USUAL, true);
-    limit.note_delay(ms(2_000));
+    limit.note_delay(ms(2_500));
     assert_eq!(limit.grown(), Some(ms(6_000)));
     limit
 }
@@ -45,6 +45,7 @@ async fn silence_and_a_limit_that_the_user_has_set_change_nothing() {
     for (may_grow, delay) in [(true, NEVER), (true, 11_000), (false, 2_500)] {
         let limit = RequestLimit::new(USUAL, may_grow);
         for _ in 0..20 {
+            limit.note_login(ms(delay));
             limit.note_delay(ms(delay));
             assert_eq!(request(&limit, delay).await, Err(1));
         }
@@ -64,6 +65,24 @@ async fn the_limit_falls_back_when_the_store_is_quick_or_silent_or_unused() {
     let limit = grown();
     pass(ms(60_000)).await;
     assert_eq!(limit.grown(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_limit_follows_a_store_that_becomes_less_slow() {
+    let limit = grown();
+    for _ in 0..6 {
+        assert_eq!(request(&limit, 1_100).await, Ok(()));
+    }
+    assert_eq!(limit.grown(), Some(ms(3_000)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_login_counts_only_until_a_reply_is_quick() {
+    for (first, second) in [(2_500, Ok(())), (1, Err(1))] {
+        let limit = RequestLimit::new(USUAL, true);
+        limit.note_login(ms(2_500));
+        assert_eq!([request(&limit, first).await, request(&limit, 2_500).await], [Ok(()), second]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -47,7 +47,7 @@ impl Cluster {
         let empty = WatchOptions::new().with_range(&*self.probe_key);
         let refusal = async { client.watch_client().watch(&*self.probe_key, Some(empty)).await?.message().await };
         let began = Instant::now();
-        match refusal.await.inspect(|_| self.limit.note_delay(began.elapsed())) {
+        match refusal.await.inspect(|_| self.limit.note_login(began.elapsed())) {
             Ok(Some(refusal)) if refusal.header().map_or(0, ResponseHeader::cluster_id) == 0 => Err(Failure::GrpcProxy),
             Err(error) if !is_from_server(&error) => Err(Failure::Connect(error)),
             _ => Ok(()),

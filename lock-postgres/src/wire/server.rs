@@ -92,7 +92,7 @@ impl Server {
         let connected = timeout(limits.connect, Box::pin(self.connect(profile, limits))).await;
         let connected = connected.map_err(|_elapsed| Failure::SlowLogin(limits.connect))?;
         let has_worked = self.has_logged_in.fetch_or(connected.is_ok(), Ordering::Relaxed);
-        connected.inspect(|_| self.limit.note_delay(began.elapsed())).map_err(|failure| {
+        connected.inspect(|_| self.limit.note_login(began.elapsed())).map_err(|failure| {
             // `tokio-postgres` takes a server that cannot start a process for one without TLS.
             let may_pass = self.may_rotate() && failure.is_refused_secret()
                 || failure.is_refused_by_proxy()

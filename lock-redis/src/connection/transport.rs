@@ -120,7 +120,7 @@ impl Transport {
                     let began = Moment::now();
                     pool.take(limit)
                         .await
-                        .map(|_| pool.limit().note_delay(Moment::now().saturating_duration_since(began)))
+                        .map(|_| pool.limit().note_login(Moment::now().saturating_duration_since(began)))
                 }
                 ConnectionKind::Manager(managed) => managed.choose_marker(self.limit).await,
             }

@@ -173,7 +173,7 @@ impl Connector {
             let mut name = redis::cmd("CLIENT");
             name.arg("SETNAME").arg(&self.options.client_name).set_no_response(true);
             name.exec_async(&mut session.connection).await?;
-            self.limit.note_delay(began.elapsed());
+            self.limit.note_login(began.elapsed());
             Ok(session)
         };
         let at = |failure: Failure| failure.before_sending().at(&address::name(client.get_connection_info().addr()));
