@@ -140,6 +140,7 @@ async fn a_full_host_is_passed_over_only_while_the_primary_proves_that_it_is_a_r
     let replica = PostgresServer::builder().replica_of(&primary.server);
     let slots: u32 = primary.value("SHOW max_connections").unwrap().parse().unwrap();
     let replica = replica.config("superuser_reserved_connections", &(slots - 1).to_string()).start().unwrap();
+    block_until("the replica has reported", || primary.value("SELECT replay_lsn FROM pg_stat_replication").is_some());
     let mut sessions = Vec::new();
     eventually("the replica is full", async || {
         sessions.push(PgConnection::connect(&replica.url()).await.unwrap());
