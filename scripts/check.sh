@@ -3,18 +3,13 @@
 
 check() {
     step "formatting" cargo fmt --all --check
-    step "lints" cargo clippy --quiet --workspace --all-targets --all-features -- -D warnings
     step "lints of scripts" shellcheck x scripts/*.sh benches/tests/path/cargo testing/compat/*.sh docs/rustdoc .ci/run
-    step "plain cargo test compiles" cargo check --quiet --tests
-    step "programs for Redis alone" programs_for_redis
-    step "docs" build_docs
+    lint
+    step "docs" in_lint_folder build_docs
     step "dependency directions" dependency_directions
     step "unused dependencies" unused_dependencies
     step "crates in a user's build" crates_of_users
-    if ! cargo deny --version >/dev/null 2>&1; then
-        echo "Installing cargo-deny $CARGO_DENY with cargo, which checks the licences (about a minute, once)"
-        step "install cargo-deny" cargo install --quiet --locked --debug --version "$CARGO_DENY" cargo-deny
-    fi
+    install_cargo_deny
     # Not `advisories`: they need the network, and change without a commit. Use `cargo deny check advisories`.
     step "licences, bans, sources" cargo deny --workspace --all-features --log-level warn check licenses bans sources
     step "packages" package
@@ -29,6 +24,25 @@ check() {
     step "list the public API" list_api
     step "released API is kept" keeps_released_api
     step "docs/api is up to date" compare_api
+}
+
+lint() {
+    step "lints" in_lint_folder cargo clippy --quiet --workspace --all-targets --all-features -- -D warnings
+    step "plain cargo test compiles" in_lint_folder cargo check --quiet --tests
+    step "programs for Redis alone" in_lint_folder programs_for_redis
+}
+
+# CI names a folder of its own, so that it can lint while the tests use the usual one.
+in_lint_folder() {
+    if [ -n "${HASP_LINT_FOLDER:-}" ]; then local -x CARGO_BUILD_BUILD_DIR=$HASP_LINT_FOLDER; fi
+    "$@"
+}
+
+install_cargo_deny() {
+    if ! cargo deny --version >/dev/null 2>&1; then
+        echo "Installing cargo-deny $CARGO_DENY with cargo, which checks the licences (about a minute, once)"
+        step "install cargo-deny" cargo install --quiet --locked --debug --version "$CARGO_DENY" cargo-deny
+    fi
 }
 
 # For `./x packages`. Each of these builds has its own features, and so compiles the dependencies again.
