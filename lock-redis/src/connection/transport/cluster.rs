@@ -202,11 +202,12 @@ impl Cluster {
                     address = redirected.ok_or_else(|| Failure::from(error).at(&address.to_string().into()))?;
                 }
                 Err(failure) => {
-                    if failure.suggests_failover() {
+                    let is_limit = matches!(failure.cause, Cause::Limit(_));
+                    // In a slow cluster, reading the slots would delay the next request. The watch finds a failover.
+                    if failure.suggests_failover() && !(is_limit && self.grown_limit().is_some()) {
                         self.suspect(&address);
                     }
                     // Finding the node may have used a part of the limit, so the error names the whole limit.
-                    let is_limit = matches!(failure.cause, Cause::Limit(_));
                     return Err(if is_limit {
                         failure.with_cause(Cause::Limit(self.options.request_limit))
                     } else {
