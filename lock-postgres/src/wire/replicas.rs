@@ -3,7 +3,7 @@
 //! - The primary knows a replica only by its IP address. That means the same to us only if we reach the primary at its
 //!   own address and port, without a tunnel or a pooler.
 //! - If several hosts share an IP address, each needs a stream from there.
-//! - A replica that was cut off and promoted stays in the list for a minute. So it must confirm a new record of the log.
+//! - A replica that was cut off and promoted stays in the list for a minute. So it must confirm a new log record.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -28,7 +28,7 @@ const STREAMS: &str = "FROM pg_stat_replication r JOIN pg_stat_activity a USING 
 /// How often the client looks whether the record is confirmed.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Whether `other` streams from `primary`, to which `client` is connected. It waits for as long as the stream is silent.
+/// Whether `other` streams from `primary`, to which `client` is connected. It waits while the stream is silent.
 pub(super) async fn is_streaming(
     client: &mut Client,
     hosts: &[Host],

@@ -376,7 +376,7 @@ impl Session {
 
     /// How often the session's task sends a request, so that the session is never silent for long.
     fn heartbeat_interval(&self) -> Duration {
-        /// The client library counts its silence limit from the last reply, and pings only when half of that has passed.
+        /// The client library counts its silence limit from the last reply, and pings only after half of that time.
         /// This leaves more than 3 s for a reply when the server becomes slow.
         const BEFORE_SLOW_REPLY: Duration = Duration::from_millis(600);
 

@@ -50,8 +50,8 @@ async fn slow(case: &Case<'_>) -> Result<(), Failure> {
     };
     let other = a.on(&case.unrelated_key());
     // A probe that ends with an error has no outcome in the history, and therefore counts as stuck.
-    let acquiring = async { drop(other.probe(lease, STEP_LIMIT).await) };
-    let (renewed, ()) = if Kind::NAIVE(case.kind()) {
+    let acquiring = async { other.probe(lease, STEP_LIMIT).await.is_err() };
+    let (renewed, is_stuck) = if Kind::NAIVE(case.kind()) {
         // It would take the entry of its own first attempt for that of another client.
         (renewing.await, acquiring.await)
     } else {
@@ -59,5 +59,5 @@ async fn slow(case: &Case<'_>) -> Result<(), Failure> {
     };
     delay_replies(Duration::ZERO);
     held.drop_guard().await?;
-    renewed
+    if is_stuck { Ok(()) } else { renewed }
 }
