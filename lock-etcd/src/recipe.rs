@@ -181,6 +181,12 @@ impl<'a> QueueEntry<'a> {
                 return Ok(WaitOutcome::Stopped);
             }
             position = self.check_position(revision).await?;
+            let is_admitted = matches!(position, Position::Admitted { .. });
+            if is_admitted && self.lease.is_overdue() && self.leases.endpoints.grown_limit().is_some() {
+                // A slow cluster would use up the rest of the lease with the first renewal.
+                self.leases.keep_alive(&self.lease).await?;
+                position = self.check_position(revision).await?;
+            }
         }
         Ok(if let Position::Admitted { revision } = position {
             WaitOutcome::Admitted(revision)

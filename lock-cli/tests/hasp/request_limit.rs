@@ -1,6 +1,6 @@
 //! `--request-limit`, with stores that answer late.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +12,12 @@ use crate::servers::{ZOOKEEPER, quick_etcd};
 
 /// Longer than any default.
 const DELAY: Duration = Duration::from_millis(2_500);
+
+fn with_default_limit(store: &str, arguments: &str) -> Command {
+    let mut command = hasp(store, arguments);
+    command.env_remove("HASP_REQUEST_LIMIT");
+    command
+}
 
 #[test]
 fn each_store_may_answer_as_late_as_the_limit_allows() {
@@ -61,8 +67,9 @@ fn a_request_without_an_answer_names_the_limit_and_its_option() {
 fn the_default_limit_grows_for_a_slow_store_and_the_same_limit_is_kept_if_it_is_set() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start_opaque(server.addr()).unwrap();
-    proxy.set_delay(Direction::ToClient, Duration::from_millis(1_100));
-    let start = |flags| Running::start(&mut hasp(&server.url_at(proxy.addr()), &format!("status k {flags}")));
+    proxy.set_delay(Direction::ToClient, Duration::from_millis(1_500));
+    let start =
+        |flags| Running::start(&mut with_default_limit(&server.url_at(proxy.addr()), &format!("status k {flags}")));
     let [grown, kept] = ["--connect-limit 1m", "--connect-limit 2s --request-limit 1s"].map(start).map(Running::end);
     assert!(grown.output.contains("free"), "{grown:?}");
     assert_eq!(kept.code, 69, "{kept:?}");
@@ -89,9 +96,10 @@ mod full {
                 scope.spawn(move || {
                     let proxy = Proxy::start_opaque(server).unwrap();
                     let store = store.replace("HOST", &proxy.addr().to_string());
-                    let mut holder = Running::start(hasp(&store, "run k -- sh -c").arg("echo runs; sleep 45"));
+                    let mut holder =
+                        Running::start(with_default_limit(&store, "run k -- sh -c").arg("echo runs; sleep 45"));
                     assert_eq!(holder.line(), "runs", "{store}: {}", holder.messages());
-                    let standby = Running::start(&mut hasp(&store, "run k -- sleep 15"));
+                    let standby = Running::start(&mut with_default_limit(&store, "run k -- sleep 15"));
                     standby.wait_for_message("waiting for `k`");
                     proxy.set_delay(Direction::ToClient, DELAY);
                     for ended in [holder.end(), standby.end()] {
