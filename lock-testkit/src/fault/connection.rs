@@ -426,6 +426,8 @@ enum Next {
 
 /// Reads more bytes. Returns false at the end of the stream or after a reset of the connection.
 async fn read_more(from: &mut ReadHalf<'_>, received: &mut BytesMut) -> bool {
+    // Otherwise an opaque frame has 64 bytes, and a full queue of them makes a delay longer than it was set.
+    received.reserve(4_096);
     matches!(from.read_buf(received).await, Ok(length) if length > 0)
 }
 
