@@ -24,7 +24,7 @@ const AWAITED: usize = 8;
 ///
 /// Silence never makes it grow, so a dead connection to a quick store is noticed within the usual limit. Only a reply
 /// that arrives later than that shows a slow store. The limit then grows to a little more than twice the delay, up to
-/// 10 s. Once a request has been quick or has failed, it lasts for only that long after the late reply. Otherwise it
+/// 10 s. Once a request has been quick or has timed out, it lasts for only that long after the late reply. Otherwise it
 /// lasts for a minute.
 ///
 /// Waiting longer is safe, because a lease counts from the sending of its request.
@@ -98,7 +98,8 @@ impl RequestLimit {
         }
     }
 
-    /// Reports that a login has taken this long. Perhaps only logins are slow, so it counts only until a request ends.
+    /// Reports that a login has taken this long. Perhaps only logins are slow, so it counts only until a request is
+    /// quick or times out.
     pub fn note_login(&self, took: Duration) {
         let mut growth = self.growth();
         if growth.is_none() && self.is_late(took) {
@@ -132,7 +133,7 @@ impl RequestLimit {
         self.0.may_grow && self.0.usual < delay && delay <= LONGEST
     }
 
-    /// A request was quick, or has failed.
+    /// A request was quick, or has timed out.
     fn note_other_end(&self) {
         if self.0.has_grown.load(Ordering::Relaxed)
             && let Some(growth) = &mut *self.growth()
@@ -183,6 +184,8 @@ impl<T, E, F: Future<Output = Result<T, E>>> Future for Reply<'_, F> {
                     continue;
                 }
                 (Ok(Ok(_)), Some(_)) => this.limit.note_delay(this.reply.waited()),
+                // It may be a late refusal or a lost connection, so it shows nothing.
+                (Ok(Err(_)), Some(_)) if this.limit.is_late(this.reply.waited()) => {}
                 _ => this.limit.note_other_end(),
             }
             return Poll::Ready(outcome);

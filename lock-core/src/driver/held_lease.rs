@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::lease_state::{Extended, LeaseState, Phase, PlannedEnd, RenewalId};
+use super::lease_state::{Early, Extended, LeaseState, Phase, PlannedEnd, RenewalId};
 use super::metrics::Gauged;
 use super::queue::{LocalQueue, QueueEntry};
 use super::report::Reporter;
@@ -325,10 +325,10 @@ impl HeldLease {
         Some(needs_release)
     }
 
-    /// Starts a renewal if one is due by `now` or within the next thirtieth of the ttl. Returns its ttl. A lease has at
-    /// most one renewal in flight, and an extension is a renewal too.
-    pub(crate) fn begin_renewal(&self, now: Moment) -> Option<(RenewalId, Duration)> {
-        self.at(now, |state| state.lease.begin_renewal(now))
+    /// Starts a renewal if one is due by `now`, or may be sent `early`. Returns its ttl. A lease has at most one
+    /// renewal in flight, and an extension is a renewal too.
+    pub(crate) fn begin_renewal(&self, now: Moment, early: Early) -> Option<(RenewalId, Duration)> {
+        self.at(now, |state| state.lease.begin_renewal(now, early))
     }
 
     /// Handles the answer to a renewal.

@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::lease_state::RenewalId;
+use super::lease_state::{Early, RenewalId};
 use super::pending::{OrphanFuture, PendingRelease, ReleaseAttempt};
 use super::schedule::BATCH;
 use super::shutdown::{CloseCall, Closing};
@@ -76,11 +76,12 @@ impl KeeperTask {
         let mut calls: FuturesUnordered<BoxFuture<()>> = FuturesUnordered::new();
         let mut steps = 0;
         loop {
-            let Some(work) = self.take_due(Moment::now()) else { break };
+            let early = self.driver.backend.grown_request_limit().map_or(Early::Usual, |_| Early::SlowStore);
+            let Some(work) = self.take_due(Moment::now(), early) else { break };
             #[cfg(test)]
             self.run_hook();
             steps += work.leases.len();
-            for call in self.start(work) {
+            for call in self.start(work, early) {
                 steps += 1;
                 calls.push(Box::pin(caught(call)));
             }
@@ -123,7 +124,7 @@ impl KeeperTask {
 
     /// Takes the work that is due, and the renewals that are due soon, so that they share a request. Takes at most one
     /// batch. Returns `None` if this keeper was replaced.
-    fn take_due(&self, now: Moment) -> Option<Work> {
+    fn take_due(&self, now: Moment, early: Early) -> Option<Work> {
         let state = &mut *self.driver.state();
         if !state.keeper.is_current(self.number) {
             return None;
@@ -142,20 +143,20 @@ impl KeeperTask {
         }
         if let Some(first) = state.schedule.due(now).next() {
             // Each lease decides by its own ttl whether it is due soon.
-            let soon = now.saturating_add(first.longest_ttl() / 30);
+            let soon = now.saturating_add(early.of(first.longest_ttl()));
             work.leases.extend(state.schedule.due(soon).map(Arc::clone));
         }
         Some(work)
     }
 
     /// Creates the backend calls for the work. Lost leases need none.
-    fn start(&self, work: Work) -> Vec<BoxFuture<()>> {
+    fn start(&self, work: Work, early: Early) -> Vec<BoxFuture<()>> {
         let driver = &self.driver;
         let mut calls: Vec<BoxFuture<()>> = Vec::new();
         let now = Moment::now();
         let mut due = Vec::new();
         for held in &work.leases {
-            match held.begin_renewal(now) {
+            match held.begin_renewal(now, early) {
                 Some((id, ttl)) => due.push((Arc::clone(held), id, ttl)),
                 None => {
                     driver.finish_if_lost(held);

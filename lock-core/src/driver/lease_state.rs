@@ -348,12 +348,12 @@ impl LeaseState {
         self.rare.as_ref()?.planned_end
     }
 
-    pub(crate) fn begin_renewal(&mut self, now: Moment) -> Option<(RenewalId, Duration)> {
+    pub(crate) fn begin_renewal(&mut self, now: Moment, early: Early) -> Option<(RenewalId, Duration)> {
         if let Some(rare) = &mut self.rare {
             // Forget extensions whose callers are gone.
             rare.extensions.retain(|extension| extension.sent_with.is_some() || !extension.answer.is_closed());
         }
-        let soon = now.saturating_add(self.ttl / 30);
+        let soon = now.saturating_add(early.of(self.ttl));
         let due = self.is_extended() || (self.renewed && self.renew_at <= soon);
         if (self.phase != Phase::Held && !self.renews_in_grace(now)) || self.renewing || !due {
             return None;
@@ -542,5 +542,22 @@ impl LeaseState {
 
     fn rare(&mut self) -> &mut Rare {
         self.rare.get_or_insert_default()
+    }
+}
+
+/// How much earlier than planned a lease is renewed, to share the request of another one.
+#[derive(Clone, Copy)]
+pub(crate) enum Early {
+    Usual,
+    /// Each request occupies a connection for seconds, so there must be fewer.
+    SlowStore,
+}
+
+impl Early {
+    pub(crate) fn of(self, ttl: Duration) -> Duration {
+        match self {
+            Self::Usual => ttl / 30,
+            Self::SlowStore => ttl / 6,
+        }
     }
 }

@@ -5,7 +5,7 @@ use proptest::sample::select;
 
 use super::{ms, seeded};
 use crate::backend::{Claim, Grant, Renewal};
-use crate::driver::lease_state::{Extended, LeaseState, Phase, RenewalId};
+use crate::driver::lease_state::{Early, Extended, LeaseState, Phase, RenewalId};
 use crate::{Effect, Error, ErrorKind, Lease, LockKey, LossReason, Moment, Owner};
 
 /// All times are milliseconds since the acquiring request was sent.
@@ -225,7 +225,7 @@ impl Pair {
     }
 
     fn renew(&mut self) {
-        let begun = self.state.begin_renewal(self.at(self.model.now));
+        let begun = self.state.begin_renewal(self.at(self.model.now), Early::Usual);
         let model = &mut self.model;
         let (is_free, is_extended) = (model.loss.is_none() && model.in_flight.is_none(), !model.extensions.is_empty());
         let Some((id, asked)) = begun else {
@@ -322,11 +322,11 @@ fn an_overtaken_renewal_may_have_shortened_the_lease() {
         let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), lease);
         let mut state = LeaseState::new(&Grant::new(claim, start, lease.ttl()), None, false);
         let _first = state.extend(ms(9_000), at(3_000));
-        let (old, ttl) = state.begin_renewal(at(3_000)).unwrap();
+        let (old, ttl) = state.begin_renewal(at(3_000), Early::Usual).unwrap();
         assert_eq!(ttl, ms(9_000));
         state.forget_renewal(at(5_000));
         let _second = state.extend(ms(60_000), at(5_000));
-        let (new, ttl) = state.begin_renewal(at(5_000)).unwrap();
+        let (new, ttl) = state.begin_renewal(at(5_000), Early::Usual).unwrap();
         state.end_renewal(new, Ok(Renewal::new(at(5_000), ttl)), at(5_000));
         assert!(state.deadline() > at(60_000));
         state.end_renewal(old, Ok(Renewal::new(at(3_000), ms(9_000))), at(6_000));
@@ -344,7 +344,7 @@ fn an_expired_lease_is_released_only_if_its_unanswered_renewal_asked_for_a_longe
         let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), Lease::renewed(ms(9_000)));
         let mut state = LeaseState::new(&Grant::new(claim, start, ms(9_000)), None, false);
         let _extension = state.extend(ms(ttl), at(3_000));
-        state.begin_renewal(at(3_000)).unwrap();
+        state.begin_renewal(at(3_000), Early::Usual).unwrap();
         state.forget_renewal(at(5_000));
         state.end(Phase::Lost(LossReason::Expired));
         assert_eq!(state.take_loss(false, ms(0), Moment::now()).unwrap().0, needs_release, "{ttl}");

@@ -85,6 +85,36 @@ async fn a_slow_login_counts_only_until_a_reply_is_quick() {
     }
 }
 
+/// A new master of Redis first answers that it lacks the script.
+#[tokio::test(start_paused = true)]
+async fn a_late_refusal_does_not_count_as_a_quick_reply() {
+    for (delay, next) in [(2_500, Ok(())), (1, Err(1))] {
+        let limit = RequestLimit::new(USUAL, true);
+        limit.note_login(ms(2_500));
+        let refusal = async {
+            pass(ms(delay)).await;
+            Err::<(), _>("refused")
+        };
+        assert_eq!(limit.timeout(USUAL, refusal).await, Ok(Err("refused")));
+        assert_eq!(request(&limit, 2_500).await, next);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_of_different_ages_share_more_renewals_while_the_store_is_slow() {
+    let store = Store::new();
+    let (locks, mut guards) = (Locks::new(store.clone()), Vec::new());
+    for number in 0..8 {
+        guards.push(locks.lock(number.to_string()).unwrap().acquire().await.unwrap());
+        pass(ms(1_200)).await;
+    }
+    pass(ms(10_000)).await;
+    store.grow_limit(ms(9_000));
+    pass(ms(10_000)).await;
+    let sizes: Vec<_> = store.calls("renew").iter().map(|call| call.batch).collect();
+    assert_eq!(sizes, [1, 1, 1, 1, 1, 1, 1, 1, 5, 8]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn few_late_replies_are_awaited_and_none_outlives_the_backend() {
     let (limit, connections) = (RequestLimit::new(USUAL, true), Arc::new(()));
