@@ -5,6 +5,7 @@ mod arrivals;
 mod batch;
 mod blockers;
 mod migration;
+mod renewals;
 mod share;
 pub(crate) mod statements;
 pub(crate) mod upkeep;
@@ -25,6 +26,7 @@ use sqlx::PgPool;
 use self::algorithm::Table;
 use self::arrivals::Arrivals;
 use self::batch::{Batch, Step};
+use self::renewals::Renewals;
 use self::share::is_group;
 use self::statements::Statements;
 use self::upkeep::{RETENTIONS, Upkeep};
@@ -180,10 +182,18 @@ impl Lease {
         let connections = Arc::new(Connections::new(Arc::clone(&server), pooler, connections, limits));
         connections.check().await.map_err(|failure| error::explain_connect(failure, NAME, &server))?;
         let upkeep = Upkeep::new(Arc::clone(&connections), Arc::clone(&statements), retention);
-        let (arrivals, acquires, releases) =
-            (Arrivals::default(), Batch::new(Step::Acquire), Batch::new(Step::Release));
-        let table =
-            Table { statements, connections, wake_ups, poll_interval, fence, upkeep, arrivals, acquires, releases };
+        let table = Table {
+            statements,
+            connections,
+            wake_ups,
+            poll_interval,
+            fence,
+            upkeep,
+            arrivals: Arrivals::default(),
+            acquires: Batch::new(Step::Acquire),
+            renewals: Renewals::default(),
+            releases: Batch::new(Step::Release),
+        };
         let lease = Self { names, table };
         lease.find_functions().await.map_err(|failure| error::explain_connect(failure, NAME, &server))?;
         lease.table.upkeep.run_at_start().await;

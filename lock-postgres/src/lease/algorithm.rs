@@ -27,7 +27,6 @@
 //!
 //! Source: the conflicts in "Row-Level Locks", in the chapter "Explicit Locking" of PostgreSQL's documentation.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +38,7 @@ use tokio::time::sleep;
 use super::arrivals::{Arrival, Arrivals};
 use super::batch::{Batch, Call};
 use super::blockers::{Blockers, Searches};
+use super::renewals::{BATCH, Renewals, Renewed, Rows, Wanted};
 use super::share::{entry, undone};
 use super::statements::Statements;
 use super::upkeep::Upkeep;
@@ -46,10 +46,8 @@ use super::wake_ups::{Waiter, WakeUps, heartbeat};
 use super::{Lease, NAME};
 use crate::error::{Failure, explain};
 use crate::fence::{FenceFunction, GroupFence};
-use crate::wire::client::row::Row;
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::row::{Reply, id, micros, stored};
-use crate::wire::statement::Statement;
 use crate::wire::value::Value;
 
 /// How often one attempt looks at a row that another transaction has locked for a moment.
@@ -61,9 +59,6 @@ const SEARCHES: u32 = 2;
 /// How soon a waiter tries again if the lock is free, but another transaction has locked its row, or it is the turn of
 /// a reader. Nothing wakes the waiter when that transaction or turn ends.
 const LOCKED: Duration = Duration::from_millis(250);
-
-/// How many leases one statement renews, so that it ends well before its limit.
-pub(super) const BATCH: usize = 1_000;
 
 /// The table of the leases, as one client uses it.
 pub(crate) struct Table {
@@ -77,6 +72,7 @@ pub(crate) struct Table {
     pub(crate) upkeep: Arc<Upkeep>,
     pub(super) arrivals: Arrivals,
     pub(super) acquires: Batch,
+    pub(super) renewals: Renewals,
     pub(super) releases: Batch,
 }
 
@@ -253,50 +249,35 @@ impl Table {
     pub(super) async fn renew_leases(&self, batch: &[Renew<'_>]) -> Vec<Result<Option<Renewal>>> {
         let mut renewals = Vec::with_capacity(batch.len());
         for some in batch.chunks(BATCH) {
-            renewals.extend(self.renew_some(some, &self.statements.renew, &[]).await);
+            renewals.extend(self.renew_some(some, Rows::Leases).await);
         }
         renewals
     }
 
-    /// Sends `statement` with the values of `renew.sql` and `further` ones. `None` means that the row is locked.
-    pub(super) async fn renew_some(
-        &self,
-        batch: &[Renew<'_>],
-        statement: &Statement,
-        further: &[Value<'_>],
-    ) -> Vec<Result<Option<Renewal>>> {
-        let ids: Vec<_> = batch.iter().map(|renew| id(&renew.grant.claim)).collect();
+    /// Renews with one statement. `None` means that the row is locked.
+    pub(super) async fn renew_some(&self, batch: &[Renew<'_>], rows: Rows) -> Vec<Result<Option<Renewal>>> {
         let ttls: Vec<_> = batch.iter().map(|renew| Lease::GUARANTEES.round_ttl(renew.ttl, NAME, "renew")).collect();
-        // An invalid ttl is refused below, and -1 changes no lease unless the renewal is the last one.
-        let wanted: Vec<_> = ttls.iter().map(|ttl| ttl.as_ref().map_or(-1, |ttl| micros(*ttl))).collect();
-        let are_last: Vec<_> = batch.iter().zip(&ttls).map(|(renew, ttl)| renew.last && ttl.is_ok()).collect();
-        let names: Vec<_> = batch.iter().map(|renew| renew.grant.claim.key.as_str()).collect();
-        let claims: Vec<_> = ids.iter().map(String::as_str).collect();
-        let tokens: Vec<_> = batch.iter().map(|renew| stored(renew.grant.fencing_token)).collect();
-        let values = [
-            Value::Texts(&names),
-            Value::Texts(&claims),
-            Value::Integers(&wanted),
-            Value::Booleans(&are_last),
-            Value::Integers(&tokens),
-        ];
-        let answer = self.connections.renew(statement, &[&values, further].concat()).await;
-        let answer = answer.and_then(|Answer { sent_at, rows, .. }| {
-            let read = |row: &Row| Ok((row.try_get("claim")?, row.try_get("answer")?));
-            Ok((sent_at, rows.iter().map(read).collect::<sqlx::Result<HashMap<String, String>>>()?))
-        });
+        let wanted = Vec::from_iter(batch.iter().zip(&ttls).map(|(renew, ttl)| Wanted {
+            key: renew.grant.claim.key.clone(),
+            id: id(&renew.grant.claim),
+            // An invalid ttl is refused below, and -1 changes no lease unless the renewal is the last one.
+            ttl_micros: ttl.as_ref().map_or(-1, |ttl| micros(*ttl)),
+            is_last: renew.last && ttl.is_ok(),
+            token: stored(renew.grant.fencing_token),
+        }));
+        let answer = self.renewals.run(&self.connections, &self.statements, rows, &wanted).await;
         let answer = answer.map_err(|failure| explain(failure, NAME, "renew"));
         self.upkeep.run_if_due(0);
-        let renewals = batch.iter().zip(&ids).zip(ttls).map(|((renew, id), ttl)| {
+        let renewals = wanted.iter().zip(ttls).map(|(Wanted { key, id, .. }, ttl)| {
             let renewal = || {
-                let (ttl, (sent_at, answers)) = (ttl?, answer.as_ref().map_err(Clone::clone)?);
+                let (ttl, Renewed { sent_at, answers }) = (ttl?, answer.as_ref().map_err(Clone::clone)?);
                 match answers.get(id).map(String::as_str) {
                     Some("renewed") => Ok(Some(Renewal::new(*sent_at, ttl))),
                     Some(_) => Ok(None),
                     None => Err(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock is no longer held")),
                 }
             };
-            renewal().map_err(|error| error.with_key(&renew.grant.claim.key))
+            renewal().map_err(|error| error.with_key(key))
         });
         renewals.collect()
     }

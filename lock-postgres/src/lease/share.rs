@@ -40,7 +40,8 @@ use std::time::Duration;
 use lock_core::backend::{Claim, Renew, Renewal};
 use lock_core::{FencingToken, LockKey, Moment, Release, Result};
 
-use super::algorithm::{BATCH, Table};
+use super::algorithm::Table;
+use super::renewals::{BATCH, Rows};
 use crate::error::Failure;
 use crate::wire::connections::Answer;
 use crate::wire::row::{id, stored};
@@ -86,7 +87,7 @@ impl Table {
     async fn renew_holds(&self, batch: &[Renew<'_>], patience: Duration) -> Vec<Result<Option<Renewal>>> {
         let mut renewals = Vec::with_capacity(batch.len());
         for some in batch.chunks(BATCH) {
-            renewals.extend(self.renew_some_holds(some, 0).await);
+            renewals.extend(self.renew_some(some, Rows::Holds).await);
         }
         let mut locked: HashMap<&LockKey, Vec<usize>> = HashMap::new();
         for (place, _) in renewals.iter().enumerate().filter(|(_, renewal)| matches!(renewal, Ok(None))) {
@@ -95,19 +96,15 @@ impl Table {
         // The order is random, so a row that stays locked does not always use up the time of the same others.
         let give_up_at = Moment::now().saturating_add(patience);
         for places in locked.into_values() {
-            let Ok(millis @ 1..) = i64::try_from(give_up_at.remaining().as_millis()) else { break };
+            let Ok(patience_ms @ 1..) = i64::try_from(give_up_at.remaining().as_millis()) else { break };
             let some: Vec<_> = places.iter().map(|&place| batch[place]).collect();
-            for (place, renewal) in places.into_iter().zip(self.renew_some_holds(&some, millis).await) {
+            for (place, renewal) in
+                places.into_iter().zip(self.renew_some(&some, Rows::BusyGroup { patience_ms }).await)
+            {
                 renewals[place] = renewal;
             }
         }
         renewals
-    }
-
-    async fn renew_some_holds(&self, batch: &[Renew<'_>], patience_ms: i64) -> Vec<Result<Option<Renewal>>> {
-        let share = &self.statements.share;
-        let statement = if patience_ms == 0 { &share.renew } else { &share.renew_busy };
-        self.renew_some(batch, statement, &[Value::Integer(patience_ms)]).await
     }
 
     pub(super) async fn release_hold(&self, claim: &Claim, token: Option<FencingToken>) -> Result<Release, Failure> {

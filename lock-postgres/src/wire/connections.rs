@@ -92,12 +92,17 @@ impl Connections {
     ///
     /// If the future is dropped, its connection is closed, because a reply may still arrive on it.
     pub(crate) async fn run(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Answer, Failure> {
-        self.request(Purpose::Other, Sql::Statement(statement, values), self.limit()).await
+        self.request(Sql::Statement(statement, values), self.limit()).await
     }
 
     /// Waits for a connection, before it is known what will be sent on it. This is cancel safe.
     pub(crate) async fn turn(&self) -> Result<Turn, Failure> {
         self.turn_for(Purpose::Other).await
+    }
+
+    /// As [`turn`](Self::turn), but ahead of all other requests.
+    pub(crate) async fn renewal_turn(&self) -> Result<Turn, Failure> {
+        self.turn_for(Purpose::Renewal).await
     }
 
     async fn turn_for(&self, purpose: Purpose) -> Result<Turn, Failure> {
@@ -142,15 +147,10 @@ impl Connections {
         }
     }
 
-    /// As [`run`](Self::run), but ahead of all other requests.
-    pub(crate) async fn renew(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Answer, Failure> {
-        self.request(Purpose::Renewal, Sql::Statement(statement, values), self.limit()).await
-    }
-
     /// Runs SQL text of several statements in one transaction.
     pub(crate) async fn execute(&self, sql: &str) -> Result<(), Failure> {
         let sql = format!("{READ_COMMITTED}; {sql}");
-        self.request(Purpose::Other, Sql::Text(&sql), self.limit().saturating_mul(MIGRATION)).await.map(drop)
+        self.request(Sql::Text(&sql), self.limit().saturating_mul(MIGRATION)).await.map(drop)
     }
 
     /// Connects, and checks that this is the primary server and not a pooler (unless the options name one).
@@ -161,7 +161,7 @@ impl Connections {
         );
         // A pooler logs in to the server only now.
         let limit = if self.has_pooler { self.limits.connect } else { self.limit() };
-        let Answer { rows, .. } = self.request(Purpose::Other, Sql::Text(&sql), limit).await?;
+        let Answer { rows, .. } = self.request(Sql::Text(&sql), limit).await?;
         let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
         match (row.try_get(0)?, row.try_get(1)?) {
             (_, true) => Err(Failure::Replica),
@@ -170,8 +170,8 @@ impl Connections {
         }
     }
 
-    async fn request(&self, purpose: Purpose, sql: Sql<'_>, limit: Duration) -> Result<Answer, Failure> {
-        self.request_in(self.turn_for(purpose).await?, sql, limit).await
+    async fn request(&self, sql: Sql<'_>, limit: Duration) -> Result<Answer, Failure> {
+        self.request_in(self.turn().await?, sql, limit).await
     }
 
     async fn request_in(&self, turn: Turn, sql: Sql<'_>, limit: Duration) -> Result<Answer, Failure> {

@@ -1,11 +1,13 @@
-//! A server that answers late, and a client with the default request limit.
+//! A server that answers late.
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lock_core::backend::{Backend as _, Grant, Renew};
+use lock_core::{ErrorKind, Mode, Release};
 use lock_postgres::Lease;
 use lock_testkit::fault::{Direction, Proxy, Request};
-use lock_testkit::support::{acquire_with_retries, eventually, renewed_claim as claim};
+use lock_testkit::support::{acquire, acquire_with_retries, eventually, renewed_claim as claim, soon};
 
 use crate::fixture::Fixture;
 
@@ -46,6 +48,26 @@ async fn a_connection_that_answers_late_renews_without_a_login() {
     proxy.set_connect_delay(LONG);
     proxy.set_delay(Direction::ToClient, Duration::from_millis(1_100));
     until_renewed(&lease, &held).await;
+}
+
+#[tokio::test]
+async fn renewals_that_wait_for_their_connection_share_a_statement_unless_they_are_of_one_claim() {
+    let fixture = Fixture::start().await;
+    let lease = fixture.lease().await;
+    for mode in [Mode::Exclusive, Mode::Shared] {
+        let take = async |number| acquire(&lease, &claim(&format!("{mode}{number}"), LONG).with_mode(mode)).await;
+        let held = join_all((0..4).map(take)).await;
+        assert_eq!(lease.release(&held[3]).await.unwrap(), Release::Released);
+        let renew = async |(number, ttl): (usize, _)| lease.renew(&[Renew::new(&held[number], ttl)]).await.remove(0);
+        let answers = soon(join_all([(0, LONG), (1, LONG), (2, LONG * 3), (1, LONG * 3), (3, LONG)].map(renew))).await;
+
+        let [first, second, third, copy] = [0, 1, 2, 3].map(|at| answers[at].as_ref().unwrap().sent_at);
+        assert!(first < second && second == third && third < copy, "{mode}: {answers:?}");
+        assert_eq!(answers[4].as_ref().unwrap_err().kind(), ErrorKind::Lost);
+        for extended in &held[1..3] {
+            assert!(lease.inspect(&extended.claim.key).await.unwrap().remaining > Some(LONG * 2), "{mode}");
+        }
+    }
 }
 
 /// Only the former primary has the lock.
