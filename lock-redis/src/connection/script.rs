@@ -8,6 +8,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use lock_core::backend::batch::CALLS;
 use redis::{Cmd, FromRedisValue, Pipeline, RedisResult, Value};
 
 use self::batch::Batches;
@@ -146,7 +147,8 @@ impl Script {
     }
 
     async fn run_each(&self, connection: &Connection, calls: &[Call<'_>]) -> Vec<Result<i64, Failure>> {
-        let batched = match self.batches(connection).filter(|_| calls.len() > 1) {
+        // At a new master, a batch takes four round trips.
+        let batched = match self.batches(connection).filter(|_| calls.len() > 1 && !are_urgent(connection, calls)) {
             Some(batches) => batches.run(calls).await,
             None => vec![None; calls.len()],
         };
@@ -165,10 +167,13 @@ impl Script {
     ) -> Vec<Result<Value, Failure>> {
         let mut answers = Vec::with_capacity(calls.len());
         let mut rest = calls;
+        // A batch must learn that the server lacks its script, because that may be a new shard.
+        let sends_text = are_urgent(connection, calls) && !matches!(target, Target::Tested(..));
+        let first = if sends_text { Self::eval } else { Self::evalsha };
         while !rest.is_empty() {
             let calls;
             (calls, rest) = rest.split_at(fitting(rest, PIPELINE));
-            let mut chunk = target.run(connection, calls.iter().map(|call| self.evalsha(call))).await;
+            let mut chunk = target.run(connection, calls.iter().map(|call| first(self, call))).await;
             let forgotten: Vec<_> = (0..calls.len())
                 .filter(|&at| matches!(&chunk[at], Err(failure) if failure.is_server_code("NOSCRIPT")))
                 .collect();
@@ -260,6 +265,11 @@ impl Call<'_> {
         command.arg(name).arg(script).arg(self.keys.len()).arg(self.keys).arg(self.args);
         command
     }
+}
+
+/// Whether a round trip costs these calls more than a larger request. With many, that could overload the server.
+fn are_urgent(connection: &Connection, calls: &[Call<'_>]) -> bool {
+    calls.len() <= CALLS && connection.grown_request_limit().is_some()
 }
 
 /// How many of these calls fit into one pipeline or batch: from one to `most`.

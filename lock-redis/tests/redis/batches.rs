@@ -8,14 +8,14 @@ use futures_util::future::{join, join_all};
 use lock_core::backend::{Backend, Claim, Grant, Renew};
 use lock_core::{Effect, ErrorKind, Moment, Release, Result};
 use lock_redis::{Call, Connection, Script, Token, TokenOptions};
-use lock_testkit::fault::Request;
+use lock_testkit::fault::{Direction, Request};
 use lock_testkit::support::{TEST_LIMIT, eventually, fixed_claim, soon};
 use lock_testkit::tier::quick_or_full;
 use proptest::collection::vec;
 use proptest::test_runner::{Config, TestRunner};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::fixture::{Fixture, SHORT_LIMIT, fixed, key_of, long_limit, open};
+use crate::fixture::{Fixture, SHORT_LIMIT, fixed, in_time, key_of, long_limit, open};
 
 pub(crate) const TTL: Duration = Duration::from_secs(600);
 
@@ -66,6 +66,23 @@ async fn up_to_64_locks_share_a_script() {
         assert_eq!((acquiring, renewing, releasing), (4, 3, 4), "{}", backend.name());
         assert!(renewed.iter().all(Result::is_ok), "{renewed:?}");
         assert!(released.iter().all(|answer| matches!(answer, Ok(Release::Released))), "{released:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_slow_server_that_lacks_the_script_renews_few_locks_in_one_round_trip_and_many_in_batches() {
+    let fixture = Fixture::new();
+    let grants = acquire_all(&*fixture.direct().await, &claims(65)).await;
+    let url = fixture.server.url_at(fixture.proxy.addr());
+    let backend = in_time(|| Token::connect(&url)).await;
+    fixture.proxy.set_delay(Direction::ToClient, Duration::from_millis(1_100));
+    for (locks, batches) in [(3, 0), (65, 2)] {
+        eventually("the locks are renewed in this way", async || {
+            fixture.server.command::<()>(&["SCRIPT", "FLUSH"]).unwrap();
+            let (renewed, by_digest) = counted(&fixture, backend.renew(&renewals(&grants[..locks]))).await;
+            renewed.iter().all(Result::is_ok) && by_digest == batches
+        })
+        .await;
     }
 }
 
