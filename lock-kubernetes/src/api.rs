@@ -1,5 +1,7 @@
 //! The requests for the Leases of one namespace, each with its limit.
 
+use std::collections::VecDeque;
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use lock_core::backend::{RequestLimit, timeout};
 use lock_core::{Effect, ErrorKind, Moment};
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use tokio::sync::watch;
 
 use crate::connection::{Connection, NextClient};
 use crate::options::KubernetesOptions;
@@ -24,6 +27,9 @@ use crate::record::{MANAGER, Record};
 
 /// As long as the other stores wait for their first connection.
 const FIRST_LIMIT: Duration = Duration::from_secs(10);
+
+/// How many late replies to writes are kept.
+const LATE_WRITES: usize = 16;
 
 /// The API server, as one namespace sees it.
 #[derive(Debug)]
@@ -35,6 +41,8 @@ pub(crate) struct Api {
     /// Whether the next request is the first one, and may take long to find out how slow the server is.
     is_patient: AtomicBool,
     may_delete: AtomicBool,
+    /// The last replies that have arrived after their writes had timed out, newest first.
+    late_writes: watch::Sender<VecDeque<Answer>>,
 }
 
 /// A write that the server has applied.
@@ -71,6 +79,7 @@ impl Api {
             limit: RequestLimit::new(options.request_limit, options.has_default_request_limit()),
             is_patient: AtomicBool::new(options.has_default_request_limit()),
             may_delete: AtomicBool::new(true),
+            late_writes: watch::Sender::default(),
         })
     }
 
@@ -116,6 +125,19 @@ impl Api {
             return Ok(None);
         }
         Ok(Some(Written { record: self.record(&answer)?, sent_at: answer.sent_at }))
+    }
+
+    /// Waits for the late reply to a wanted write that was sent after `since`. It may have arrived already.
+    pub(crate) async fn late_write(&self, since: Moment, is_wanted: impl Fn(&Record) -> bool + Send) -> Written {
+        let mut answers = self.late_writes.subscribe();
+        loop {
+            for answer in answers.borrow_and_update().iter().filter(|answer| answer.sent_at > since) {
+                if let Some(record) = self.record(answer).ok().filter(&is_wanted) {
+                    return Written { record, sent_at: answer.sent_at };
+                }
+            }
+            answers.changed().await.expect("this has the sender");
+        }
     }
 
     /// Deletes a Lease. False if it has changed since this record.
@@ -164,7 +186,7 @@ impl Api {
         let selection = format!("fieldSelector=metadata.name%3D{name}&resourceVersion={version}");
         let path = format!("{leases}?watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&{selection}");
         let request = self.request(Method::GET, &path, Vec::new())?;
-        let started = self.limited(Effect::None, async move |client| {
+        let started = self.limited(Effect::None, drop, async move |client| {
             let response = client.send(request).await?;
             if response.status().is_success() {
                 return Ok(Ok(response.into_body()));
@@ -214,8 +236,16 @@ impl Api {
 
     async fn exchange(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Answer, Problem> {
         let effect = if method == Method::GET { Effect::None } else { Effect::Unknown };
+        let late_writes = (method == Method::PUT).then(|| self.late_writes.clone());
+        let keep = move |answer| {
+            let Some(late_writes) = late_writes else { return };
+            late_writes.send_modify(|answers| {
+                answers.push_front(answer);
+                answers.truncate(LATE_WRITES);
+            });
+        };
         let request = self.request(method, path, body)?;
-        self.limited(effect, async move |client| {
+        self.limited(effect, keep, async move |client| {
             let sent_at = Moment::now();
             Answer::read(client.send(request).await?, sent_at, effect).await
         })
@@ -223,8 +253,13 @@ impl Api {
     }
 
     /// Runs one request within the limit. After a failure the client's other connections are probably dead as well, or
-    /// its runtime has ended, so it is replaced.
-    async fn limited<T, F>(&self, effect: Effect, request: impl FnOnce(kube::Client) -> F + Send) -> Result<T, Problem>
+    /// its runtime has ended, so it is replaced. `if_late` may get a reply that arrives after the limit.
+    async fn limited<T, F>(
+        &self,
+        effect: Effect,
+        if_late: impl FnOnce(T) + Send + 'static,
+        request: impl FnOnce(kube::Client) -> F + Send,
+    ) -> Result<T, Problem>
     where
         F: Future<Output = kube::Result<T>> + Send + 'static,
     {
@@ -236,7 +271,7 @@ impl Api {
         let outcome = match self.limit.timeout(limit, &mut reply).await {
             Ok(reply) => reply.map_err(|error| self.lost(error, effect)),
             Err(waited) => {
-                self.limit.await_late_reply(waited, reply.map(|reply| reply.is_ok()));
+                self.limit.await_late_reply(waited, reply.map(|reply| reply.map(if_late).is_ok()));
                 Err(Problem::no_answer(self.server(), waited).with_effect(effect))
             }
         };
@@ -279,6 +314,13 @@ impl Answer {
     fn is_conflict(&self) -> bool {
         let group = status_in(&self.body).and_then(|status| status.details?.group);
         self.code == StatusCode::CONFLICT && group.as_deref() == Some("coordination.k8s.io")
+    }
+}
+
+/// The body contains a key and its holder.
+impl fmt::Debug for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Answer").field("code", &self.code).finish_non_exhaustive()
     }
 }
 

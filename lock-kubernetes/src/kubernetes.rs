@@ -197,33 +197,43 @@ impl Kubernetes {
         .await
     }
 
-    async fn renew_one(&self, &Renew { grant, ttl, .. }: &Renew<'_>) -> Result<Renewal> {
+    async fn renew_one(&self, &Renew { grant, ttl, last, .. }: &Renew<'_>) -> Result<Renewal> {
         let ttl = round_ttl(ttl, "renew", &grant.claim.key)?;
-        let api = &self.0.api;
-        let renewal = self.0.renewals.run(async {
-            let held = Held::of(grant)?;
-            let mut seen = held.seen().clone();
-            for _ in 0..ROUNDS {
-                if seen.remaining().is_zero() {
-                    // Newcomers would see the end only after the clock margin.
-                    if api.free(&seen.record).await? {
-                        return Ok(None);
-                    }
-                } else if let Some(Written { record, sent_at }) = api.put(&seen.record.renewed(ttl, held.token)).await?
-                {
-                    let renewal = Renewal::new(sent_at, ttl.min(record.ttl()));
-                    *held.seen() = Observation::new(record);
-                    return Ok(Some(renewal));
-                }
-                if !self.read_again(&mut seen).await? {
+        let error = |problem: Problem| problem.into_error("renew", Some(&grant.claim.key));
+        let held = Held::of(grant).map_err(error)?;
+        let seen = held.seen().clone();
+        // After a timeout, a new write needs a new connection, a conflict and a read first. So the late reply to the
+        // earlier write counts instead. It proves less time, which is enough only if further renewals follow.
+        let late = self.0.api.late_write(seen.since, |record| record.has_grant_of(&seen.record) && record.ttl() == ttl);
+        let written = tokio::select! {
+            biased;
+            late = late, if grant.claim.lease.is_renewed() && !last => Some(late),
+            written = self.0.renewals.run(self.write_renewal(held, ttl)) => written.map_err(error)?,
+        };
+        let lost = || Problem::new(ErrorKind::Lost, "the Lease has ended, was deleted, or has another holder");
+        let Written { record, sent_at } = written.ok_or_else(|| error(lost()))?;
+        let renewal = Renewal::new(sent_at, ttl.min(record.ttl()));
+        *held.seen() = Observation::new(record);
+        Ok(renewal)
+    }
+
+    /// Returns `None` if the lock is lost.
+    async fn write_renewal(&self, held: &Held, ttl: Duration) -> Result<Option<Written>, Problem> {
+        let (api, mut seen) = (&self.0.api, held.seen().clone());
+        for _ in 0..ROUNDS {
+            if seen.remaining().is_zero() {
+                // Newcomers would see the end only after the clock margin.
+                if api.free(&seen.record).await? {
                     return Ok(None);
                 }
+            } else if let Some(written) = api.put(&seen.record.renewed(ttl, held.token)).await? {
+                return Ok(Some(written));
             }
-            Err(busy_lease())
-        });
-        let lost = || Problem::new(ErrorKind::Lost, "the Lease has ended, was deleted, or has another holder");
-        let renewal = renewal.await.and_then(|renewal| renewal.ok_or_else(lost));
-        renewal.map_err(|problem| problem.into_error("renew", Some(&grant.claim.key)))
+            if !self.read_again(&mut seen).await? {
+                return Ok(None);
+            }
+        }
+        Err(busy_lease())
     }
 
     /// Ends the grant that was seen, also if it has been renewed since. Answers `NotHeld` if its lease had ended.

@@ -9,7 +9,7 @@ use crate::record::Record;
 #[derive(Clone, Debug)]
 pub(crate) struct Observation {
     pub(crate) record: Record,
-    since: Moment,
+    pub(crate) since: Moment,
     /// Whether this client has seen the Lease change.
     has_changed: bool,
 }

@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use lock_core::backend::Backend;
-use lock_core::{Effect, ErrorKind, Release};
+use futures_util::FutureExt;
+use lock_core::backend::{Backend, Renew};
+use lock_core::{Effect, ErrorKind, Moment, Release};
+use lock_kubernetes::{Kubernetes, KubernetesOptions};
 use lock_testkit::KubernetesCluster;
-use lock_testkit::fault::{Message, Request};
-use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim};
+use lock_testkit::fault::{Message, Proxy, Request};
+use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim, renewed_claim};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::fixture::{LONG, Namespace, renew};
 
@@ -93,4 +95,33 @@ async fn a_lock_survives_a_restart_and_a_waiter_watches_again_after_410() {
     has_got("MODIFIED").await;
     assert_eq!(holder.release(&grant).await.unwrap(), Release::Released);
     assert!(waiter.granted().await.fencing_token > grant.fencing_token);
+}
+
+#[tokio::test]
+async fn the_late_reply_to_a_renewal_counts_once_and_only_for_its_own_lock_and_ttl() {
+    let namespace = Namespace::new();
+    let proxy = Proxy::start_kubernetes(namespace.cluster.servers()[0].plain_addr()).unwrap();
+    let kubeconfig = namespace.cluster.kubeconfig_text(&format!("http://{}", proxy.addr()), &namespace.admin());
+    let (patient, options) = (namespace.connect().await, KubernetesOptions::new().with_kubeconfig_text(kubeconfig));
+    let held = acquire(&patient, &renewed_claim("a", LONG)).await;
+    let other = acquire(&patient, &renewed_claim("b", LONG)).await;
+    // On a busy machine, the default limit may end another request, or the wait for the late reply.
+    eventually("a renewal succeeds without a new request", async || {
+        renew(&patient, &held).await.unwrap();
+        let Ok(backend) = Kubernetes::connect_with(&namespace.name, options.clone()).await else { return false };
+        let late = proxy.when(Request::any()).every_time().hold_reply();
+        assert_eq!(renew(&backend, &held).await.unwrap_err().kind(), ErrorKind::Unavailable);
+        let failed_at = Moment::now();
+        late.release();
+        let has_arrived = eventually("the reply arrives", async || backend.grown_request_limit().is_some());
+        let _tried_again_otherwise = timeout(Duration::from_secs(10), has_arrived).await;
+
+        let at_once = |renew| backend.renew(&[renew]).now_or_never().map(|mut answers| answers.remove(0).unwrap());
+        let others = [Renew::new(&other, LONG), Renew::new(&held, LONG * 2), Renew::last(&held, LONG)];
+        assert!(others.into_iter().all(|renew| at_once(renew).is_none()));
+        let Some(renewal) = at_once(Renew::new(&held, LONG)) else { return false };
+        assert!(renewal.sent_at < failed_at && at_once(Renew::new(&held, LONG)).is_none());
+        true
+    })
+    .await;
 }
