@@ -45,6 +45,7 @@ pub(super) struct KeeperTask {
 #[derive(Default)]
 struct Work {
     leases: Vec<Arc<HeldLease>>,
+    early: Early,
     /// Each has its permit already, because the keeper may take more work before it first polls a call.
     pending_releases: Vec<(u64, PendingRelease, OwnedSemaphorePermit)>,
     orphaned_calls: Vec<(u64, OrphanFuture)>,
@@ -76,12 +77,11 @@ impl KeeperTask {
         let mut calls: FuturesUnordered<BoxFuture<()>> = FuturesUnordered::new();
         let mut steps = 0;
         loop {
-            let early = self.driver.backend.grown_request_limit().map_or(Early::Usual, |_| Early::SlowStore);
-            let Some(work) = self.take_due(Moment::now(), early) else { break };
+            let Some(work) = self.take_due(Moment::now()) else { break };
             #[cfg(test)]
             self.run_hook();
             steps += work.leases.len();
-            for call in self.start(work, early) {
+            for call in self.start(work) {
                 steps += 1;
                 calls.push(Box::pin(caught(call)));
             }
@@ -124,7 +124,8 @@ impl KeeperTask {
 
     /// Takes the work that is due, and the renewals that are due soon, so that they share a request. Takes at most one
     /// batch. Returns `None` if this keeper was replaced.
-    fn take_due(&self, now: Moment, early: Early) -> Option<Work> {
+    fn take_due(&self, now: Moment) -> Option<Work> {
+        let is_slow = self.driver.backend.grown_request_limit().is_some();
         let state = &mut *self.driver.state();
         if !state.keeper.is_current(self.number) {
             return None;
@@ -141,22 +142,26 @@ impl KeeperTask {
             let Some((id, pending)) = state.pending_releases.take_due(now) else { break };
             work.pending_releases.push((id, pending, permit));
         }
+        // A lease whose renewal is in flight is due only for a check. If that took others along, all would be early.
+        if is_slow && state.schedule.due(now).any(|held| !held.is_renewing()) {
+            work.early = Early::SlowStore;
+        }
         if let Some(first) = state.schedule.due(now).next() {
             // Each lease decides by its own ttl whether it is due soon.
-            let soon = now.saturating_add(early.of(first.longest_ttl()));
+            let soon = now.saturating_add(work.early.of(first.longest_ttl()));
             work.leases.extend(state.schedule.due(soon).map(Arc::clone));
         }
         Some(work)
     }
 
     /// Creates the backend calls for the work. Lost leases need none.
-    fn start(&self, work: Work, early: Early) -> Vec<BoxFuture<()>> {
+    fn start(&self, work: Work) -> Vec<BoxFuture<()>> {
         let driver = &self.driver;
         let mut calls: Vec<BoxFuture<()>> = Vec::new();
         let now = Moment::now();
         let mut due = Vec::new();
         for held in &work.leases {
-            match held.begin_renewal(now, early) {
+            match held.begin_renewal(now, work.early) {
                 Some((id, ttl)) => due.push((Arc::clone(held), id, ttl)),
                 None => {
                     driver.finish_if_lost(held);

@@ -86,6 +86,24 @@ impl PlannedEnd {
     }
 }
 
+/// How much earlier than planned a lease is renewed, to share the request of another one.
+#[derive(Clone, Copy, Default)]
+pub(crate) enum Early {
+    #[default]
+    Usual,
+    /// Each request occupies a connection for seconds, so there must be fewer.
+    SlowStore,
+}
+
+impl Early {
+    pub(crate) fn of(self, ttl: Duration) -> Duration {
+        match self {
+            Self::Usual => ttl / 30,
+            Self::SlowStore => ttl / 6,
+        }
+    }
+}
+
 /// Identifies one renewal of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RenewalId(u64);
@@ -114,6 +132,7 @@ struct Failure {
 #[derive(Debug)]
 pub(crate) struct Extension {
     ttl: Duration,
+    asked_at: Moment,
     /// The renewal that carries this extension.
     sent_with: Option<RenewalId>,
     /// Whether the lease was shortened after this request. If so, the extension does not change the deadline.
@@ -280,7 +299,7 @@ impl LeaseState {
             return Extended::Shortened;
         }
         let (answer, answered) = oneshot::channel();
-        self.rare().extensions.push(Extension { ttl, sent_with: None, replaced: false, answer });
+        self.rare().extensions.push(Extension { ttl, asked_at: now, sent_with: None, replaced: false, answer });
         Extended::Requested(answered)
     }
 
@@ -389,6 +408,9 @@ impl LeaseState {
         {
             self.note_sent(ttl, now);
         }
+        if answer.as_ref().is_ok_and(|renewal| self.predates_extension(id, renewal)) {
+            self.send_extensions_again(id);
+        }
         let mut answered = Vec::new();
         if let Some(rare) = &mut self.rare {
             answered.extend(rare.extensions.extract_if(.., |extension| extension.sent_with == Some(id)));
@@ -445,10 +467,21 @@ impl LeaseState {
         let (ttl, id) = (self.ttl_in_flight(), RenewalId(self.renewals));
         self.renewing = false;
         self.note_sent(ttl, now);
+        self.send_extensions_again(id);
+        self.changed = true;
+    }
+
+    /// Whether the backend has answered with the late reply to an earlier request, so that an extension would end too
+    /// soon. An answer that is no newer than the last one does not count, because a repetition might never end.
+    fn predates_extension(&self, id: RenewalId, renewal: &Renewal) -> bool {
+        let is_later = |extension: &Extension| extension.sent_with == Some(id) && renewal.sent_at < extension.asked_at;
+        self.phase == Phase::Held && self.answered_at < renewal.sent_at && self.extensions().iter().any(is_later)
+    }
+
+    fn send_extensions_again(&mut self, id: RenewalId) {
         for extension in self.rare.iter_mut().flat_map(|rare| &mut rare.extensions) {
             extension.sent_with.take_if(|sent| *sent == id);
         }
-        self.changed = true;
     }
 
     /// Records that a renewal with this ttl was applied, or may have been. If it carried an extension, the entry may
@@ -542,22 +575,5 @@ impl LeaseState {
 
     fn rare(&mut self) -> &mut Rare {
         self.rare.get_or_insert_default()
-    }
-}
-
-/// How much earlier than planned a lease is renewed, to share the request of another one.
-#[derive(Clone, Copy)]
-pub(crate) enum Early {
-    Usual,
-    /// Each request occupies a connection for seconds, so there must be fewer.
-    SlowStore,
-}
-
-impl Early {
-    pub(crate) fn of(self, ttl: Duration) -> Duration {
-        match self {
-            Self::Usual => ttl / 30,
-            Self::SlowStore => ttl / 6,
-        }
     }
 }

@@ -337,6 +337,22 @@ fn an_overtaken_renewal_may_have_shortened_the_lease() {
 }
 
 #[test]
+fn an_extension_is_sent_again_after_the_late_reply_to_an_earlier_renewal() {
+    let start = Moment::now();
+    let at = |millis| start.saturating_add(ms(millis));
+    let claim = Claim::new(LockKey::new("k").unwrap(), Owner::random(), Lease::renewed(ms(10_000)));
+    for (second_sent_at, deadline) in [(6_000, 10_948), (3_000, 7_948)] {
+        let mut state = LeaseState::new(&Grant::new(claim.clone(), start, ms(10_000)), None, false);
+        let _extension = state.extend(ms(5_000), at(5_000));
+        let answered = [3_000, second_sent_at].map(|sent_at| {
+            let (id, ttl) = state.begin_renewal(at(6_000), Early::Usual).unwrap();
+            state.end_renewal(id, Ok(Renewal::new(at(sent_at), ttl)), at(6_000)).1.len()
+        });
+        assert_eq!((answered, state.deadline()), ([0, 1], at(deadline)));
+    }
+}
+
+#[test]
 fn an_expired_lease_is_released_only_if_its_unanswered_renewal_asked_for_a_longer_ttl() {
     for (ttl, needs_release) in [(9_000, false), (9_001, true)] {
         let start = Moment::now();

@@ -110,6 +110,7 @@ async fn locks_of_different_ages_share_more_renewals_while_the_store_is_slow() {
     }
     pass(ms(10_000)).await;
     store.grow_limit(ms(9_000));
+    store.always("renew", Step::Slow(ms(0), ms(3_000)));
     pass(ms(10_000)).await;
     let sizes: Vec<_> = store.calls("renew").iter().map(|call| call.batch).collect();
     assert_eq!(sizes, [1, 1, 1, 1, 1, 1, 1, 1, 5, 8]);
