@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use etcd_client::{AlarmAction, AlarmOptions, AlarmType};
+use etcd_client::{AlarmAction, AlarmOptions, AlarmType, ConnectOptions};
 use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew, Stop};
 use lock_core::{Effect, ErrorKind, Mode, Release};
@@ -10,7 +10,7 @@ use lock_etcd::Etcd;
 use lock_testkit::fault::Request;
 use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim, renewed_claim, soon};
 
-use crate::fixture::{admin, answered, builder, etcd, etcd_at, one, patient, proxy, renew, secs, url};
+use crate::fixture::{admin, answered, builder, etcd, etcd_at, one, patient, proxy, renew, secs, steady, url};
 
 #[tokio::test]
 async fn two_streams_serve_all_waiters_and_holders() {
@@ -90,10 +90,11 @@ async fn a_write_that_a_full_server_has_applied_counts() {
 async fn hundreds_of_holds_enter_a_free_key_in_one_round_trip() {
     const HOLDS: usize = 300;
 
-    let cluster = one();
+    // In a stall of the machine, a quick server gives up on a request, and the client on a ping.
+    let (cluster, options) = (steady(1).start().unwrap(), patient().with_client(ConnectOptions::new()));
     for (key, mode) in [("a", Mode::Shared), ("b", Mode::permit(HOLDS).unwrap())] {
         let proxy = proxy(&cluster);
-        let etcd = etcd_at(url(&proxy)).await;
+        let etcd = Etcd::connect_with([url(&proxy)], options.clone()).await.unwrap();
         let replies = proxy.when(Request::command("Txn")).every_time().hold_reply();
         let enter = async |_| etcd.acquire(&renewed_claim(key, secs(600)).with_mode(mode), &Stop::new()).await.unwrap();
         let (grants, ()) = tokio::join!(soon(join_all((0..HOLDS).map(enter))), async {
