@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lock_core::backend::{Backend, Renew};
-use lock_core::{Effect, ErrorKind, Moment, Release};
+use lock_core::{Effect, ErrorKind, Lease, Moment, Release};
 use lock_kubernetes::{Kubernetes, KubernetesOptions};
 use lock_testkit::KubernetesCluster;
 use lock_testkit::fault::{Message, Proxy, Request};
@@ -105,6 +105,8 @@ async fn the_late_reply_to_a_renewal_counts_once_and_only_for_its_own_lock_and_t
     let (patient, options) = (namespace.connect().await, KubernetesOptions::new().with_kubeconfig_text(kubeconfig));
     let held = acquire(&patient, &renewed_claim("a", LONG)).await;
     let other = acquire(&patient, &renewed_claim("b", LONG)).await;
+    let mut fixed = held.clone();
+    fixed.claim.lease = Lease::fixed(LONG);
     // On a busy machine, the default limit may end another request, or the wait for the late reply.
     eventually("a renewal succeeds without a new request", async || {
         renew(&patient, &held).await.unwrap();
@@ -117,7 +119,8 @@ async fn the_late_reply_to_a_renewal_counts_once_and_only_for_its_own_lock_and_t
         let _tried_again_otherwise = timeout(Duration::from_secs(10), has_arrived).await;
 
         let at_once = |renew| backend.renew(&[renew]).now_or_never().map(|mut answers| answers.remove(0).unwrap());
-        let others = [Renew::new(&other, LONG), Renew::new(&held, LONG * 2), Renew::last(&held, LONG)];
+        let others =
+            [Renew::new(&other, LONG), Renew::new(&held, LONG * 2), Renew::last(&held, LONG), Renew::new(&fixed, LONG)];
         assert!(others.into_iter().all(|renew| at_once(renew).is_none()));
         let Some(renewal) = at_once(Renew::new(&held, LONG)) else { return false };
         assert!(renewal.sent_at < failed_at && at_once(Renew::new(&held, LONG)).is_none());

@@ -99,9 +99,10 @@ impl Request {
     async fn send_together(self, calls: Vec<Vec<Wanted>>, turn: Turn) -> Vec<Option<Result<Renewed, SharedFailure>>> {
         let (mut ids, mut wanted, mut are_sent) = (HashSet::new(), Vec::new(), Vec::new());
         for call in calls {
-            let is_distinct = call.iter().all(|one| ids.insert(one.id.clone()));
+            let is_distinct = call.iter().all(|one| !ids.contains(&one.id));
             are_sent.push(is_distinct);
             if is_distinct {
+                ids.extend(call.iter().map(|one| one.id.clone()));
                 wanted.extend(call);
             }
         }
