@@ -142,14 +142,14 @@ impl KeeperTask {
             let Some((id, pending)) = state.pending_releases.take_due(now) else { break };
             work.pending_releases.push((id, pending, permit));
         }
-        // A lease whose renewal is in flight is due only for a check. If that took others along, all would be early.
-        if is_slow && state.schedule.due(now).any(|held| !held.is_renewing()) {
-            work.early = Early::SlowStore;
-        }
         if let Some(first) = state.schedule.due(now).next() {
             // Each lease decides by its own ttl whether it is due soon.
-            let soon = now.saturating_add(work.early.of(first.longest_ttl()));
-            work.leases.extend(state.schedule.due(soon).map(Arc::clone));
+            let due_soon = |early: Early| state.schedule.due(now.saturating_add(early.of(first.longest_ttl())));
+            // A lease whose renewal is in flight is due only for a check, so it has no request to share.
+            if is_slow && due_soon(Early::Usual).any(|held| !held.is_renewing()) {
+                work.early = Early::SlowStore;
+            }
+            work.leases.extend(due_soon(work.early).map(Arc::clone));
         }
         Some(work)
     }

@@ -103,6 +103,7 @@ async fn a_late_refusal_does_not_count_as_a_quick_reply() {
 #[tokio::test(start_paused = true)]
 async fn locks_of_different_ages_share_more_renewals_while_the_store_is_slow() {
     let store = Store::new();
+    store.always("renew", Step::Slow(ms(0), ms(3_000)));
     let (locks, mut guards) = (Locks::new(store.clone()), Vec::new());
     for number in 0..8 {
         guards.push(locks.lock(number.to_string()).unwrap().acquire().await.unwrap());
@@ -110,10 +111,9 @@ async fn locks_of_different_ages_share_more_renewals_while_the_store_is_slow() {
     }
     pass(ms(10_000)).await;
     store.grow_limit(ms(9_000));
-    store.always("renew", Step::Slow(ms(0), ms(3_000)));
     pass(ms(10_000)).await;
     let sizes: Vec<_> = store.calls("renew").iter().map(|call| call.batch).collect();
-    assert_eq!(sizes, [1, 1, 1, 1, 1, 1, 1, 1, 5, 8]);
+    assert_eq!(sizes, [1, 1, 1, 1, 1, 1, 1, 1, 1, 5, 8]);
 }
 
 #[tokio::test(start_paused = true)]
