@@ -36,11 +36,11 @@ impl Diagnosis {
             });
             let review = json!({ "spec": { "resourceAttributes": attributes } }).to_string();
             let path = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-            if api.read::<Value>(&api.send(Method::POST, path, review.into()).await?)?["status"]["allowed"] != true {
+            if api.read::<Value>(&api.send(Method::POST, path, &review).await?)?["status"]["allowed"] != true {
                 missing_verbs.push(verb);
             }
         }
-        let answer = api.send(Method::GET, "/version", Vec::new()).await?;
+        let answer = api.send(Method::GET, "/version", "").await?;
         Ok(Self {
             server: api.server().to_owned(),
             version: api.read::<Value>(&answer)?["gitVersion"].as_str().unwrap_or("unknown").to_owned(),

@@ -31,7 +31,7 @@ use crate::name;
 use crate::observation::Observation;
 use crate::options::KubernetesOptions;
 use crate::problem::{NAME, Problem};
-use crate::record::Record;
+use crate::record::{Record, Terms};
 use crate::tidy::Tidy;
 use crate::turns::Turns;
 use crate::watch::Watch;
@@ -103,7 +103,7 @@ impl Kubernetes {
     ///
     /// # Errors
     ///
-    /// As for `connect`; `InvalidInput` if the request limit is zero.
+    /// As for `connect`; `InvalidInput` if a limit is zero.
     ///
     /// # Cancel safety
     ///
@@ -112,19 +112,21 @@ impl Kubernetes {
         let api = async {
             if !name::is_namespace(namespace) {
                 let message = format!("{namespace:?} is no namespace; use up to 63 lower-case letters, digits and `-`");
-                return Err(Problem::new(ErrorKind::InvalidInput, message));
+                return Err(Problem::invalid(message));
             }
             if options.request_limit.is_zero() {
-                return Err(Problem::new(ErrorKind::InvalidInput, "the request limit must be longer than zero"));
+                return Err(Problem::invalid("the request limit must be longer than zero"));
             }
-            let api = Api::new(namespace, &options).await?;
-            api.check().await.map(|()| api)
+            if options.connect_limit.is_zero() {
+                return Err(Problem::invalid("the connect limit must be longer than zero"));
+            }
+            Box::pin(Api::connect(namespace, &options)).await
         };
         Ok(Self(Arc::new(Inner {
             api: Arc::new(api.await.map_err(|problem| problem.into_error("connect", None))?),
             clock_margin: options.clock_margin,
-            calls: Turns::new(options.request_limit),
-            renewals: Turns::new(options.request_limit),
+            calls: Turns::new(),
+            renewals: Turns::new(),
             tidy: Tidy::new(),
             watch_warning: Once::new(),
         })))
@@ -172,7 +174,7 @@ impl Kubernetes {
                     None => Record::created(claim, ttl),
                     // The reply to an earlier request of this claim was lost.
                     Some(Observation { record, .. }) if record.is_held_by(claim) => {
-                        record.renewed(ttl, token_for(&record, claim)?)
+                        record.renewed(claim, Terms::held(ttl), token_for(&record, claim)?)
                     }
                     Some(seen) => match seen.wait(*clock_margin) {
                         // It would vanish under its holder.
@@ -201,24 +203,26 @@ impl Kubernetes {
         let ttl = round_ttl(ttl, "renew", &grant.claim.key)?;
         let error = |problem: Problem| problem.into_error("renew", Some(&grant.claim.key));
         let held = Held::of(grant).map_err(error)?;
-        let seen = held.seen().clone();
+        let (seen, terms) = (held.seen().clone(), Terms { ttl, is_released: last });
         // After a timeout, a new write needs a new connection, a conflict and a read first. So the late reply to the
         // earlier write counts instead. It proves less time, which is enough only if further renewals follow.
-        let late = self.0.api.late_write(seen.since, |record| record.has_grant_of(&seen.record) && record.ttl() == ttl);
+        let late =
+            self.0.api.late_write(seen.since, |record| record.has_grant_of(&seen.record) && record.has_terms(terms));
+        let write = self.write_renewal(&grant.claim, held, terms);
         let written = tokio::select! {
             biased;
             late = late, if grant.claim.lease.is_renewed() && !last => Some(late),
-            written = self.0.renewals.run(self.write_renewal(held, ttl)) => written.map_err(error)?,
+            written = self.0.renewals.run(&self.0.api.client, write) => written.map_err(error)?,
         };
         let lost = || Problem::new(ErrorKind::Lost, "the Lease has ended, was deleted, or has another holder");
         let Written { record, sent_at } = written.ok_or_else(|| error(lost()))?;
-        let renewal = Renewal::new(sent_at, ttl.min(record.ttl()));
+        let renewal = Renewal::new(sent_at, ttl.min(record.granted_ttl()));
         *held.seen() = Observation::new(record);
         Ok(renewal)
     }
 
     /// Returns `None` if the lock is lost.
-    async fn write_renewal(&self, held: &Held, ttl: Duration) -> Result<Option<Written>, Problem> {
+    async fn write_renewal(&self, claim: &Claim, held: &Held, terms: Terms) -> Result<Option<Written>, Problem> {
         let (api, mut seen) = (&self.0.api, held.seen().clone());
         for _ in 0..ROUNDS {
             if seen.remaining().is_zero() {
@@ -226,7 +230,7 @@ impl Kubernetes {
                 if api.free(&seen.record).await? {
                     return Ok(None);
                 }
-            } else if let Some(written) = api.put(&seen.record.renewed(ttl, held.token)).await? {
+            } else if let Some(written) = api.put(&seen.record.renewed(claim, terms, held.token)).await? {
                 return Ok(Some(written));
             }
             if !self.read_again(&mut seen).await? {
@@ -272,7 +276,7 @@ impl Kubernetes {
         key: &LockKey,
         requests: impl Future<Output = Result<T, Problem>> + Send,
     ) -> Result<T> {
-        self.0.calls.run(requests).await.map_err(|problem| problem.into_error(operation, Some(key)))
+        self.0.calls.run(&self.0.api.client, requests).await.map_err(|problem| problem.into_error(operation, Some(key)))
     }
 }
 
@@ -283,11 +287,11 @@ impl Backend for Kubernetes {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Guarantees { request_limit: self.0.api.request_limit, ..Self::GUARANTEES }
+        Guarantees { request_limit: self.0.api.client.request_limit, ..Self::GUARANTEES }
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.0.api.limit.grown()
+        self.0.api.client.grown_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -341,7 +345,7 @@ impl Backend for Kubernetes {
         let record = self.call("inspect", key, self.0.api.get(&name::of(key))).await?;
         Ok(record
             .filter(|record| record.is_held(self.0.clock_margin))
-            .map(|held| held.inspection())
+            .map(|held| held.inspection(self.0.clock_margin))
             .unwrap_or_default())
     }
 
@@ -362,12 +366,14 @@ impl Backend for Kubernetes {
     }
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
-        let is_seen = |record: &Record| record.is_held(self.0.clock_margin) && record.inspection().has_grant_of(seen);
+        let is_seen = |record: &Record| {
+            record.is_held(self.0.clock_margin) && record.inspection(self.0.clock_margin).has_grant_of(seen)
+        };
         self.call("force_release", key, self.end_if(key, is_seen)).await
     }
 
     async fn close(&self) -> Result<()> {
-        self.0.tidy.finish(self.0.api.request_limit).await;
+        self.0.tidy.finish(self.0.api.client.request_limit).await;
         Ok(())
     }
 }
@@ -375,7 +381,7 @@ impl Backend for Kubernetes {
 impl Held {
     fn of(grant: &Grant) -> Result<&Self, Problem> {
         let held = grant.state.as_deref().and_then(|state| state.downcast_ref());
-        held.ok_or_else(|| Problem::new(ErrorKind::InvalidInput, "the grant comes from another backend"))
+        held.ok_or_else(|| Problem::invalid("the grant comes from another backend"))
     }
 
     fn seen(&self) -> MutexGuard<'_, Observation> {
@@ -390,14 +396,14 @@ fn grant(claim: &Claim, Written { record, sent_at }: Written, ttl: Duration) -> 
         return Err(Problem::new(ErrorKind::Backend, message).with_effect(Effect::Unknown));
     }
     let token = token_for(&record, claim).map_err(|problem| problem.with_effect(Effect::Unknown))?;
-    let grant = Grant::new(claim.clone(), sent_at, ttl.min(record.ttl())).with_fencing_token(token);
+    let grant = Grant::new(claim.clone(), sent_at, ttl.min(record.granted_ttl())).with_fencing_token(token);
     Ok(grant.with_state(Arc::new(Held { token, seen: Mutex::new(Observation::new(record)) })))
 }
 
 fn token_for(record: &Record, claim: &Claim) -> Result<FencingToken, Problem> {
     record.token_for(claim).ok_or_else(|| {
         let message =
-            format!("the resource version {:?} is no number below 2^53, so it gives no token", record.version());
+            format!("the resource version {:?} is no number below 2^63, so it gives no token", record.version());
         Problem::new(ErrorKind::Unsupported, message)
     })
 }

@@ -13,10 +13,11 @@
 //!
 //! # What it guarantees
 //!
-//! - A lock never has two holders before their deadlines, as long as the cluster keeps its data, nobody else changes or
-//!   deletes its Lease, and the clocks of the API servers stay within [a margin](KubernetesOptions::clock_margin). No
-//!   client's wall clock matters.
-//! - Fencing tokens come from the cluster's resource versions, so they grow even after a Lease was deleted.
+//! - A lock never has two holders before their deadlines, as long as the cluster keeps its data, nobody else deletes its
+//!   Lease or changes the holder, and the clocks of the API servers stay within
+//!   [a margin](KubernetesOptions::clock_margin). No client's wall clock matters.
+//! - Fencing tokens come from the cluster's resource versions, so they grow even after a Lease was deleted. They
+//!   are below 2^63, but on some clusters above 2^53.
 //! - A release wakes all waiters, and they race.
 //! - The leader election of client-go can share a Lease. Use the Lease's name as the key.
 //!
@@ -33,9 +34,11 @@
 //! `latest`, on by default, chooses the version of Kubernetes for the crate `k8s-openapi`, which needs exactly one. If
 //! your program chooses another, turn this feature off. Locks work the same with each.
 
+mod answer;
 mod api;
-mod connection;
+mod client;
 mod diagnosis;
+mod kubeconfig;
 mod kubernetes;
 mod name;
 mod observation;
@@ -45,6 +48,7 @@ mod record;
 mod tidy;
 mod turns;
 mod watch;
+mod worked;
 
 pub use diagnosis::Diagnosis;
 pub use kubernetes::Kubernetes;

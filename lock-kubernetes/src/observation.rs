@@ -10,6 +10,7 @@ use crate::record::Record;
 pub(crate) struct Observation {
     pub(crate) record: Record,
     pub(crate) since: Moment,
+    ends_at: Moment,
     /// Whether this client has seen the Lease change.
     has_changed: bool,
 }
@@ -17,20 +18,24 @@ pub(crate) struct Observation {
 impl Observation {
     /// Starts with a record that has just arrived.
     pub(crate) fn new(record: Record) -> Self {
-        Self { record, since: Moment::now(), has_changed: false }
+        let since = Moment::now();
+        Self { ends_at: since.saturating_add(record.ttl()), record, since, has_changed: false }
     }
 
     /// Goes on with a record that has just arrived.
     pub(crate) fn update(&mut self, record: Record) {
         if !record.has_write_of(&self.record) {
             (self.since, self.has_changed) = (Moment::now(), true);
+            let ends_at = self.since.saturating_add(record.ttl());
+            // Only its holder can shorten a lease.
+            self.ends_at = if record.has_renewal_of(&self.record) { ends_at.max(self.ends_at) } else { ends_at };
         }
         self.record = record;
     }
 
     /// How long the lease may still last, by this client's monotonic clock.
     pub(crate) fn remaining(&self) -> Duration {
-        self.since.saturating_add(self.record.ttl()).remaining()
+        self.ends_at.remaining()
     }
 
     /// How long a candidate must still wait. The server's clock counts only for a write that is older than the

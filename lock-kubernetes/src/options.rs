@@ -22,18 +22,27 @@ pub struct KubernetesOptions {
     /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
     is_request_limit_set: bool,
+    /// The longest that it may take to open a connection, and to log in. Both go on if their request gives up. Unless
+    /// it is set, it is 10 s, and 30 s for a credential plug-in. It is never shorter than the request limit.
+    pub connect_limit: Duration,
+    is_connect_limit_set: bool,
     /// How far the clocks of the API servers may differ or jump; 5 s unless set. This includes a proxy that writes the
     /// header `Date`.
     ///
     /// A client that has just arrived cannot know for how long a holder has been silent, so it asks these clocks. It
-    /// waits this much longer than they say. With [`Duration::MAX`] no clock is trusted: only a waiter can then take
-    /// over from a crashed holder, and Leases that have ended are neither seen as free nor deleted.
+    /// waits this much longer than they say, except after a delayed release, when nobody works under the lock.
+    ///
+    /// With [`Duration::MAX`] no clock is trusted: only a waiter can then take over from a crashed holder, and Leases
+    /// that have ended are neither seen as free nor deleted.
     pub clock_margin: Duration,
     pub(crate) kubeconfig: Option<Source>,
 }
 
 impl KubernetesOptions {
     pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+    const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+    /// A plug-in may ask its own servers, or the user.
+    const LOGIN_LIMIT: Duration = Duration::from_secs(30);
 
     /// Returns the default options.
     #[must_use]
@@ -42,6 +51,8 @@ impl KubernetesOptions {
             context: None,
             request_limit: Self::REQUEST_LIMIT,
             is_request_limit_set: false,
+            connect_limit: Self::CONNECT_LIMIT,
+            is_connect_limit_set: false,
             clock_margin: Duration::from_secs(5),
             kubeconfig: None,
         }
@@ -76,6 +87,14 @@ impl KubernetesOptions {
         self
     }
 
+    /// Sets [`connect_limit`](field@Self::connect_limit).
+    #[must_use]
+    pub const fn with_connect_limit(mut self, limit: Duration) -> Self {
+        self.connect_limit = limit;
+        self.is_connect_limit_set = true;
+        self
+    }
+
     /// Sets the margin for the clocks of the API servers.
     #[must_use]
     pub const fn with_clock_margin(mut self, margin: Duration) -> Self {
@@ -85,6 +104,25 @@ impl KubernetesOptions {
 
     pub(crate) fn has_default_request_limit(&self) -> bool {
         !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
+    }
+
+    fn has_default_connect_limit(&self) -> bool {
+        !self.is_connect_limit_set && self.connect_limit == Self::CONNECT_LIMIT
+    }
+
+    pub(crate) fn handshake_limit(&self) -> Duration {
+        self.connect_limit.max(self.request_limit)
+    }
+
+    pub(crate) fn login_limit(&self) -> Duration {
+        let limit = self.handshake_limit();
+        if self.has_default_connect_limit() { limit.max(Self::LOGIN_LIMIT) } else { limit }
+    }
+
+    /// The server checks the login with the first request, so that is a part of connecting.
+    pub(crate) fn first_request_limit(&self) -> Duration {
+        let is_only_request_set = self.has_default_connect_limit() && !self.has_default_request_limit();
+        if is_only_request_set { self.request_limit } else { self.handshake_limit() }
     }
 }
 

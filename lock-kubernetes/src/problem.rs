@@ -1,8 +1,10 @@
-//! Maps the failures of kube and the refusals of the API server.
+//! Maps the failures of logins and connections, and the refusals of the API server.
 
 use std::error::Error as StdError;
+use std::fmt::Display;
 use std::io;
 use std::iter::successors;
+use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use http::StatusCode;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use kube::client::AuthError;
 use lock_core::{Effect, Error, ErrorKind, LockKey};
+use tower::BoxError;
 
 use crate::diagnosis::role;
 
@@ -24,21 +27,30 @@ pub(crate) struct Problem {
     pub(crate) is_forbidden: bool,
     /// Whether the cause can end without a change to the client, provided that it has connected before.
     is_temporary: bool,
-    /// Whether the login has failed. Once it has worked, that counts as an outage.
-    is_login: bool,
+    /// Whether the login has failed, or a right has gone. Once the client has connected, that counts as an outage.
+    is_about_access: bool,
     message: String,
-    source: Option<Arc<kube::Error>>,
+    source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
 impl Problem {
     /// A problem with a request that was not applied.
     pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let (effect, message) = (Effect::None, message.into());
-        Self { kind, effect, is_forbidden: false, is_temporary: false, is_login: false, message, source: None }
+        Self { kind, effect, is_forbidden: false, is_temporary: false, is_about_access: false, message, source: None }
     }
 
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Unavailable, message)
+    }
+
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+        Self::new(ErrorKind::InvalidInput, message)
+    }
+
+    /// The files of a login may be in the middle of a rotation.
+    pub(crate) fn unusable(cause: impl Display) -> Self {
+        Self { is_about_access: true, ..Self::invalid(format!("the kubeconfig cannot be used: {cause}")) }
     }
 
     pub(crate) const fn with_effect(mut self, effect: Effect) -> Self {
@@ -53,6 +65,20 @@ impl Problem {
 
     pub(crate) fn no_answer(server: &str, limit: Duration) -> Self {
         Self::unavailable(format!("{server} did not answer within {limit:?}; check the API server and the network"))
+    }
+
+    pub(crate) fn no_connection(server: &str, limit: Duration) -> Self {
+        Self::unavailable(format!("cannot connect to {server} within {limit:?}; check the API server and the network"))
+    }
+
+    /// The same refusal of a request that has worked before.
+    pub(crate) fn after_success(self) -> Self {
+        Self {
+            is_about_access: self.is_about_access || self.is_forbidden,
+            is_forbidden: false,
+            is_temporary: true,
+            ..self
+        }
     }
 
     /// The same refusal by a server that is starting or lacks its etcd, and so may refuse anything.
@@ -73,52 +99,57 @@ impl Problem {
         .temporary()
     }
 
-    /// A request got no reply. `if_sent` is its effect if it may have left this process.
-    pub(crate) fn of_client(error: kube::Error, server: &str, if_sent: Effect) -> Self {
-        if let Some(login) = causes(&error).find_map(|cause| cause.downcast_ref()) {
-            return Self::of_login(login);
-        }
-        let is_unsent = causes(&error)
-            .filter_map(|cause| cause.downcast_ref::<hyper_util::client::legacy::Error>())
-            .any(hyper_util::client::legacy::Error::is_connect);
-        let cause = causes(&error).last().map(ToString::to_string).unwrap_or_default();
-        let problem = if is_unsent && causes(&error).any(<dyn StdError>::is::<rustls::Error>) {
-            let remedy = "check `server` and `certificate-authority` in the kubeconfig";
-            Self::new(ErrorKind::Rejected, format!("TLS with {server} failed ({cause}); {remedy}")).temporary()
-        } else if is_unsent {
-            Self::unavailable(format!("cannot connect to {server} ({cause}); check the API server and the network"))
+    /// No connection could be opened, so nothing was sent.
+    pub(crate) fn of_handshake(error: BoxError, server: &str) -> Self {
+        let cause = first_cause(&*error);
+        let problem = if let Some(tls) = causes(&*error).find_map(|cause| cause.downcast_ref()) {
+            Self::new(ErrorKind::Rejected, format!("TLS with {server} failed ({cause}); {}", remedy(tls))).temporary()
         } else {
-            Self::unavailable(format!("the connection to {server} was lost ({cause})")).with_effect(if_sent)
+            Self::unavailable(format!("cannot connect to {server} ({cause}); check the API server and the network"))
         };
-        Self { source: Some(Arc::new(error)), ..problem }
+        Self { source: Some(error.into()), ..problem }
     }
 
-    /// kube cannot make a client from the configuration.
+    pub(crate) fn of_connection(error: hyper::Error, server: &str) -> Self {
+        let message = format!("the connection to {server} was lost ({})", first_cause(&error));
+        Self { source: Some(Arc::new(error)), ..Self::unavailable(message) }
+    }
+
+    pub(crate) fn is_about_tls(&self) -> bool {
+        self.source.as_deref().is_some_and(|error| causes(error).any(<dyn StdError>::is::<rustls::Error>))
+    }
+
+    /// kube cannot use the configuration.
     pub(crate) fn of_configuration(error: &kube::Error) -> Self {
         match error {
-            kube::Error::Auth(login) => Self::of_login(login),
-            // Its text has the proxy's password.
-            kube::Error::ProxyProtocolUnsupported { .. } => {
-                Self::new(ErrorKind::InvalidInput, "the URL of the proxy must begin with http, https or socks5")
-            }
-            _ => Self::new(ErrorKind::InvalidInput, format!("the kubeconfig cannot be used: {error}")),
+            kube::Error::Auth(login) => Self::of_provider(login),
+            _ => Self::unusable(error),
         }
     }
 
-    /// The errors of kube quote what a plug-in has printed, which may be a token. So they are no source.
-    fn of_login(error: &AuthError) -> Self {
-        let cause = match error {
-            AuthError::AuthExecRun { out, .. } => {
-                format!("its plug-in ended with {}: {}", out.status, String::from_utf8_lossy(&out.stderr).trim())
-            }
-            AuthError::AuthExecParse(_) => "its plug-in printed no ExecCredential".to_owned(),
-            _ => error.to_string(),
-        };
+    /// The errors of kube quote what the command of an `auth-provider` has printed, which may be a token. So they are
+    /// no source.
+    pub(crate) fn of_provider(error: &(dyn StdError + 'static)) -> Self {
+        match error.downcast_ref() {
+            Some(AuthError::AuthExecRun { out, .. }) => Self::failed_plug_in(out),
+            _ => Self::failed_login(error),
+        }
+    }
+
+    pub(crate) fn failed_plug_in(Output { status, stderr, .. }: &Output) -> Self {
+        Self::failed_login(format!("its plug-in ended with {status}: {}", String::from_utf8_lossy(stderr).trim()))
+    }
+
+    pub(crate) fn failed_login(cause: impl Display) -> Self {
         Self::login(format!("the login of the kubeconfig failed: {cause}"))
     }
 
+    pub(crate) fn unstarted_login(cause: impl Display) -> Self {
+        Self::unavailable(format!("the thread for the login of the kubeconfig failed: {cause}"))
+    }
+
     fn login(message: String) -> Self {
-        Self { is_login: true, ..Self::new(ErrorKind::Rejected, message) }
+        Self { is_about_access: true, ..Self::new(ErrorKind::Rejected, message) }
     }
 
     /// The server has answered a request with an error. `if_sent` is its effect if it may have been applied.
@@ -160,7 +191,7 @@ impl Problem {
     pub(crate) fn into_error(self, operation: &'static str, key: Option<&LockKey>) -> Error {
         // At the start, the same answers mean a wrong address or login, for which no candidate should wait.
         let has_connected = operation != "connect";
-        let kind = if self.is_login && has_connected { ErrorKind::Unavailable } else { self.kind };
+        let kind = if self.is_about_access && has_connected { ErrorKind::Unavailable } else { self.kind };
         let mut error = Error::new(kind, self.effect, NAME, operation, self.message);
         if let Some(key) = key {
             error = error.with_key(key);
@@ -187,9 +218,26 @@ fn missing_verb(said: &str) -> Option<&str> {
     said.split_once(" resource \"leases\"")?.0.rsplit_once(" cannot ").map(|(_, verb)| verb)
 }
 
+/// What to do about a failure of TLS. rustls refuses some certificates that kubectl accepts.
+fn remedy(error: &rustls::Error) -> &'static str {
+    // rustls has no variants for these.
+    let name = format!("{error:?}");
+    if name.contains("CaUsedAsEndEntity") {
+        "rustls refuses a server's certificate that is an authority itself, so issue it again with CA:FALSE"
+    } else if name.contains("UnsupportedSignatureAlgorithm") || name.contains("HandshakeFailure") {
+        "rustls needs TLS 1.2 or later, and certificates with RSA from 2048 bits, P-256, P-384 or Ed25519"
+    } else {
+        "check `server` and `certificate-authority` in the kubeconfig"
+    }
+}
+
+fn first_cause(error: &(dyn StdError + 'static)) -> String {
+    causes(error).last().map(ToString::to_string).unwrap_or_default()
+}
+
 /// An error and its causes. `source` of an I/O error skips the error that it wraps.
-fn causes(error: &kube::Error) -> impl Iterator<Item = &(dyn StdError + 'static)> {
-    successors(Some(error as &(dyn StdError + 'static)), |&error| match error.downcast_ref::<io::Error>() {
+fn causes<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
+    successors(Some(error), |&error| match error.downcast_ref::<io::Error>() {
         Some(error) => error.get_ref().map(|inner| inner as _),
         None => error.source(),
     })

@@ -1,5 +1,8 @@
 //! What a Lease says about its lock, and how each step changes it. This is format 1 of `docs/compatibility.md`.
 
+mod age;
+mod terms;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,6 +13,7 @@ use lock_core::backend::{Claim, Inspection};
 use lock_core::{FencingToken, LockKey};
 use serde_json::json;
 
+pub(crate) use self::terms::Terms;
 use crate::name;
 
 /// The label of a Lease that Hasp has created, and so may delete.
@@ -70,8 +74,27 @@ impl Record {
         self.holder().is_some_and(|holder| holder.ends_with(&id_of(claim)))
     }
 
-    /// The holder's ttl. As in client-go, a holder without one has no lease.
+    /// The holder's terms and their annotation. client-go and Hasp 0.1.2 write none.
+    fn terms(&self) -> Option<(&str, Terms)> {
+        Terms::read(self.metadata.annotations.as_ref()?, self.holder()?)
+    }
+
+    pub(crate) fn has_terms(&self, wanted: Terms) -> bool {
+        self.terms().map_or_else(|| Terms::held(self.ttl()), |(_, terms)| terms) == wanted
+    }
+
+    /// The holder's ttl.
     pub(crate) fn ttl(&self) -> Duration {
+        self.terms().map_or_else(|| self.ttl_in_spec(), |(_, terms)| terms.ttl)
+    }
+
+    /// The ttl that all clients obey. An admission webhook may have changed what was written.
+    pub(crate) fn granted_ttl(&self) -> Duration {
+        self.ttl().min(self.ttl_in_spec())
+    }
+
+    /// As in client-go, a holder without one has no lease.
+    fn ttl_in_spec(&self) -> Duration {
         Duration::from_secs(self.spec.lease_duration_seconds.and_then(|seconds| seconds.try_into().ok()).unwrap_or(0))
     }
 
@@ -81,7 +104,7 @@ impl Record {
     /// version, unless another program has written since.
     fn token(&self) -> Option<FencingToken> {
         self.claim()?;
-        let is_first_version = matches!(self.managed_fields(), [only] if only.manager.as_deref() == Some(MANAGER));
+        let is_first_version = matches!(self.managed_fields(), [only] if age::is_ours(only));
         self.saved_token().or_else(|| token_from(self.version(), 0).filter(|_| is_first_version))
     }
 
@@ -106,48 +129,40 @@ impl Record {
     /// Whether both show the same grant, which may have been renewed in between. After a forced release, a late request
     /// can create the Lease again with the same holder.
     pub(crate) fn has_grant_of(&self, earlier: &Self) -> bool {
-        self.uid() == earlier.uid()
-            && self.holder() == earlier.holder()
-            && self.spec.lease_transitions == earlier.spec.lease_transitions
+        let (now, before) = (&self.spec, &earlier.spec);
+        // A manifest may have reset a field of the spec.
+        let is_same = match (self.saved_token(), earlier.saved_token()) {
+            (Some(now), Some(before)) => now == before,
+            // Only the grant that has created the Lease can lack its token.
+            (None, None) if self.terms().is_some() => true,
+            _ => {
+                now.lease_transitions == before.lease_transitions
+                    || now.acquire_time.is_some() && now.acquire_time == before.acquire_time
+            }
+        };
+        self.uid() == earlier.uid() && self.holder() == earlier.holder() && is_same
     }
 
     /// Whether nobody has acquired, renewed or released the lock in between.
     pub(crate) fn has_write_of(&self, earlier: &Self) -> bool {
-        self.uid() == earlier.uid() && self.spec == earlier.spec
+        let terms = self.terms();
+        self.uid() == earlier.uid() && terms == earlier.terms() && (terms.is_some() || self.spec == earlier.spec)
     }
 
-    /// How long the lease could still last when the server answered, by the server's own clock. None if it does not
-    /// tell.
-    pub(crate) fn remaining_by_server(&self, margin: Duration) -> Option<Duration> {
-        // The server notes when each writer last changed a field, rounded down to a second. `renewTime` itself comes
-        // from the writer's clock.
-        let is_renewer = |entry: &&ManagedFieldsEntry| {
-            entry.fields_v1.as_ref().is_some_and(|fields| fields.0["f:spec"].get("f:renewTime").is_some())
-        };
-        self.managed_fields().iter().find(is_renewer)?;
-        let writers = self.managed_fields().iter();
-        let writers = writers.filter(|entry| entry.fields_v1.as_ref().is_some_and(|of| of.0.get("f:spec").is_some()));
-        let written_at = writers.map(|entry| Some(entry.time.as_ref()?.0)).collect::<Option<Vec<_>>>()?;
-        let age = self.answered_at?.duration_since(written_at.into_iter().max()?);
-        // client-go counts from the reply to its write, which may have taken almost a whole ttl.
-        let ttl = if self.claim().is_some() { self.ttl() } else { self.ttl() * 2 };
-        let life = (ttl + Duration::from_secs(1)).saturating_add(margin);
-        Some(life.saturating_sub(age.try_into().unwrap_or_default()))
-    }
-
-    /// Whether the lock is held, as far as one reading can tell.
-    pub(crate) fn is_held(&self, margin: Duration) -> bool {
-        self.holder().is_some() && self.remaining_by_server(margin) != Some(Duration::ZERO)
+    /// Whether both have the same holder and time of renewal, so that any difference comes from another program.
+    pub(crate) fn has_renewal_of(&self, earlier: &Self) -> bool {
+        self.holder() == earlier.holder() && self.spec.renew_time == earlier.spec.renew_time
     }
 
     /// What `inspect` says about a held lock.
-    pub(crate) fn inspection(&self) -> Inspection {
+    pub(crate) fn inspection(&self, clock_margin: Duration) -> Inspection {
         let mut seen = Inspection::default();
         seen.held = true;
         seen.holder = self.holder().map(str::to_owned);
         seen.label =
             self.claim().and_then(|claim| self.holder()?.strip_suffix(claim)?.strip_suffix('_')).map(Into::into);
         seen.fencing_token = self.token();
+        seen.remaining = self.rest_of_ttl().filter(|_| clock_margin != Duration::MAX);
         seen
     }
 
@@ -185,7 +200,7 @@ impl Record {
     }
 
     /// This Lease, renewed by its holder.
-    pub(crate) fn renewed(&self, ttl: Duration, token: FencingToken) -> Lease {
+    pub(crate) fn renewed(&self, claim: &Claim, terms: Terms, token: FencingToken) -> Lease {
         let mut lease = self.next();
         annotations(&mut lease).insert(TOKEN.to_owned(), token.value().to_string());
         // client-go notices a renewal only if this time has moved to another second.
@@ -193,14 +208,14 @@ impl Record {
         let earliest = self.spec.renew_time.as_ref().and_then(next_second);
         let spec = lease.spec.get_or_insert_default();
         spec.renew_time = Some(MicroTime(earliest.map_or_else(now, |earliest| earliest.max(now()))));
-        spec.lease_duration_seconds = Some(seconds(ttl));
-        lease
+        with_terms(lease, claim, terms)
     }
 
     /// This Lease without a holder, as client-go releases it.
     pub(crate) fn cleared(&self) -> Lease {
         let mut lease = self.next();
         annotations(&mut lease).retain(|name, _| name != CLAIM && name != TOKEN);
+        Terms::remove(annotations(&mut lease));
         let spec = lease.spec.get_or_insert_default();
         spec.holder_identity = Some(String::new());
         spec.lease_duration_seconds = Some(1);
@@ -238,10 +253,16 @@ fn held(mut lease: Lease, claim: &Claim, ttl: Duration, transitions: i32) -> Lea
     let spec = lease.spec.get_or_insert_default();
     // `kubectl get leases` shows the holder, so it begins with the label.
     spec.holder_identity = Some(claim.label.as_ref().map_or_else(|| id.clone(), |label| format!("{label}_{id}")));
-    spec.lease_duration_seconds = Some(seconds(ttl));
     spec.lease_transitions = Some(transitions);
     spec.acquire_time = Some(now.clone());
     spec.renew_time = Some(now);
+    with_terms(lease, claim, Terms::held(ttl))
+}
+
+fn with_terms(mut lease: Lease, claim: &Claim, terms: Terms) -> Lease {
+    let (id, version) = (id_of(claim), lease.metadata.resource_version.clone().unwrap_or_default());
+    lease.spec.get_or_insert_default().lease_duration_seconds = Some(seconds(terms.ttl));
+    terms.write(annotations(&mut lease), &id, &version);
     annotations(&mut lease).insert(CLAIM.to_owned(), id);
     lease
 }
@@ -263,7 +284,7 @@ fn seconds(ttl: Duration) -> i32 {
     ttl.as_secs().try_into().expect("a ttl is at most a year")
 }
 
-/// A number plus `offset`, if a double can hold the sum.
+/// A number plus `offset`, if a `BIGINT` can hold the sum.
 fn token_from(number: &str, offset: u64) -> Option<FencingToken> {
-    number.parse::<u64>().ok()?.checked_add(offset).filter(|token| *token < 1 << 53).map(FencingToken::new)
+    number.parse::<u64>().ok()?.checked_add(offset).filter(|token| *token < 1 << 63).map(FencingToken::new)
 }

@@ -35,7 +35,7 @@ impl Tidy {
         }
         let api = Arc::clone(api);
         tokio::spawn(async move {
-            let pause = match pass(&api, clock_margin.saturating_add(MINUTE)).await {
+            let pause = match pass(&api, clock_margin).await {
                 Ok(kept) => Some(MINUTE.max(PAUSE_PER_LEASE.saturating_mul(kept))),
                 Err(problem) => {
                     tracing::debug!(kind = %problem.kind, "Leases that have ended could not be deleted");
@@ -54,12 +54,12 @@ impl Tidy {
 }
 
 /// Returns how many Leases are left.
-async fn pass(api: &Api, margin: Duration) -> Result<u32, Problem> {
+async fn pass(api: &Api, clock_margin: Duration) -> Result<u32, Problem> {
     let (selection, mut next, mut kept) = (ListParams::default().labels(TEMPORARY), None, 0_u32);
     loop {
         let page = api.list(&selection, next).await?;
         for record in page.records {
-            let has_ended = record.is_temporary() && record.remaining_by_server(margin) == Some(Duration::ZERO);
+            let has_ended = record.is_temporary() && record.has_ended(clock_margin, MINUTE);
             if !(has_ended && api.delete(&record).await?) {
                 kept = kept.saturating_add(1);
             }

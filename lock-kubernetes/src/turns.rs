@@ -1,10 +1,10 @@
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use lock_core::backend::timeout;
 use tokio::sync::Semaphore;
 
+use crate::client::Client;
 use crate::problem::Problem;
 
 /// Limits how many calls talk to the server at once. Each needs its own connection, and the server throttles a client
@@ -14,23 +14,26 @@ pub(crate) struct Turns {
     free: Semaphore,
     /// How many calls have succeeded.
     served: AtomicU64,
-    request_limit: Duration,
 }
 
 impl Turns {
     const AT_ONCE: usize = 16;
 
-    pub(crate) const fn new(request_limit: Duration) -> Self {
-        Self { free: Semaphore::const_new(Self::AT_ONCE), served: AtomicU64::new(0), request_limit }
+    pub(crate) const fn new() -> Self {
+        Self { free: Semaphore::const_new(Self::AT_ONCE), served: AtomicU64::new(0) }
     }
 
     /// Runs a call in its turn. It waits for as long as the calls before it make progress.
-    pub(crate) async fn run<T>(&self, call: impl Future<Output = Result<T, Problem>> + Send) -> Result<T, Problem> {
+    pub(crate) async fn run<T>(
+        &self,
+        client: &Client,
+        call: impl Future<Output = Result<T, Problem>> + Send,
+    ) -> Result<T, Problem> {
         let mut turn = pin!(self.free.acquire());
         let _turn = loop {
             let served = self.served.load(Ordering::Relaxed);
             // A call has up to three requests.
-            match timeout(self.request_limit.saturating_mul(3), &mut turn).await {
+            match timeout(client.longest_request().saturating_mul(3), &mut turn).await {
                 Ok(turn) => break turn,
                 Err(_) if self.served.load(Ordering::Relaxed) != served => {}
                 Err(_) => return Err(Problem::unavailable("the API server has not answered the earlier requests")),

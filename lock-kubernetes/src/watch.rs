@@ -7,10 +7,8 @@ use std::convert::Infallible;
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::Duration;
 
-use http_body_util::BodyExt;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::WatchEvent;
-use kube::client::Body;
 use kube::core::params::ListParams;
 use lock_core::Moment;
 use lock_core::backend::timeout;
@@ -18,6 +16,7 @@ use lock_core::backend::wait::{FLOOR, PROOF_INTERVAL, Signal};
 use tokio::time::sleep;
 
 use crate::api::Api;
+use crate::client::Events;
 use crate::observation::{Observation, observe};
 use crate::problem::Problem;
 use crate::record::Record;
@@ -70,17 +69,16 @@ impl Watch {
         };
         let sent_at = Moment::now();
         let events = api.watch(name, &version, PROOF_INTERVAL).await?;
-        self.signal.prove(sent_at, api.current_limit());
-        let limit = PROOF_INTERVAL.saturating_add(api.current_limit());
+        self.signal.prove(sent_at, api.client.read_limit());
+        let limit = PROOF_INTERVAL.saturating_add(api.client.read_limit());
         let read = timeout(limit, self.read(api, events, version)).await;
         read.map_err(|_| Problem::no_answer(api.server(), limit))?
     }
 
-    async fn read(&self, api: &Api, mut events: Body, mut version: String) -> Result<Option<String>, Problem> {
+    async fn read(&self, api: &Api, mut events: Events, mut version: String) -> Result<Option<String>, Problem> {
         let mut unread = Vec::new();
-        while let Some(frame) = events.frame().await {
-            let frame = frame.map_err(|_| Problem::unavailable("the watch has lost its connection"))?;
-            unread.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+        while let Some(piece) = events.next().await? {
+            unread.extend_from_slice(&piece);
             while let Some(end) = unread.iter().position(|byte| *byte == b'\n') {
                 let event = serde_json::from_slice(unread.drain(..=end).as_slice());
                 version = match event.map_err(|_| Problem::unexpected(api.server(), "sent an unknown event"))? {

@@ -23,7 +23,9 @@ async fn a_lease_has_format_1_and_its_release_deletes_it() {
     renew(&backend, &grant).await.unwrap();
     let Value::Object(lease) = namespace.lease(&name) else { panic!("the Lease exists") };
     assert_eq!(lease["metadata"]["labels"], json!({ "hasp/temporary": "true" }));
-    let annotations = json!({ "hasp/claim": id, "hasp/key": "Orders/42", "hasp/token": token });
+    let terms = format!("hasp/lease.{token}");
+    let annotations =
+        json!({ "hasp/claim": id, "hasp/key": "Orders/42", "hasp/token": token, terms: format!("{id} 3600") });
     assert_eq!(lease["metadata"]["annotations"], annotations);
     let spec = ["holderIdentity", "leaseDurationSeconds", "leaseTransitions"].map(|field| &lease["spec"][field]);
     assert_eq!(spec, [&json!(format!("web_1_{id}")), &json!(3_600), &json!(0)]);

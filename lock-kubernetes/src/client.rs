@@ -1,0 +1,272 @@
+//! Sends HTTP requests to the API server.
+//!
+//! A request needs a [login](logins), a [connection](pool) and a reply. It waits for each of them only briefly, but all
+//! three go on without it, so that the next request can use them.
+
+mod dialer;
+mod login;
+mod logins;
+mod plug_in;
+mod pool;
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
+use http::{Method, Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::{Bytes, Incoming};
+use lock_core::backend::{RequestLimit, timeout};
+use lock_core::{Effect, Moment};
+use tokio::sync::watch;
+
+use self::login::Login;
+use self::logins::Logins;
+use self::pool::{Connection, Pool};
+use crate::answer::Answer;
+use crate::kubeconfig;
+use crate::options::KubernetesOptions;
+use crate::problem::Problem;
+
+/// How many late replies to writes are kept.
+const LATE_WRITES: usize = 16;
+
+/// The way to one cluster.
+pub(crate) struct Client {
+    /// The URL without a login, for messages.
+    pub(crate) server: String,
+    logins: Logins,
+    pool: Arc<Pool>,
+    pub(crate) request_limit: Duration,
+    limit: RequestLimit,
+    /// Admission webhooks delay only writes, so a quick read must not end the growth of their limit.
+    write_limit: RequestLimit,
+    /// The last replies that have arrived after their writes had timed out, newest first.
+    pub(crate) late_writes: watch::Sender<VecDeque<Answer>>,
+}
+
+/// What a request expects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    Answer,
+    /// The first answer, which may take this long.
+    First(Duration),
+    Events,
+}
+
+/// A reply, and the connection on which it has arrived.
+struct Reply {
+    answer: Answer,
+    /// The body of a watch that has started.
+    events: Option<Incoming>,
+    connection: Connection,
+}
+
+/// The body of a watch.
+pub(crate) struct Events {
+    body: Incoming,
+    connection: Option<Connection>,
+    pool: Arc<Pool>,
+}
+
+impl Client {
+    /// Logs in, and opens the first connection.
+    pub(crate) async fn connect(options: &KubernetesOptions) -> Result<Self, Problem> {
+        let config = kubeconfig::find(options).await?;
+        let url = &config.cluster_url;
+        let (Some(scheme @ ("http" | "https")), Some(host)) = (url.scheme_str(), url.host()) else {
+            return Err(Problem::invalid("`server` in the kubeconfig must be a URL that begins with https://"));
+        };
+        let server = format!("{scheme}://{host}{}", url.port().map(|port| format!(":{port}")).unwrap_or_default());
+        let logins = Logins::new(config, options.login_limit()).await?;
+        let pool = Pool::new(server.clone(), options.handshake_limit());
+        pool.put(pool.take(&logins.last().dialer).await?, false);
+        let (request_limit, may_grow) = (options.request_limit, options.has_default_request_limit());
+        let [limit, write_limit] = [(); 2].map(|()| RequestLimit::new(request_limit, may_grow));
+        Ok(Self { server, logins, pool, request_limit, limit, write_limit, late_writes: watch::Sender::default() })
+    }
+
+    /// The limit of the slowest kind of request, while it is above the usual one.
+    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+        self.limit.grown().max(self.write_limit.grown())
+    }
+
+    /// The longest that the reply to a read may take now.
+    pub(crate) fn read_limit(&self) -> Duration {
+        self.limit.grown().unwrap_or(self.request_limit)
+    }
+
+    /// The longest that a request on a new connection may usually take now.
+    pub(crate) fn longest_request(&self) -> Duration {
+        self.grown_limit().unwrap_or(self.request_limit).saturating_add(self.pool.last_handshake())
+    }
+
+    /// Sends a request, and reads its reply.
+    pub(crate) async fn send(&self, method: Method, path: &str, body: &str) -> Result<Answer, Problem> {
+        Ok(self.logged_in(self.request(method, path, body)?, Expected::Answer).await?.0)
+    }
+
+    /// Sends the first write, which may take `limit`, and so finds out how slow the server is.
+    pub(crate) async fn send_first(&self, path: &str, body: &str, limit: Duration) -> Result<Answer, Problem> {
+        /// A delay that makes the limit as long as it can be.
+        const UNKNOWN: Duration = Duration::from_secs(5);
+
+        let (answer, _) = self.logged_in(self.request(Method::PUT, path, body)?, Expected::First(limit)).await?;
+        self.limit.note_login(answer.took);
+        // A refused write has not passed the webhooks, so the next one has to find it out.
+        if !answer.code.is_success() {
+            self.write_limit.note_login(UNKNOWN);
+        }
+        Ok(answer)
+    }
+
+    /// Starts a watch. Returns the answer if the server refuses it.
+    pub(crate) async fn watch(&self, path: &str) -> Result<Result<Events, Answer>, Problem> {
+        let (answer, events) = self.logged_in(self.request(Method::GET, path, "")?, Expected::Events).await?;
+        Ok(events.ok_or(answer))
+    }
+
+    /// If the server refuses the login, this logs in again and repeats the request. The token may have been rotated.
+    async fn logged_in(
+        &self,
+        request: Request<String>,
+        expected: Expected,
+    ) -> Result<(Answer, Option<Events>), Problem> {
+        let login = self.logins.current(self.read_limit()).await;
+        let mut reply = self.exchange(&login, &request, expected).await?;
+        if reply.answer.code == StatusCode::UNAUTHORIZED {
+            // Its connection is closed, because another server may know the token.
+            drop(reply);
+            let login = self.logins.replace(&login, self.read_limit()).await?;
+            reply = self.exchange(&login, &request, expected).await?;
+        }
+        let Reply { answer, events, connection } = reply;
+        let Some(body) = events else {
+            self.pool.put(connection, false);
+            return Ok((answer, None));
+        };
+        Ok((answer, Some(Events { body, connection: Some(connection), pool: Arc::clone(&self.pool) })))
+    }
+
+    /// Sends a request at most once.
+    async fn exchange(&self, login: &Login, request: &Request<String>, expected: Expected) -> Result<Reply, Problem> {
+        let began = Moment::now();
+        // In a box, because the future of every call has room for several of these.
+        let outcome = Box::pin(async {
+            let limit = self.read_limit().saturating_add(Duration::from_secs(login.took.as_secs()));
+            let request = timeout(limit, login.complete(request.clone())).await;
+            let request = request.map_err(|_| Problem::slow_login(limit))??;
+            loop {
+                let limit = self.read_limit().saturating_add(self.pool.last_handshake());
+                let connection = timeout(limit, self.pool.take(&login.dialer)).await;
+                let connection = connection.map_err(|_| Problem::no_connection(&self.server, limit))??;
+                if let Some(reply) = self.limited(connection, request.clone(), expected).await? {
+                    return Ok(reply);
+                }
+            }
+        });
+        outcome.await.inspect_err(|problem: &Problem| {
+            self.pool.close_older(began);
+            // A certificate or its authority may have been rotated.
+            if problem.is_about_tls() {
+                self.logins.refresh();
+            }
+        })
+    }
+
+    /// Waits for the reply within the limit. None if the connection was closed while it was idle, so nothing was sent.
+    async fn limited(
+        &self,
+        connection: Connection,
+        request: Request<String>,
+        expected: Expected,
+    ) -> Result<Option<Reply>, Problem> {
+        let (effect, is_put) = (effect_of(&request), request.method() == Method::PUT);
+        let limit = match expected {
+            Expected::First(limit) => limit,
+            _ if effect == Effect::None => self.request_limit,
+            _ => self.write_limit.grown().unwrap_or(self.request_limit),
+        };
+        let write_limit = is_put.then(|| self.write_limit.clone());
+        let mut reply = Box::pin(Reply::to(request, connection, expected).inspect(move |reply| {
+            if let (Some(limit), Ok(Some(Reply { answer, .. }))) = (write_limit, reply)
+                && answer.code.is_success()
+            {
+                limit.note_delay(answer.took);
+            }
+        }));
+        let waited = match self.limit.timeout(limit, &mut reply).await {
+            Ok(reply) => return reply.map_err(|error| Problem::of_connection(error, &self.server).with_effect(effect)),
+            Err(waited) => waited,
+        };
+        let (pool, late_writes) = (Arc::downgrade(&self.pool), self.late_writes.clone());
+        self.limit.await_late_reply(waited, async move {
+            let Ok(Some(Reply { answer, events, connection })) = reply.await else { return false };
+            if let (Some(pool), None) = (pool.upgrade(), events) {
+                pool.put(connection, true);
+            }
+            if is_put {
+                late_writes.send_modify(|answers| {
+                    answers.push_front(answer);
+                    answers.truncate(LATE_WRITES);
+                });
+            }
+            true
+        });
+        Err(Problem::no_answer(&self.server, waited).with_effect(effect))
+    }
+
+    fn request(&self, method: Method, path: &str, body: &str) -> Result<Request<String>, Problem> {
+        let request = Request::builder().method(method).uri(path);
+        let request = request.header(USER_AGENT, concat!("hasp/", env!("CARGO_PKG_VERSION")));
+        let request = request.header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json");
+        request.body(body.to_owned()).map_err(|_| Problem::unexpected(&self.server, "sent an invalid name or version"))
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.server)
+    }
+}
+
+impl Reply {
+    async fn to(
+        request: Request<String>,
+        mut connection: Connection,
+        expected: Expected,
+    ) -> hyper::Result<Option<Self>> {
+        let (effect, sent_at) = (effect_of(&request), Moment::now());
+        let (head, body) = match connection.sender.try_send_request(request).await.map(Response::into_parts) {
+            Ok(response) => response,
+            Err(error) if error.message().is_some() && connection.idle_since.is_some() => return Ok(None),
+            Err(error) => return Err(error.into_error()),
+        };
+        let (body, events) = if expected == Expected::Events && head.status.is_success() {
+            (Bytes::new(), Some(body))
+        } else {
+            (body.collect().await?.to_bytes(), None)
+        };
+        Ok(Some(Self { answer: Answer::new(&head, body, sent_at, effect), events, connection }))
+    }
+}
+
+impl Events {
+    /// The next piece, or none at the end.
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
+        let frame = self.body.frame().await.transpose();
+        let frame = frame.map_err(|_| Problem::unavailable("the watch has lost its connection"))?;
+        if let Some(connection) = self.connection.take_if(|_| frame.is_none()) {
+            self.pool.put(connection, false);
+        }
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+    }
+}
+
+/// The effect of a request without a reply.
+fn effect_of(request: &Request<String>) -> Effect {
+    if request.method() == Method::GET { Effect::None } else { Effect::Unknown }
+}

@@ -1,0 +1,115 @@
+//! Opens a connection to the API server: TCP, the proxy if there is one, and TLS.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use http::Uri;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::rt::{Read, Write};
+use hyper_rustls::{DefaultServerNameResolver, FixedServerNameResolver, HttpsConnector, ResolveServerName};
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
+use kube::Config;
+use kube::client::ConfigExt;
+use kube::config::AuthInfo;
+use percent_encoding::percent_decode_str;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, InconsistentKeys};
+use tower::{BoxError, ServiceExt};
+
+use crate::problem::Problem;
+
+/// A client certificate and its key, in PEM.
+pub(super) struct Identity {
+    pub(super) chain: Vec<u8>,
+    pub(super) key: Vec<u8>,
+}
+
+#[derive(Clone)]
+pub(super) struct Dialer {
+    url: Uri,
+    proxy: Option<Uri>,
+    tls: Arc<ClientConfig>,
+    name: Arc<dyn ResolveServerName + Send + Sync>,
+    /// The client certificate, which a connection keeps for its whole life.
+    pub(super) certificate: Option<Arc<[u8]>>,
+}
+
+impl Dialer {
+    pub(super) fn new(mut config: Config, identity: Option<Identity>) -> Result<Self, Problem> {
+        let is_known = |proxy: &Uri| matches!(proxy.scheme_str(), Some("http" | "https" | "socks5" | "socks5h"));
+        if !config.proxy_url.iter().all(is_known) {
+            return Err(Problem::invalid("the URL of the proxy must begin with http, https or socks5"));
+        }
+        // kube panics if the program enables two providers of rustls and chooses none. An error means it has chosen.
+        drop(rustls::crypto::ring::default_provider().install_default());
+        config.auth_info = AuthInfo::default();
+        let mut tls = config.rustls_client_config().map_err(|error| Problem::of_configuration(&error))?;
+        if let Some(identity) = &identity {
+            let key = identity.certified_key(tls.crypto_provider()).map_err(Problem::unusable)?;
+            tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(key));
+        }
+        let name: Arc<dyn ResolveServerName + Send + Sync> = match config.tls_server_name.map(TryInto::try_into) {
+            Some(Ok(name)) => Arc::new(FixedServerNameResolver::new(name)),
+            Some(Err(_)) => return Err(Problem::unusable("`tls-server-name` is no host name")),
+            None => Arc::new(DefaultServerNameResolver::default()),
+        };
+        let certificate = identity.map(|identity| identity.chain.into());
+        Ok(Self { url: config.cluster_url, proxy: config.proxy_url, tls: Arc::new(tls), name, certificate })
+    }
+
+    /// The addresses of a name share `limit`.
+    pub(super) async fn dial(&self, limit: Duration) -> Result<SendRequest<String>, BoxError> {
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_connect_timeout(Some(limit));
+        let url = self.url.clone();
+        let stream: Box<dyn Stream> = match &self.proxy {
+            None => Box::new(self.secure(tcp).oneshot(url).await?),
+            Some(proxy) if matches!(proxy.scheme_str(), Some("http" | "https")) => {
+                let mut tunnel = Tunnel::new(proxy.clone(), self.secure(tcp));
+                if let Some((login, _)) = proxy.authority().and_then(|at| at.as_str().rsplit_once('@')) {
+                    let login = BASE64_STANDARD.encode(percent_decode_str(login).collect::<Vec<_>>());
+                    tunnel = tunnel.with_auth(format!("Basic {login}").try_into()?);
+                }
+                Box::new(self.secure(tunnel).oneshot(url).await?)
+            }
+            Some(proxy) => Box::new(self.secure(SocksV5::new(proxy.clone(), tcp)).oneshot(url).await?),
+        };
+        let (sender, connection) = http1::handshake(stream).await?;
+        // It ends with its sender, or when a request is dropped.
+        tokio::spawn(connection);
+        Ok(sender)
+    }
+
+    /// Adds TLS for URLs that begin with `https`.
+    fn secure<T>(&self, connector: T) -> HttpsConnector<T> {
+        HttpsConnector::new(connector, Arc::clone(&self.tls), false, Arc::clone(&self.name))
+    }
+}
+
+impl Identity {
+    /// The usual way of rustls refuses a certificate that it cannot parse, such as one of X.509 version 1. But only the
+    /// server has to.
+    fn certified_key(&self, provider: &CryptoProvider) -> Result<CertifiedKey, &'static str> {
+        let chain = CertificateDer::pem_slice_iter(&self.chain).collect::<Result<Vec<_>, _>>().ok();
+        let chain = chain.filter(|chain| !chain.is_empty()).ok_or("the client certificate is not in PEM")?;
+        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|_| "the client key is encrypted, or not in PEM")?;
+        let unsupported =
+            "rustls cannot sign with the client key; use RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519";
+        let key = CertifiedKey::new(chain, provider.key_provider.load_private_key(key).map_err(|_| unsupported)?);
+        if key.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+            return Err("the client key does not belong to the client certificate");
+        }
+        Ok(key)
+    }
+}
+
+trait Stream: Read + Write + Send + Unpin {}
+
+impl<T: Read + Write + Send + Unpin> Stream for T {}

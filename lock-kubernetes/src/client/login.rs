@@ -1,0 +1,130 @@
+//! The token or the certificate of a kubeconfig's user.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use futures_util::FutureExt;
+use http::header::HOST;
+use http::{HeaderValue, Request, Response, Uri};
+use k8s_openapi::jiff::Timestamp;
+use kube::Config;
+use kube::client::ConfigExt;
+use kube::client::middleware::{AuthLayer, BaseUriLayer, ExtraHeadersLayer};
+use kube::config::AuthInfo;
+use lock_core::Moment;
+use secrecy::ExposeSecret;
+use tower::{BoxError, ServiceBuilder, ServiceExt};
+
+use super::dialer::{Dialer, Identity};
+use super::plug_in::{self, Credential};
+use crate::kubeconfig::read_text;
+use crate::problem::Problem;
+
+/// How often files are read again, and how long before its end the credential of a plug-in is replaced.
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// The credentials at one time.
+pub(super) struct Login {
+    pub(super) dialer: Dialer,
+    base: BaseUriLayer,
+    authorization: Option<AuthLayer>,
+    impersonation: ExtraHeadersLayer,
+    /// How long it took to get them.
+    pub(super) took: Duration,
+    /// From when the next login is made in the background.
+    pub(super) due_at: Moment,
+    /// From when requests wait for the next one.
+    pub(super) ends_at: Moment,
+}
+
+impl Login {
+    /// Reads the files, or runs the plug-in. This blocks its thread.
+    pub(super) async fn new(mut config: Config, limit: Duration) -> Result<Self, Problem> {
+        let (began, user) = (Moment::now(), &mut config.auth_info);
+        // kube takes care of these itself.
+        let has_other = user.auth_provider.is_some() || user.username.is_some() && user.password.is_some();
+        let stored = if has_other { None } else { stored_token(user)? };
+        let plug_in = user.exec.take().filter(|_| !has_other && stored.is_none());
+        let credential = match &plug_in {
+            Some(plug_in) => plug_in::run(plug_in, limit).await?,
+            None => Credential { token: stored, ..Credential::default() },
+        };
+        user.token =
+            credential.token.filter(|token| !token.is_empty()).as_deref().map(clean).transpose()?.map(Into::into);
+        if let Some(token) = user.auth_provider.as_mut().and_then(|provider| provider.config.get_mut("id-token")) {
+            *token = clean(token)?;
+        }
+        let identity = match credential.client_certificate_data.zip(credential.client_key_data) {
+            Some((chain, key)) if !chain.is_empty() => Some(Identity { chain: chain.into(), key: key.into() }),
+            _ => stored_identity(user)?,
+        };
+        let (due, life) = match credential.expiration_timestamp {
+            Some(end) => {
+                let life = Duration::try_from(end.duration_since(Timestamp::now())).unwrap_or_default();
+                (life.saturating_sub(MINUTE).max(life / 2), life)
+            }
+            None if has_other || plug_in.is_some() => (Duration::MAX, Duration::MAX),
+            None => (MINUTE, MINUTE),
+        };
+        Ok(Self {
+            dialer: Dialer::new(config.clone(), identity)?,
+            base: config.base_uri_layer(),
+            authorization: config.auth_layer().map_err(|error| Problem::of_configuration(&error))?,
+            impersonation: config.extra_headers_layer().map_err(|error| Problem::of_configuration(&error))?,
+            took: Moment::now().saturating_duration_since(began),
+            due_at: Moment::now().saturating_add(due),
+            ends_at: Moment::now().saturating_add(life),
+        })
+    }
+
+    /// Adds the server's host and path to a request, and the headers of this login.
+    pub(super) async fn complete(&self, request: Request<String>) -> Result<Request<String>, Problem> {
+        let layers = ServiceBuilder::new().layer(&self.base).option_layer(self.authorization.as_ref());
+        let echo = |request| std::future::ready(Ok::<_, BoxError>(Response::new(request)));
+        let completed = layers.layer(&self.impersonation).service_fn(echo).oneshot(request).boxed();
+        let mut request: Request<String> = completed.await.map_err(|error| Problem::of_provider(&*error))?.into_body();
+        let url = std::mem::take(request.uri_mut());
+        let usual_port = if url.scheme_str() == Some("https") { 443 } else { 80 };
+        let port = url.port_u16().filter(|port| *port != usual_port).map(|port| format!(":{port}"));
+        let host = format!("{}{}", url.host().unwrap_or_default(), port.unwrap_or_default());
+        request.headers_mut().insert(HOST, host.try_into().expect("the host of a URL is a valid header"));
+        *request.uri_mut() = url.into_parts().path_and_query.map(Uri::from).unwrap_or_default();
+        Ok(request)
+    }
+}
+
+/// As in kubectl, the file wins over a token beside it, unless it cannot be read.
+fn stored_token(user: &mut AuthInfo) -> Result<Option<String>, Problem> {
+    let inline = user.token.as_ref().map(|token| token.expose_secret().to_owned());
+    let Some(file) = user.token_file.take() else { return Ok(inline) };
+    match read_text(Path::new(&file)) {
+        Ok(token) if !token.trim().is_empty() => Ok(Some(token)),
+        _ if inline.is_some() => Ok(inline),
+        Ok(_) => Err(Problem::failed_login(format!("its token file `{file}` is empty"))),
+        Err(cause) => Err(Problem::failed_login(format!("its token file `{file}` cannot be read: {cause}"))),
+    }
+}
+
+/// Removes what editors add to a token. kube panics if it is no valid header.
+fn clean(token: &str) -> Result<String, Problem> {
+    let token: String = token.split(['\u{feff}', '\r', '\n']).map(str::trim).collect();
+    match HeaderValue::from_str(&token) {
+        Ok(_) => Ok(token),
+        Err(_) => Err(Problem::failed_login("its token contains a control character")),
+    }
+}
+
+fn stored_identity(user: &AuthInfo) -> Result<Option<Identity>, Problem> {
+    let read = |field: &str, data: Option<&str>, file: Option<&str>| {
+        let data = data.map(|data| BASE64_STANDARD.decode(data).map_err(|_| format!("`{field}-data` is not Base64")));
+        let file = || file.map(|file| fs::read(file).map_err(|cause| format!("cannot read `{file}`: {cause}")));
+        data.or_else(file).transpose().map_err(Problem::unusable)
+    };
+    let chain = read("client-certificate", user.client_certificate_data.as_deref(), user.client_certificate.as_deref());
+    let Some(chain) = chain? else { return Ok(None) };
+    let key = user.client_key_data.as_ref().map(ExposeSecret::expose_secret);
+    let key = read("client-key", key, user.client_key.as_deref())?;
+    Ok(Some(Identity { chain, key: key.ok_or_else(|| Problem::unusable("its user has no `client-key`"))? }))
+}

@@ -1,0 +1,139 @@
+//! The connections to the API server, each for one request at a time.
+//!
+//! Unlike the pool of hyper, this one finishes a handshake whose request has given up, and can close its idle
+//! connections without losing the others.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use hyper::client::conn::http1::SendRequest;
+use lock_core::Moment;
+use lock_core::backend::timeout;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinSet;
+
+use super::dialer::Dialer;
+use crate::problem::Problem;
+
+/// A little less than the time after which the API server closes an idle connection.
+const LONGEST_IDLE: Duration = Duration::from_secs(80);
+
+/// How many handshakes can outlast their requests.
+const HANDSHAKES: usize = 32;
+
+pub(super) struct Pool {
+    server: String,
+    connect_limit: Duration,
+    state: Mutex<State>,
+    has_idle: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    /// The last one is used next.
+    idle: VecDeque<Connection>,
+    handshakes: JoinSet<()>,
+    last_handshake: Duration,
+}
+
+pub(super) struct Connection {
+    pub(super) sender: SendRequest<String>,
+    certificate: Option<Arc<[u8]>>,
+    opened_at: Moment,
+    /// None if it has never been in the pool.
+    pub(super) idle_since: Option<Moment>,
+}
+
+impl Pool {
+    pub(super) fn new(server: String, connect_limit: Duration) -> Arc<Self> {
+        Arc::new(Self { server, connect_limit, state: Mutex::default(), has_idle: Notify::new() })
+    }
+
+    /// How long it took to open the last connection, rounded down to a second.
+    pub(super) fn last_handshake(&self) -> Duration {
+        Duration::from_secs(self.state().last_handshake.as_secs())
+    }
+
+    /// Returns an idle connection or a new one, whichever is there first.
+    pub(super) async fn take(self: &Arc<Self>, dialer: &Dialer) -> Result<Connection, Problem> {
+        let mut opened = pin!(self.open(dialer.clone()));
+        loop {
+            let has_idle = self.has_idle.notified();
+            while let Some(mut idle) = self.take_idle(dialer) {
+                if idle.sender.ready().await.is_ok() {
+                    return Ok(idle);
+                }
+            }
+            tokio::select! {
+                biased;
+                opened = &mut opened => return opened,
+                () = has_idle => {}
+            }
+        }
+    }
+
+    /// Takes a connection back. One that was late is used last, because another may lead to a quicker server.
+    pub(super) fn put(&self, mut connection: Connection, was_late: bool) {
+        connection.idle_since = Some(Moment::now());
+        if was_late {
+            self.state().idle.push_front(connection);
+        } else {
+            self.state().idle.push_back(connection);
+        }
+        self.has_idle.notify_waiters();
+    }
+
+    /// Closes the idle connections that were open when a request began that has failed. They are probably dead as well.
+    pub(super) fn close_older(&self, than: Moment) {
+        self.state().idle.retain(|idle| idle.opened_at > than);
+    }
+
+    fn take_idle(&self, dialer: &Dialer) -> Option<Connection> {
+        let (idle, now) = (&mut self.state().idle, Moment::now());
+        let is_recent = |since| now.saturating_duration_since(since) < LONGEST_IDLE;
+        idle.retain(|idle| idle.idle_since.is_some_and(is_recent) && idle.certificate == dialer.certificate);
+        idle.pop_back()
+    }
+
+    /// If the caller is gone, the connection goes into the pool.
+    async fn open(self: &Arc<Self>, dialer: Dialer) -> Result<Connection, Problem> {
+        let (pool, server, limit) = (Arc::downgrade(self), self.server.clone(), self.connect_limit);
+        let (caller, opened) = oneshot::channel();
+        let handshake = Box::pin(async move {
+            let began = Moment::now();
+            let sender = match timeout(limit, dialer.dial(limit)).await {
+                Ok(sender) => sender.map_err(|error| Problem::of_handshake(error, &server)),
+                Err(_) => Err(Problem::no_connection(&server, limit)),
+            };
+            let (Some(pool), opened_at) = (pool.upgrade(), Moment::now()) else { return };
+            let connection = sender.map(|sender| {
+                pool.state().last_handshake = opened_at.saturating_duration_since(began);
+                Connection { sender, certificate: dialer.certificate, opened_at, idle_since: None }
+            });
+            if let Err(Ok(connection)) = caller.send(connection) {
+                pool.put(connection, true);
+            }
+        });
+        if let Err(handshake) = self.spawn(handshake) {
+            handshake.await;
+        }
+        opened.await.unwrap_or_else(|_| Err(Problem::unavailable("the runtime has ended during a handshake")))
+    }
+
+    /// Returns the handshake if too many are running.
+    fn spawn<F: Future<Output = ()> + Send + 'static>(&self, handshake: F) -> Result<(), F> {
+        let running = &mut self.state().handshakes;
+        while running.try_join_next().is_some() {}
+        if running.len() >= HANDSHAKES {
+            return Err(handshake);
+        }
+        running.spawn(handshake);
+        Ok(())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

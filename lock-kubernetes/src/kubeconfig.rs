@@ -1,0 +1,159 @@
+//! Finds and reads the kubeconfig as kubectl does.
+
+use std::net::IpAddr;
+use std::path::{self, Path, PathBuf};
+use std::{env, fs, io};
+
+use kube::Config;
+use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use secrecy::{ExposeSecret, SecretString};
+use serde_json::{Value, json};
+use serde_saphyr::DuplicateKeyPolicy;
+
+use crate::options::{KubernetesOptions, Source};
+use crate::problem::Problem;
+
+/// Uses the named kubeconfig, those in `KUBECONFIG`, `~/.kube/config`, or else the pod's service account.
+/// `Config::infer` would also go on to the service account if a kubeconfig is broken, and so to another cluster.
+pub(crate) async fn find(options: &KubernetesOptions) -> Result<Config, Problem> {
+    let named = env::var_os("KUBECONFIG").unwrap_or_default();
+    let named: Vec<_> = env::split_paths(&named).filter(|path| !path.as_os_str().is_empty()).collect();
+    let at_home = env::home_dir().map(|home| home.join(".kube/config"));
+    let kubeconfig = match &options.kubeconfig {
+        Some(Source::File(path)) => read(path),
+        Some(Source::Text(text)) => parse(text, Path::new("")),
+        None if !named.is_empty() => merged(&named),
+        None if at_home.as_deref().is_some_and(Path::exists) || options.context.is_some() => {
+            at_home.ok_or(KubeconfigError::FindPath).and_then(|path| read(&path))
+        }
+        None => {
+            return Config::incluster().map_err(|error| {
+                let cause = format!("there is no kubeconfig, and no service account of a pod ({error})");
+                Problem::invalid(format!("{cause}; set KUBECONFIG"))
+            });
+        }
+    };
+    let kubeconfig = kubeconfig.map_err(|error| unreadable(&error))?;
+    let names_proxy = kubeconfig.clusters.iter().flat_map(|named| &named.cluster).any(|at| at.proxy_url.is_some());
+    let chosen = KubeConfigOptions { context: options.context.clone(), ..KubeConfigOptions::default() };
+    let mut config = Config::from_custom_kubeconfig(kubeconfig, &chosen).await.map_err(|error| unreadable(&error))?;
+    // As in kubectl, `HTTPS_PROXY` does not apply to this machine.
+    if !names_proxy && config.cluster_url.host().is_some_and(is_loopback) {
+        config.proxy_url = None;
+    }
+    Ok(config)
+}
+
+/// Reads a file in UTF-8, or in UTF-16 as PowerShell writes it. Leaves out the byte order mark.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    let bytes = fs::read(path)?;
+    let wide = |unit: fn([u8; 2]) -> u16| match bytes.as_chunks() {
+        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit)).collect::<Result<String, _>>().ok(),
+        _ => None,
+    };
+    let text = match bytes[..] {
+        [0xff, 0xfe, ..] => wide(u16::from_le_bytes),
+        [0xfe, 0xff, ..] => wide(u16::from_be_bytes),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let text = text.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is neither UTF-8 nor UTF-16"))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Files that do not exist are left out, unless that leaves none.
+fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
+    let has_one = paths.iter().any(|path| path.exists());
+    let mut paths = paths.iter().filter(|path| !has_one || path.try_exists().unwrap_or(true));
+    paths.try_fold(Kubeconfig::default(), |all, path| all.merge(read(path)?))
+}
+
+fn read(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
+    let failed = |cause| KubeconfigError::ReadConfig(cause, path.to_owned());
+    let (text, path) = (read_text(path).map_err(failed)?, path::absolute(path).map_err(failed)?);
+    parse(&text, path.parent().unwrap_or(&path))
+}
+
+/// `folder` is where relative paths begin.
+fn parse(text: &str, folder: &Path) -> Result<Kubeconfig, KubeconfigError> {
+    let mut kubeconfig = Kubeconfig::from_yaml(text).or_else(|error| parse_leniently(text).ok_or(error))?;
+    correct(&mut kubeconfig, folder);
+    Ok(kubeconfig)
+}
+
+/// Unlike kube, kubectl takes the last of two equal keys, and lets any value be null.
+fn parse_leniently(text: &str) -> Option<Kubeconfig> {
+    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
+    let documents = serde_saphyr::from_multiple_with_options::<Value>(text, options).ok()?;
+    documents.into_iter().try_fold(Kubeconfig::default(), |all, mut document| {
+        remove_nulls(&mut document);
+        // A context that is not used need not be complete.
+        for named in document.get_mut("contexts").and_then(Value::as_array_mut).into_iter().flatten() {
+            if let Some(Value::Object(context)) = named.get_mut("context") {
+                context.entry("cluster").or_insert(json!(""));
+            }
+        }
+        all.merge(Kubeconfig::from_yaml(&document.to_string()).ok()?).ok()
+    })
+}
+
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        Value::Object(fields) => {
+            // An extension belongs to another program, and must be present.
+            fields.retain(|name, value| name == "extension" || !value.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        _ => {}
+    }
+}
+
+/// In kubectl, an empty field is a missing one, Base64 may have line breaks, and paths begin at the file.
+fn correct(kubeconfig: &mut Kubeconfig, folder: &Path) {
+    let text = |field: &mut Option<String>| drop(field.take_if(|text| text.is_empty()));
+    let unwrapped = |data: &str| Some(data.split_whitespace().collect::<String>()).filter(|data| !data.is_empty());
+    let data = |field: &mut Option<String>| *field = field.as_deref().and_then(unwrapped);
+    let path = |field: &mut Option<String>| {
+        text(field);
+        *field = field.take().map(|path| folder.join(&path).into_os_string().into_string().unwrap_or(path));
+    };
+    text(&mut kubeconfig.current_context);
+    for cluster in kubeconfig.clusters.iter_mut().flat_map(|named| &mut named.cluster) {
+        text(&mut cluster.proxy_url);
+        text(&mut cluster.tls_server_name);
+        data(&mut cluster.certificate_authority_data);
+        path(&mut cluster.certificate_authority);
+    }
+    for user in kubeconfig.auth_infos.iter_mut().flat_map(|named| &mut named.auth_info) {
+        [&mut user.username, &mut user.impersonate, &mut user.impersonate_uid].into_iter().for_each(text);
+        [&mut user.token_file, &mut user.client_certificate, &mut user.client_key].into_iter().for_each(path);
+        data(&mut user.client_certificate_data);
+        let key = user.client_key_data.take().and_then(|key| unwrapped(key.expose_secret()));
+        user.client_key_data = key.map(SecretString::from);
+        user.token.take_if(|token| token.expose_secret().trim().is_empty());
+        // A command without a folder is on PATH.
+        let command = user.exec.as_mut().map(|exec| &mut exec.command);
+        if let Some(command) = command.filter(|command| command.iter().any(|at| at.contains(path::MAIN_SEPARATOR))) {
+            path(command);
+        }
+    }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}
+
+fn unreadable(error: &KubeconfigError) -> Problem {
+    Problem::invalid(match error {
+        // The parser's message quotes the file, which has the login.
+        KubeconfigError::Parse(error) => {
+            let line = error.location().map(|at| format!(" in line {}", at.line())).unwrap_or_default();
+            format!("the kubeconfig has a mistake{line}; check it with `kubectl config view`")
+        }
+        KubeconfigError::CurrentContextNotSet => "the kubeconfig has no `current-context`; name a context".to_owned(),
+        KubeconfigError::LoadContext(context) => format!("the kubeconfig has no context `{context}`"),
+        KubeconfigError::LoadClusterOfContext(cluster) => format!("the kubeconfig has no cluster `{cluster}`"),
+        KubeconfigError::ReadConfig(cause, path) => format!("cannot read the kubeconfig `{}`: {cause}", path.display()),
+        _ => format!("the kubeconfig cannot be used: {error}"),
+    })
+}

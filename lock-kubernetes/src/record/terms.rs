@@ -1,0 +1,50 @@
+//! The annotation in which a holder states its lease: `hasp/lease.<version>: <claim id> <ttl> [released]`.
+//!
+//! A manifest may overwrite the ttl in the Lease's spec, but does not know this annotation. Its name has the version
+//! that the write has replaced, and so changes each time. Before Kubernetes 1.25, the server notes the time of a write
+//! only if it adds or removes a field.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const PREFIX: &str = "hasp/lease.";
+const RELEASED: &str = "released";
+
+/// What a holder has asked for in one write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) ttl: Duration,
+    /// Whether it was a delayed release, after which nobody works under the lock.
+    pub(crate) is_released: bool,
+}
+
+impl Terms {
+    /// The terms of a holder that is at work.
+    pub(crate) const fn held(ttl: Duration) -> Self {
+        Self { ttl, is_released: false }
+    }
+
+    /// Finds the last terms of this holder, and the name of their annotation. Other clients keep those of earlier
+    /// holders, and an applied copy of the Lease may bring older ones back.
+    pub(crate) fn read<'a>(annotations: &'a BTreeMap<String, String>, holder: &str) -> Option<(&'a str, Self)> {
+        let all = annotations.iter().filter_map(|(name, text)| {
+            let (version, mut words) = (name.strip_prefix(PREFIX)?.parse::<u64>().ok()?, text.split(' '));
+            words.next().filter(|claim| claim.len() == 32 && holder.ends_with(claim))?;
+            let ttl = Duration::from_secs(words.next()?.parse::<u32>().ok()?.into());
+            Some((version, name, Self { ttl, is_released: words.next() == Some(RELEASED) }))
+        });
+        all.max_by_key(|(version, ..)| *version).map(|(_, name, terms)| (&**name, terms))
+    }
+
+    /// Replaces all earlier terms.
+    pub(crate) fn write(self, annotations: &mut BTreeMap<String, String>, claim: &str, version: &str) {
+        Self::remove(annotations);
+        let text = format!("{claim} {}", self.ttl.as_secs());
+        let text = if self.is_released { format!("{text} {RELEASED}") } else { text };
+        annotations.insert(format!("{PREFIX}{version}"), text);
+    }
+
+    pub(crate) fn remove(annotations: &mut BTreeMap<String, String>) {
+        annotations.retain(|name, _| !name.starts_with(PREFIX));
+    }
+}

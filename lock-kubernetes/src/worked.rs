@@ -1,0 +1,72 @@
+use std::collections::HashSet;
+use std::fmt;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use http::Method;
+use lock_core::Moment;
+
+/// Which requests the server has allowed lately. If it refuses one of them, a deploy is probably replacing a Role or a
+/// policy. Any other refusal is a mistake in the set-up.
+#[derive(Default)]
+pub(crate) struct Worked(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// Hashes of methods and paths. The second set is the older one, and is forgotten when the first is full.
+    requests: [HashSet<u64>; 2],
+    last_read: Option<String>,
+    next_warning: Option<Moment>,
+}
+
+impl Worked {
+    const REMEMBERED: usize = 4_096;
+
+    /// Notes a request that the server has allowed.
+    pub(crate) fn note(&self, method: &Method, path: &str) {
+        let mut state = self.state();
+        if state.requests[0].len() >= Self::REMEMBERED {
+            state.requests[1] = std::mem::take(&mut state.requests[0]);
+        }
+        state.requests[0].insert(hash(method, path));
+    }
+
+    pub(crate) fn contains(&self, method: &Method, path: &str) -> bool {
+        self.state().requests.iter().any(|requests| requests.contains(&hash(method, path)))
+    }
+
+    /// Notes that a Lease could be read.
+    pub(crate) fn note_read(&self, path: String) {
+        self.state().last_read = Some(path);
+    }
+
+    /// A request that is harmless to repeat, to see whether the client still has its rights.
+    pub(crate) fn last_read(&self) -> Option<String> {
+        self.state().last_read.clone()
+    }
+
+    /// Warns of a right that has gone, at most once a minute.
+    pub(crate) fn warn(&self) {
+        let next = &mut self.state().next_warning;
+        if next.is_none_or(|next| next <= Moment::now()) {
+            *next = Some(Moment::now().saturating_add(Duration::from_secs(60)));
+            tracing::warn!("this client has lost a right on Leases, which counts as an outage; check its RoleBinding");
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A path may contain a key.
+impl fmt::Debug for Worked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Worked").finish_non_exhaustive()
+    }
+}
+
+fn hash(method: &Method, path: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((method, path))
+}
