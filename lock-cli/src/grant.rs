@@ -8,7 +8,7 @@ use lock_core::backend::{Backend, Inspection, drift};
 use lock_core::{FencingToken, LockKey, Moment, Release};
 
 use crate::failure::{Failure, LOST};
-use crate::store::StoreOptions;
+use crate::store::{Store, StoreOptions};
 use crate::{duration, holder, input, key, runtime};
 
 const CHECK_HELP: &str = r#"Examples:
@@ -66,12 +66,12 @@ struct GrantOptions {
 }
 
 impl GrantOptions {
-    fn with_store(&self, step: impl AsyncFnOnce(&dyn Backend) -> Result<(), Failure>) -> Result<u8, Failure> {
+    fn with_store(&self, step: impl AsyncFnOnce(&dyn Backend, &Store) -> Result<(), Failure>) -> Result<u8, Failure> {
         let mut store = self.store.read()?;
         key::check(&self.key);
         runtime::block_on(async {
             let backend = store.connect().await?;
-            let outcome = step(&*backend).await;
+            let outcome = step(&*backend, &store).await;
             runtime::close(&backend).await;
             outcome.map(|()| 0)
         })
@@ -80,12 +80,14 @@ impl GrantOptions {
 
 pub(crate) fn check(options: &CheckOptions) -> Result<u8, Failure> {
     let GrantOptions { key, token, .. } = &options.grant;
-    options.grant.with_store(async |backend| {
+    options.grant.with_store(async |backend, store| {
         let sent_at = Moment::now();
         let found = find(backend, key, *token).await?;
         let Some(needed) = options.needed else { return Ok(()) };
         let unknown = || Failure::usage("this store does not tell when a lease ends; leave out --for");
-        let stored = found.remaining.ok_or_else(unknown)?;
+        // Kubernetes tells the time of the write and the present time in whole seconds, and perhaps by two clocks.
+        let doubt = store.clock_margin().map(|margin| margin.saturating_add(Duration::from_secs(2)));
+        let stored = found.remaining.ok_or_else(unknown)?.saturating_sub(doubt.unwrap_or_default());
         let left = sent_at.saturating_add(stored.saturating_sub(drift(stored))).remaining();
         if left < needed {
             let (left, needed) = (duration::rounded(left), format_duration(needed));
@@ -98,7 +100,7 @@ pub(crate) fn check(options: &CheckOptions) -> Result<u8, Failure> {
 
 pub(crate) fn release(options: &ReleaseOptions) -> Result<u8, Failure> {
     let GrantOptions { key, token, .. } = &options.grant;
-    options.grant.with_store(async |backend| {
+    options.grant.with_store(async |backend, _| {
         let found = find(backend, key, *token).await?;
         match backend.force_release_seen(key, &found).await? {
             Release::Released => Ok(()),

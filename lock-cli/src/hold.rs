@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{process, slice};
 
 use clap::Args;
+use lock_core::backend::Renew;
 use lock_core::{LockGuard, LockKey, Locks, LossReason, Moment, Release};
 use nix::sys::signal::{SigSet, Signal};
 use tokio::sync::oneshot;
@@ -15,7 +16,7 @@ use tokio::sync::oneshot;
 use crate::acquire::{self, AcquireOptions};
 use crate::failure::{Failure, LOST, NOT_OBTAINED};
 use crate::signals::{self, Signals};
-use crate::store::StoreOptions;
+use crate::store::{Store, StoreOptions};
 use crate::{duration, grant, key, output, runtime};
 
 /// How long before the end of its lease a lock that the store does not renew is given up, so that the script can stop
@@ -98,7 +99,7 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
         };
         let outcome = match acquired {
             Ok(Ok(guard)) => match options.detach {
-                Some(time) => detach(locks, guard, time).await,
+                Some(time) => detach(locks, &store, guard, time).await,
                 None => return hold(locks, guard, options.acquire.max_hold, &mut end).await,
             },
             Ok(Err(reason)) => reason.before_the_lock(&options.key),
@@ -172,11 +173,15 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
 }
 
 /// Leaves the lock to the store. It then needs no process, whose death a later step could not see.
-async fn detach(locks: &Locks, guard: LockGuard, time: Duration) -> Result<u8, Failure> {
+async fn detach(locks: &Locks, store: &Store, guard: LockGuard, time: Duration) -> Result<u8, Failure> {
     let token = guard.fencing_token().ok_or_else(grant::without_tokens)?;
     let (backend, granted) = (locks.backend(), guard.grant().clone());
     let detached = async {
-        guard.release_after(time).await?;
+        let released = guard.release_after(time).await?;
+        // A delayed release gives up the clock margin. But here the work goes on, so a usual renewal brings it back.
+        if released == Release::Released && store.clock_margin().is_some() {
+            backend.renew(&[Renew::new(&granted, time.max(backend.guarantees().min_ttl))]).await.pop().transpose()?;
+        }
         grant::find(&**backend, &granted.claim.key, token).await?;
         output::print(&format!("{token}\n"))
     };

@@ -22,8 +22,8 @@ Examples:
   hasp status --exit-code deploy >/dev/null
   case $? in 0) echo held ;; 1) echo free ;; *) echo unknown ;; esac
 
-  # The holder's fencing token
-  hasp status --json deploy | jq .fencing_token
+  # The holder's fencing token; jq may round the number in .fencing_token
+  hasp status --json deploy | jq -r .fencing_token_text
 
 The answer is a hint, and never a lock: it may change hands at any time. To run
 a command only if the lock is free, use `hasp run --no-wait`.

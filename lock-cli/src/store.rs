@@ -146,6 +146,15 @@ impl Store {
         Some((urls, found?))
     }
 
+    /// How far the clocks of the servers may differ, on a store whose clients decide when a lease has ended.
+    pub(crate) fn clock_margin(&self) -> Option<Duration> {
+        match &self.kind {
+            #[cfg(feature = "kubernetes")]
+            Kind::Kubernetes(kind) => Some(kind.options.clock_margin),
+            _ => None,
+        }
+    }
+
     /// Environment variables with which another process of `hasp` uses this store.
     pub(crate) fn environment(&self) -> [(&'static str, String); 2] {
         [(STORE, self.text(Url::for_child)), (SOURCES, self.sources.variable())]
@@ -177,6 +186,8 @@ impl fmt::Debug for Store {
 #[derive(Clone, Copy)]
 pub(crate) struct Limits {
     pub(crate) connect: Duration,
+    #[cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "only Kubernetes has another default"))]
+    is_connect_set: bool,
     /// `None` for the default of the strategy.
     pub(crate) request: Option<Duration>,
 }

@@ -51,6 +51,9 @@ struct Json<'a> {
     blocked_by: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     holders: Option<u64>,
+    /// Many readers of JSON round a number above 2^53.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fencing_token_text: Option<String>,
 }
 
 impl LockState {
@@ -67,6 +70,7 @@ impl LockState {
                 waiters: found.waiters,
                 blocked_by: found.blocked_by.as_deref(),
                 holders: found.holders,
+                fencing_token_text: found.fencing_token.map(|token| token.to_string()),
             };
             serde_json::to_string(&json).expect("text and numbers can always be written") + "\n"
         });

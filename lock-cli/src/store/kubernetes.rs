@@ -26,6 +26,10 @@ impl Kubernetes {
         if let Some(limit) = limits.request {
             options = options.with_request_limit(limit);
         }
+        // The default of `hasp` is too short for a plug-in.
+        if limits.is_connect_set {
+            options = options.with_connect_limit(limits.connect);
+        }
         options.context = url.take("context");
         if let Some(kubeconfig) = url.take("kubeconfig") {
             options = options.with_kubeconfig(kubeconfig);

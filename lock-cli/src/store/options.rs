@@ -1,10 +1,12 @@
 //! The options and variables that name a store.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::time::Duration;
 use std::{env, fmt};
 
-use clap::Args;
+use clap::builder::TypedValueParser;
+use clap::parser::ValueSource;
+use clap::{Arg, Args, Command};
 use tracing::subscriber::{NoSubscriber, with_default};
 
 use super::password::PasswordFile;
@@ -63,10 +65,11 @@ pub(crate) struct StoreOptions {
     /// limit is 32 KiB. A regular file is read again for each login.
     #[arg(long, value_name = "FILE", env = PASSWORD_FILE, hide_env_values = true)]
     password_file: Option<OsString>,
-    /// How long to try to connect and log in. Raise it for a database that wakes up slowly.
+    /// How long to try to connect and log in. Raise it for a database that wakes up slowly. Unless it is set,
+    /// Kubernetes has 10s, and its login plug-in 30s.
     #[arg(long, value_name = "DURATION", env = "HASP_CONNECT_LIMIT", default_value = CONNECT_LIMIT)]
-    #[arg(value_parser = parse_connect_limit)]
-    connect_limit: Duration,
+    #[arg(value_parser = ConnectLimitParser)]
+    connect_limit: ConnectLimit,
     /// How long the store may take for one request; keep it well below a third of the ttl. Unless set, it is at
     /// most 2s, and grows up to 10s while the store is slow.
     #[arg(long, value_name = "DURATION", env = "HASP_REQUEST_LIMIT", value_parser = parse_request_limit)]
@@ -95,7 +98,8 @@ impl StoreOptions {
             source.clone_into(&mut sources.password);
         }
         let request = self.request_limit.filter(|limit| !limit.is_zero());
-        Store::new(urls, is_redlock, Limits { connect: self.connect_limit, request }, sources)
+        let ConnectLimit { limit: connect, is_set: is_connect_set } = self.connect_limit;
+        Store::new(urls, is_redlock, Limits { connect, is_connect_set, request }, sources)
     }
 
     /// Reads the store of the parent process, as [`Store::environment`] describes it. That contains the password
@@ -111,7 +115,7 @@ impl StoreOptions {
         Self {
             url: Some(url.to_owned()),
             password_file: None,
-            connect_limit: Duration::from_secs(5),
+            connect_limit: ConnectLimit { limit: Duration::from_secs(5), is_set: false },
             request_limit: None,
         }
     }
@@ -124,9 +128,36 @@ impl fmt::Debug for StoreOptions {
     }
 }
 
-/// An empty variable counts as one that is not set.
-fn parse_connect_limit(text: &str) -> Result<Duration, String> {
-    duration::parse_limit(if input::clean(text).is_empty() { CONNECT_LIMIT } else { text })
+#[derive(Clone, Copy)]
+struct ConnectLimit {
+    limit: Duration,
+    is_set: bool,
+}
+
+/// Tells the default from the same value in an argument. An empty variable counts as one that is not set.
+#[derive(Clone)]
+struct ConnectLimitParser;
+
+impl TypedValueParser for ConnectLimitParser {
+    type Value = ConnectLimit;
+
+    fn parse_ref(&self, command: &Command, argument: Option<&Arg>, text: &OsStr) -> Result<ConnectLimit, clap::Error> {
+        let parse = |text: &str| {
+            let is_set = !input::clean(text).is_empty();
+            duration::parse_limit(if is_set { text } else { CONNECT_LIMIT }).map(|limit| ConnectLimit { limit, is_set })
+        };
+        parse.parse_ref(command, argument, text)
+    }
+
+    fn parse_ref_(
+        &self,
+        command: &Command,
+        argument: Option<&Arg>,
+        text: &OsStr,
+        source: ValueSource,
+    ) -> Result<ConnectLimit, clap::Error> {
+        self.parse_ref(command, argument, if source == ValueSource::DefaultValue { OsStr::new("") } else { text })
+    }
 }
 
 /// An empty variable gives zero, which counts as not set.

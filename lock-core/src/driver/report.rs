@@ -69,6 +69,7 @@ impl Reporter {
             key = %self.key(key),
             backend = self.backend.name(),
             token = grant.fencing_token.map(FencingToken::value),
+            token_text = large_token(grant),
             %reason,
             held = ?held,
             error = last_error.map(|error| display(self.error(key, error))),
@@ -217,6 +218,7 @@ impl AcquisitionReport<'_> {
                     key = %reporter.key(key),
                     backend = reporter.backend.name(),
                     token = grant.fencing_token.map(FencingToken::value),
+                    token_text = large_token(grant),
                     waited = self.since.map(|_| debug(self.waited())),
                     ttl = ?grant.ttl,
                     "a lock is held"
@@ -280,4 +282,9 @@ impl fmt::Display for LoggedKey<'_> {
             }
         }
     }
+}
+
+/// A token that many readers of JSON would round, as text.
+fn large_token(grant: &Grant) -> Option<String> {
+    grant.fencing_token.filter(|token| token.value() >= 1 << 53).map(|token| token.to_string())
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lock_core::backend::{Expiry, Grant};
+use lock_core::backend::{Expiry, Fencing, Grant};
 use lock_core::{FencingToken, Moment, Release};
 
 use super::expect::{MARGIN, expect, expect_force, expect_so, expect_some, release_held};
@@ -42,12 +42,9 @@ pub(super) fn trials(suite: &mut Suite) {
             let step = format!("token of `{key}` at grant {} of {}", round + 2, tokens.len());
             expect_so(step, pair[0] < pair[1], format!("more than {}", pair[0]), pair[1]);
         }
-        expect_so(
-            format!("token of `{key}`"),
-            token(&next) < 1 << 53,
-            "less than 2^53, exact as a double",
-            token(&next),
-        );
+        // The revisions of a cluster may begin at any number, and need only fit into a `BIGINT`.
+        let bits = if fixture.guarantees().fencing == Fencing::Consensus { 63 } else { 53 };
+        expect_so(format!("token of `{key}`"), token(&next) < 1 << bits, format!("less than 2^{bits}"), token(&next));
         Ok(())
     });
 

@@ -49,7 +49,8 @@ impl EntryEnds {
         let asked = Stopwatch::start();
         let entry = backend.inspect(&LockKey::new(key)?).await?;
         if backend.guarantees().expiry == Expiry::Entry {
-            return Ok(entry.remaining.map(|remaining| asked.after(remaining)));
+            // Kubernetes tells it only to within two seconds.
+            return Ok(entry.remaining.filter(|_| store != Store::Kubernetes).map(|remaining| asked.after(remaining)));
         }
         // A lock of `postgres::Advisory` ends with the connection of its holder, and nothing reports that.
         let is_reported = matches!(store, Store::Etcd | Store::ZooKeeper);
