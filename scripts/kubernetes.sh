@@ -3,6 +3,8 @@
 # Rust and a long build.
 
 readonly KUBERNETES_VERSION=1.34
+# The last version that does not note the time of each write, and the oldest that Hasp supports.
+readonly OLD_KUBERNETES=1.24 OLDEST_KUBERNETES=1.18
 
 # Whether the tests find an API server. Uses the one that an earlier command has installed, if there is no other.
 has_kube_apiserver() {
@@ -17,10 +19,14 @@ setup_kubernetes() {
     ! has_kube_apiserver || return 0
     has micromamba || fail "this machine lacks kube-apiserver; put it and kube-scheduler on PATH, set" \
         "HASP_KUBE_APISERVER, or install micromamba, with which ./x gets both from conda-forge"
-    step "install Kubernetes $KUBERNETES_VERSION" micromamba create --yes --no-deps --override-channels \
-        --prefix "$(realpath --canonicalize-missing "$TARGET/kubernetes")" --channel conda-forge \
-        "kubernetes-server=$KUBERNETES_VERSION"
+    install_kubernetes "$KUBERNETES_VERSION" "$(realpath --canonicalize-missing "$TARGET/kubernetes")"
     has_kube_apiserver || fail "the package kubernetes-server has no kube-apiserver"
+}
+
+# Installs the version $1 into the folder $2.
+install_kubernetes() {
+    step "install Kubernetes $1" micromamba create --yes --no-deps --override-channels --prefix "$2" \
+        --channel conda-forge "kubernetes-server=$1"
 }
 
 # Cargo's option for all features of the workspace, except those that build the client of Kubernetes.
@@ -32,7 +38,8 @@ features_without_kubernetes() {
 # Tests lock-kubernetes, and what other crates have in a module `on_kubernetes`. All crates stay selected that can be,
 # so that this shares the build of `./x check`.
 test_kubernetes() {
-    local all=(--workspace --all-features) own programs folder name program waiting=() alone=()
+    local all=(--workspace --all-features) own programs folder name program waiting=() alone=() version old_versions=
+    if has micromamba; then old_versions="$OLD_KUBERNETES${HASP_FULL:+ $OLDEST_KUBERNETES}"; fi
     mapfile -t own < <(cargo metadata --no-deps --format-version 1 | jq --raw-output '.packages[]
         | select(.name != "lock-kubernetes" and any(.targets[]; .kind == ["lib"])) | "--exclude=\(.name)"')
     programs=$(build_programs_of "${all[@]}" --test=fleet --test=hasp --test=faults --test=sweep)$'\n'
@@ -46,9 +53,21 @@ test_kubernetes() {
             *) waiting+=("${folder##*/} $name" "$folder" "$program" on_kubernetes::) ;;
         esac
     done <<<"$programs"
-    begin_programs $(((${#waiting[@]} + ${#alone[@]}) / 4 + 2))
+    begin_programs $(((${#waiting[@]} + ${#alone[@]}) / 4 + 2 + $(wc -w <<<"$old_versions")))
     run_program "examples in the docs" . cargo test "${all[@]}" "${own[@]}" --doc
     run_program "example lead_an_operator" . "$TARGET/debug/examples/lead_an_operator"
     RUST_TEST_THREADS=$(waiting_threads) run_group 2 "${waiting[@]}"
     run_group 1 "${alone[@]}"
+    for version in $old_versions; do test_old_kubernetes "$version" "${all[@]}" "${own[@]}"; done
+}
+
+# Tests lock-kubernetes on the version $1. The other arguments are for cargo.
+test_old_kubernetes() {
+    local folder tests=(--test=kubernetes -- expiry:: other_writers::)
+    folder=$(realpath --canonicalize-missing "$TARGET/kubernetes-$1")
+    [ -x "$folder/bin/kube-apiserver" ] || install_kubernetes "$1" "$folder"
+    # The test of throttling sets its limit through an API of 1.29.
+    [ -z "${HASP_FULL:-}" ] || tests=(--test=conformance --test=kubernetes -- --skip=a_throttled_request)
+    HASP_KUBE_APISERVER=$folder/bin/kube-apiserver RUST_TEST_THREADS=$(waiting_threads) \
+        run_program "lock-kubernetes on $1" . cargo test "${@:2}" "${tests[@]}"
 }

@@ -8,10 +8,11 @@ use std::time::Duration;
 use std::{process, slice};
 
 use clap::Args;
-use lock_core::backend::Renew;
+use lock_core::backend::{Backend, Grant, Renew};
 use lock_core::{LockGuard, LockKey, Locks, LossReason, Moment, Release};
 use nix::sys::signal::{SigSet, Signal};
 use tokio::sync::oneshot;
+use tokio::time::sleep;
 
 use crate::acquire::{self, AcquireOptions};
 use crate::failure::{Failure, LOST, NOT_OBTAINED};
@@ -177,10 +178,8 @@ async fn detach(locks: &Locks, store: &Store, guard: LockGuard, time: Duration) 
     let token = guard.fencing_token().ok_or_else(grant::without_tokens)?;
     let (backend, granted) = (locks.backend(), guard.grant().clone());
     let detached = async {
-        let released = guard.release_after(time).await?;
-        // A delayed release gives up the clock margin. But here the work goes on, so a usual renewal brings it back.
-        if released == Release::Released && store.clock_margin().is_some() {
-            backend.renew(&[Renew::new(&granted, time.max(backend.guarantees().min_ttl))]).await.pop().transpose()?;
+        if guard.release_after(time).await? == Release::Released && store.clock_margin().is_some() {
+            keep_clock_margin(&**backend, &granted, time).await?;
         }
         grant::find(&**backend, &granted.claim.key, token).await?;
         output::print(&format!("{token}\n"))
@@ -191,6 +190,19 @@ async fn detach(locks: &Locks, store: &Store, guard: LockGuard, time: Duration) 
         tracing::warn!("{error}; if the lock is still held, use `hasp release` with --token {token}");
     }
     Err(failure)
+}
+
+/// On Kubernetes, a delayed release gives up the clock margin, because nobody works any more. But the steps of a script
+/// do. A usual renewal brings the margin back, and outlives its client there, too.
+async fn keep_clock_margin(backend: &dyn Backend, grant: &Grant, time: Duration) -> lock_core::Result<()> {
+    let renewal = [Renew::new(grant, time.max(backend.guarantees().min_ttl))];
+    let give_up_at = Moment::now().saturating_add(lock_core::Options::new().unavailable_after);
+    loop {
+        match backend.renew(&renewal).await.remove(0) {
+            Err(error) if error.is_temporary() && Moment::now() < give_up_at => sleep(Duration::from_millis(200)).await,
+            renewed => return renewed.map(drop),
+        }
+    }
 }
 
 /// What ends the hold.

@@ -391,7 +391,7 @@ pub struct Inspection {
     pub label: Option<String>,
     /// The holder's fencing token.
     pub fencing_token: Option<FencingToken>,
-    /// How long the entry lives if it is not renewed.
+    /// How long the entry lives if it is not renewed. Kubernetes may report up to two seconds too much.
     pub remaining: Option<Duration>,
     /// The number of waiters.
     pub waiters: Option<u64>,

@@ -4,9 +4,10 @@
 
 use std::error::Error;
 
-use lock_core::{Locks, Options};
+use lock_core::{ErrorKind, Locks, Options};
 use lock_kubernetes::{Kubernetes, KubernetesOptions};
 use lock_testkit::KubernetesCluster;
+use tokio::task::JoinSet;
 
 const LEASE: &str = "my-operator";
 
@@ -19,19 +20,26 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Ok(Locks::with_options(Kubernetes::connect_with("default", options).await?, Options::new().with_label(pod)))
     };
 
-    let mut replicas = Vec::new();
+    let (mut replicas, mut elections) = (Vec::new(), JoinSet::new());
     for pod in ["operator-a", "operator-b"] {
         let locks = connect(pod).await?;
         let leadership = locks.lock(LEASE)?;
         // The body is the controller. It is cancelled when the Lease is lost, and starts again with the next term.
-        tokio::spawn(async move { leadership.elect(async |_| std::future::pending::<()>().await).await });
+        elections.spawn(async move { leadership.elect(async |_| std::future::pending::<()>().await).await });
         replicas.push((pod, locks));
     }
 
     let mut follower = connect("dashboard").await?.lock(LEASE)?.follow();
     let mut last_token = None;
     while !replicas.is_empty() {
-        let seen = follower.changed().await?.state;
+        let seen = tokio::select! {
+            seen = follower.changed() => seen?.state,
+            Some(ended) = elections.join_next() => match ended? {
+                // That replica is no candidate any more. End the program, so that Kubernetes restarts it.
+                Err(error) if error.kind() != ErrorKind::ShutDown => return Err(error.into()),
+                _ => continue,
+            },
+        };
         let Some(leader) = replicas.iter().position(|(pod, _)| seen.label.as_deref() == Some(pod)) else { continue };
         let (pod, locks) = replicas.remove(leader);
         println!("{pod} leads with the token {:?}", seen.fencing_token);

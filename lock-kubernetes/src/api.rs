@@ -59,8 +59,9 @@ impl Api {
             version_warning: Once::new(),
         };
         match api.check(options.first_request_limit()).await {
-            // A webhook that is down may stop all writes. Reads still work, and a candidate can wait.
-            Err(problem) if problem.effect == Effect::Unknown && api.answers_reads().await => Ok(api),
+            // A webhook that is down may stop all writes. Reads still work, and a candidate can wait. A missing
+            // namespace is refused before the webhooks.
+            Err(problem) if problem.may_be_webhook && api.answers_reads().await => Ok(api),
             Err(problem) => Err(problem.with_effect(Effect::None)),
             Ok(()) => Ok(api),
         }
@@ -197,10 +198,10 @@ impl Api {
         Ok(answer)
     }
 
-    /// A server that is starting refuses every login or right until it has read the Roles. This fails while it is, and
+    /// A server that is starting refuses every request until it has read the Roles. This fails while it is, and
     /// returns whether it may have been when it answered.
     async fn needs_second_try(&self, answer: &Answer) -> Result<bool, Problem> {
-        if !matches!(answer.code, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+        if answer.code != StatusCode::FORBIDDEN {
             return Ok(false);
         }
         // Everybody may ask this, once the server has read the Roles.
@@ -208,7 +209,7 @@ impl Api {
         if readiness.is_server_error() || readiness == StatusCode::FORBIDDEN {
             return Err(self.refusal(answer).while_unready(self.server()));
         }
-        Ok(readiness != StatusCode::UNAUTHORIZED)
+        Ok(true)
     }
 
     /// Whether the server refuses a read that it has allowed. That explains the refusal of a request that is new.
@@ -222,21 +223,20 @@ impl Api {
         if !record.end_depends_on_server() {
             return Ok(record);
         }
-        match self.version().await? {
-            // During an upgrade, the holder's API server may be one version behind.
-            Some(NOTES_EACH_WRITE) if record.looks_renewed() => Ok(record.undated()),
-            Some(version) if version >= NOTES_EACH_WRITE => Ok(record),
-            _ if record.looks_renewed() => Ok(record.undated()),
-            _ => {
-                self.version_warning.call_once(|| {
-                    tracing::warn!(
-                        "a lease of another program or an older Hasp seems to be over, but only Kubernetes 1.25 and \
-                         later can confirm that; wait for the lock, or unlock it"
-                    );
-                });
-                Ok(record.undated())
-            }
+        let (version, looks_renewed) = (self.version().await?, record.looks_renewed());
+        // During an upgrade, the holder's API server may be one version behind.
+        if version > Some(NOTES_EACH_WRITE) || version == Some(NOTES_EACH_WRITE) && !looks_renewed {
+            return Ok(record);
         }
+        if !looks_renewed {
+            self.version_warning.call_once(|| {
+                tracing::warn!(
+                    "a lease of another program or an older Hasp seems to be over, but only Kubernetes 1.25 and later \
+                     can confirm that; wait for the lock, or unlock it"
+                );
+            });
+        }
+        Ok(record.undated())
     }
 
     /// None if the server does not tell it.

@@ -12,9 +12,9 @@ mod pool;
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
@@ -34,6 +34,10 @@ use crate::problem::Problem;
 /// How many late replies to writes are kept.
 const LATE_WRITES: usize = 16;
 
+/// The seconds that a write is expected to take before the first one, and at most.
+const FIRST_WRITE: u64 = 5;
+const SLOWEST_WRITE: u64 = 8;
+
 /// The way to one cluster.
 pub(crate) struct Client {
     /// The URL without a login, for messages.
@@ -41,9 +45,10 @@ pub(crate) struct Client {
     logins: Logins,
     pool: Arc<Pool>,
     pub(crate) request_limit: Duration,
-    limit: RequestLimit,
-    /// Admission webhooks delay only writes, so a quick read must not end the growth of their limit.
-    write_limit: RequestLimit,
+    pub(crate) limit: RequestLimit,
+    /// How many seconds the last write took; none if the limit is set. The next one gets this much more time, whatever
+    /// the reads in between have shown, because a webhook or a slow disk delays only writes.
+    last_write: Option<Arc<AtomicU64>>,
     /// The last replies that have arrived after their writes had timed out, newest first.
     pub(crate) late_writes: watch::Sender<VecDeque<Answer>>,
 }
@@ -83,15 +88,11 @@ impl Client {
         let server = format!("{scheme}://{host}{}", url.port().map(|port| format!(":{port}")).unwrap_or_default());
         let logins = Logins::new(config, options.login_limit()).await?;
         let pool = Pool::new(server.clone(), options.handshake_limit());
-        pool.put(pool.take(&logins.last().dialer).await?, false);
+        pool.put(pool.take(&logins.last().dialer).await?);
         let (request_limit, may_grow) = (options.request_limit, options.has_default_request_limit());
-        let [limit, write_limit] = [(); 2].map(|()| RequestLimit::new(request_limit, may_grow));
-        Ok(Self { server, logins, pool, request_limit, limit, write_limit, late_writes: watch::Sender::default() })
-    }
-
-    /// The limit of the slowest kind of request, while it is above the usual one.
-    pub(crate) fn grown_limit(&self) -> Option<Duration> {
-        self.limit.grown().max(self.write_limit.grown())
+        let limit = RequestLimit::new(request_limit, may_grow);
+        let last_write = may_grow.then(|| Arc::new(AtomicU64::new(FIRST_WRITE)));
+        Ok(Self { server, logins, pool, request_limit, limit, last_write, late_writes: watch::Sender::default() })
     }
 
     /// The longest that the reply to a read may take now.
@@ -99,9 +100,14 @@ impl Client {
         self.limit.grown().unwrap_or(self.request_limit)
     }
 
+    fn write_limit(&self) -> Duration {
+        let last = self.last_write.as_ref().map_or(0, |seconds| seconds.load(Ordering::Relaxed));
+        self.request_limit.saturating_add(Duration::from_secs(last.min(SLOWEST_WRITE)))
+    }
+
     /// The longest that a request on a new connection may usually take now.
     pub(crate) fn longest_request(&self) -> Duration {
-        self.grown_limit().unwrap_or(self.request_limit).saturating_add(self.pool.last_handshake())
+        self.read_limit().saturating_add(self.pool.last_handshake())
     }
 
     /// Sends a request, and reads its reply.
@@ -109,16 +115,13 @@ impl Client {
         Ok(self.logged_in(self.request(method, path, body)?, Expected::Answer).await?.0)
     }
 
-    /// Sends the first write, which may take `limit`, and so finds out how slow the server is.
+    /// Sends a dry run, which may take `limit`, and so finds out how slow the server is.
     pub(crate) async fn send_first(&self, path: &str, body: &str, limit: Duration) -> Result<Answer, Problem> {
-        /// A delay that makes the limit as long as it can be.
-        const UNKNOWN: Duration = Duration::from_secs(5);
-
         let (answer, _) = self.logged_in(self.request(Method::PUT, path, body)?, Expected::First(limit)).await?;
         self.limit.note_login(answer.took);
-        // A refused write has not passed the webhooks, so the next one has to find it out.
-        if !answer.code.is_success() {
-            self.write_limit.note_login(UNKNOWN);
+        // It can be quicker than a real write, but not slower.
+        if let Some(seconds) = &self.last_write {
+            seconds.fetch_max(answer.took.as_secs(), Ordering::Relaxed);
         }
         Ok(answer)
     }
@@ -138,14 +141,14 @@ impl Client {
         let login = self.logins.current(self.read_limit()).await;
         let mut reply = self.exchange(&login, &request, expected).await?;
         if reply.answer.code == StatusCode::UNAUTHORIZED {
-            // Its connection is closed, because another server may know the token.
+            // Its connection is closed, so that the client can get away from a server that cannot check tokens.
             drop(reply);
             let login = self.logins.replace(&login, self.read_limit()).await?;
             reply = self.exchange(&login, &request, expected).await?;
         }
         let Reply { answer, events, connection } = reply;
         let Some(body) = events else {
-            self.pool.put(connection, false);
+            self.pool.put(connection);
             return Ok((answer, None));
         };
         Ok((answer, Some(Events { body, connection: Some(connection), pool: Arc::clone(&self.pool) })))
@@ -188,26 +191,34 @@ impl Client {
         let limit = match expected {
             Expected::First(limit) => limit,
             _ if effect == Effect::None => self.request_limit,
-            _ => self.write_limit.grown().unwrap_or(self.request_limit),
+            _ => self.write_limit(),
         };
-        let write_limit = is_put.then(|| self.write_limit.clone());
-        let mut reply = Box::pin(Reply::to(request, connection, expected).inspect(move |reply| {
-            if let (Some(limit), Ok(Some(Reply { answer, .. }))) = (write_limit, reply)
-                && answer.code.is_success()
+        let last_write = self.last_write.clone().filter(|_| is_put && expected == Expected::Answer);
+        // A refusal may not have reached the webhooks or the disk. Silence shows no slow server.
+        let note_write = move |answer: Option<&Answer>| {
+            if let Some(seconds) = last_write.as_ref().filter(|_| answer.is_none_or(|answer| answer.code.is_success()))
             {
-                limit.note_delay(answer.took);
+                seconds.store(answer.map_or(0, |answer| answer.took.as_secs()), Ordering::Relaxed);
             }
-        }));
+        };
+        let mut reply = Box::pin(Reply::to(request, connection, expected));
         let waited = match self.limit.timeout(limit, &mut reply).await {
+            Ok(Ok(Some(reply))) if expected == Expected::Answer => {
+                self.limit.note_delay(reply.answer.took);
+                note_write(Some(&reply.answer));
+                return Ok(Some(reply));
+            }
             Ok(reply) => return reply.map_err(|error| Problem::of_connection(error, &self.server).with_effect(effect)),
             Err(waited) => waited,
         };
+        note_write(None);
         let (pool, late_writes) = (Arc::downgrade(&self.pool), self.late_writes.clone());
         self.limit.await_late_reply(waited, async move {
             let Ok(Some(Reply { answer, events, connection })) = reply.await else { return false };
             if let (Some(pool), None) = (pool.upgrade(), events) {
-                pool.put(connection, true);
+                pool.put_late(connection);
             }
+            note_write(Some(&answer));
             if is_put {
                 late_writes.send_modify(|answers| {
                     answers.push_front(answer);
@@ -260,7 +271,7 @@ impl Events {
         let frame = self.body.frame().await.transpose();
         let frame = frame.map_err(|_| Problem::unavailable("the watch has lost its connection"))?;
         if let Some(connection) = self.connection.take_if(|_| frame.is_none()) {
-            self.pool.put(connection, false);
+            self.pool.put(connection);
         }
         Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
     }

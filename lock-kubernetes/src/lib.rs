@@ -13,9 +13,10 @@
 //!
 //! # What it guarantees
 //!
-//! - A lock never has two holders before their deadlines, as long as the cluster keeps its data, nobody else deletes its
-//!   Lease or changes the holder, and the clocks of the API servers stay within
-//!   [a margin](KubernetesOptions::clock_margin). No client's wall clock matters.
+//! - A lock never has two holders before their deadlines, as long as the cluster keeps its data, and the clocks of the
+//!   API servers stay within [a margin](KubernetesOptions::clock_margin). Nobody else may delete its Lease, or change
+//!   the holder or Hasp's annotations; with client-go or Hasp 0.1.2, nor the duration. No client's wall clock can end a
+//!   lease.
 //! - Fencing tokens come from the cluster's resource versions, so they grow even after a Lease was deleted. They
 //!   are below 2^63, but on some clusters above 2^53.
 //! - A release wakes all waiters, and they race.

@@ -28,7 +28,7 @@ impl Observation {
             (self.since, self.has_changed) = (Moment::now(), true);
             let ends_at = self.since.saturating_add(record.ttl());
             // Only its holder can shorten a lease.
-            self.ends_at = if record.has_renewal_of(&self.record) { ends_at.max(self.ends_at) } else { ends_at };
+            self.ends_at = if record.lacks_renewal_since(&self.record) { ends_at.max(self.ends_at) } else { ends_at };
         }
         self.record = record;
     }

@@ -19,7 +19,8 @@ pub struct KubernetesOptions {
     /// The longest that one request may take before it fails as `Unavailable`; 2 s unless set. Keep it well below a
     /// third of the ttl.
     ///
-    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
+    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow, and the first
+    /// write has 5 s more.
     pub request_limit: Duration,
     is_request_limit_set: bool,
     /// The longest that it may take to open a connection, and to log in. Both go on if their request gives up. Unless

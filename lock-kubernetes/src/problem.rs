@@ -25,6 +25,8 @@ pub(crate) struct Problem {
     pub(crate) effect: Effect,
     /// Whether the server has said that the user lacks a right.
     pub(crate) is_forbidden: bool,
+    /// Whether the request has timed out, or the server could not reach a webhook.
+    pub(crate) may_be_webhook: bool,
     /// Whether the cause can end without a change to the client, provided that it has connected before.
     is_temporary: bool,
     /// Whether the login has failed, or a right has gone. Once the client has connected, that counts as an outage.
@@ -37,7 +39,16 @@ impl Problem {
     /// A problem with a request that was not applied.
     pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let (effect, message) = (Effect::None, message.into());
-        Self { kind, effect, is_forbidden: false, is_temporary: false, is_about_access: false, message, source: None }
+        Self {
+            kind,
+            effect,
+            is_forbidden: false,
+            may_be_webhook: false,
+            is_temporary: false,
+            is_about_access: false,
+            message,
+            source: None,
+        }
     }
 
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
@@ -64,7 +75,8 @@ impl Problem {
     }
 
     pub(crate) fn no_answer(server: &str, limit: Duration) -> Self {
-        Self::unavailable(format!("{server} did not answer within {limit:?}; check the API server and the network"))
+        let message = format!("{server} did not answer within {limit:?}; check the API server and the network");
+        Self { may_be_webhook: true, ..Self::unavailable(message) }
     }
 
     pub(crate) fn no_connection(server: &str, limit: Duration) -> Self {
@@ -181,7 +193,8 @@ impl Problem {
                 rejected(format!("the cluster's etcd is full ({said})")).with_effect(if_sent).temporary()
             }
             408 | 500.. => {
-                Self::unavailable(format!("{server} answered {} ({said})", code.as_u16())).with_effect(if_sent)
+                let problem = Self::unavailable(format!("{server} answered {} ({said})", code.as_u16()));
+                Self { may_be_webhook: said.contains("failed calling webhook"), ..problem.with_effect(if_sent) }
             }
             400.. if status.is_some() => rejected(format!("{server} refused the request: {said}")),
             _ => Self::unexpected(server, &format!("answered {code}")).with_effect(if_sent),
@@ -215,6 +228,10 @@ pub(crate) fn kind_in(body: &[u8]) -> Option<String> {
 
 /// Finds the verb in `… is forbidden: User "a" cannot get resource "leases" …`.
 fn missing_verb(said: &str) -> Option<&str> {
+    // Old servers give no reason if a PUT may update but not create.
+    if said.ends_with(" is forbidden: ") {
+        return Some("create");
+    }
     said.split_once(" resource \"leases\"")?.0.rsplit_once(" cannot ").map(|(_, verb)| verb)
 }
 

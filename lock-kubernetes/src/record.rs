@@ -74,8 +74,8 @@ impl Record {
         self.holder().is_some_and(|holder| holder.ends_with(&id_of(claim)))
     }
 
-    /// The holder's terms and their annotation. client-go and Hasp 0.1.2 write none.
-    fn terms(&self) -> Option<(&str, Terms)> {
+    /// The holder's terms and their version. client-go and Hasp 0.1.2 write none.
+    fn terms(&self) -> Option<(u64, Terms)> {
         Terms::read(self.metadata.annotations.as_ref()?, self.holder()?)
     }
 
@@ -88,7 +88,7 @@ impl Record {
         self.terms().map_or_else(|| self.ttl_in_spec(), |(_, terms)| terms.ttl)
     }
 
-    /// The ttl that all clients obey. An admission webhook may have changed what was written.
+    /// The ttl that a write has got. An admission webhook may have shortened the one that other clients read.
     pub(crate) fn granted_ttl(&self) -> Duration {
         self.ttl().min(self.ttl_in_spec())
     }
@@ -149,9 +149,13 @@ impl Record {
         self.uid() == earlier.uid() && terms == earlier.terms() && (terms.is_some() || self.spec == earlier.spec)
     }
 
-    /// Whether both have the same holder and time of renewal, so that any difference comes from another program.
-    pub(crate) fn has_renewal_of(&self, earlier: &Self) -> bool {
-        self.holder() == earlier.holder() && self.spec.renew_time == earlier.spec.renew_time
+    /// Whether the earlier holder is still there but has not written since, so any change comes from another program.
+    pub(crate) fn lacks_renewal_since(&self, earlier: &Self) -> bool {
+        let last_write = |record: &Self| match record.terms() {
+            Some((version, _)) => (Some(version), None),
+            None => (None, record.spec.renew_time.as_ref().map(|time| time.0)),
+        };
+        self.holder() == earlier.holder() && last_write(self) <= last_write(earlier)
     }
 
     /// What `inspect` says about a held lock.
@@ -275,7 +279,7 @@ fn id_of(claim: &Claim) -> String {
     format!("{:032x}", claim.id.bits())
 }
 
-/// The wall clock, for people and other programs. Hasp only notices that such a time has changed.
+/// The wall clock, for people and other programs. Hasp never ends a lease by such a time.
 fn now() -> Timestamp {
     Timestamp::try_from(std::time::SystemTime::now()).unwrap_or(Timestamp::UNIX_EPOCH)
 }

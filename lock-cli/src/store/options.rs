@@ -66,7 +66,7 @@ pub(crate) struct StoreOptions {
     #[arg(long, value_name = "FILE", env = PASSWORD_FILE, hide_env_values = true)]
     password_file: Option<OsString>,
     /// How long to try to connect and log in. Raise it for a database that wakes up slowly. Unless it is set,
-    /// Kubernetes has 10s, and its login plug-in 30s.
+    /// an attempt on Kubernetes has 10s, and its login plug-in 30s.
     #[arg(long, value_name = "DURATION", env = "HASP_CONNECT_LIMIT", default_value = CONNECT_LIMIT)]
     #[arg(value_parser = ConnectLimitParser)]
     connect_limit: ConnectLimit,

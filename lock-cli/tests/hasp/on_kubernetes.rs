@@ -103,3 +103,37 @@ fn a_mistake_gets_one_line_and_its_exit_code() {
         assert!(!messages.contains("hunter2"), "{messages}");
     }
 }
+
+#[test]
+fn an_agent_can_rely_on_the_time_of_its_detached_lock() {
+    let namespace = CLUSTER.new_namespace().unwrap();
+    let store = store(&namespace);
+    let token = run(&store, "hold --detach 1h deploy").output.trim().to_owned();
+    assert_eq!(status(&store, "deploy")["fencing_token_text"], token);
+    let check = |store: &str| run(store, &format!("check deploy --token {token} --for 40m")).code;
+    assert_eq!([check(&store), check(&format!("{store}&clock-margin=20m"))], [0, 76]);
+
+    assert_eq!(run(&store, "run --min-hold 1h job -- true").code, 0);
+    let needs_no_margin = ["deploy", "job"].map(|name| {
+        let path = format!("/apis/coordination.k8s.io/v1/namespaces/{namespace}/leases/{name}");
+        CLUSTER.call("GET", &path, None).unwrap()["metadata"]["annotations"].to_string().contains(" released")
+    });
+    assert_eq!(needs_no_margin, [false, true]);
+    assert_eq!([run(&store, &format!("release deploy --token {token}")).code, check(&store)], [0, 76]);
+}
+
+#[test]
+fn a_plug_in_has_the_connect_limit_only_if_that_is_set() {
+    let folder = TempFolder::new("hasp-kubeconfig-").unwrap();
+    let start = |name: &str, script: &str, options: &str| {
+        let (file, user) = (folder.path().join(name), json!({ "exec": { "command": "sh", "args": ["-c", script] } }));
+        fs::write(&file, CLUSTER.kubeconfig_text(&CLUSTER.servers()[0].url(), &user)).unwrap();
+        let mut command = hasp("kubernetes:default", &format!("status a{options}"));
+        Running::start(
+            command.env("KUBECONFIG", file).env_remove("HASP_CONNECT_LIMIT").env_remove("HASP_REQUEST_LIMIT"),
+        )
+    };
+    let started = [start("slow", "sleep 5.5; exit 3", ""), start("hangs", "exec sleep 600", " --connect-limit 5s")];
+    let [slow, hangs] = started.map(|running| running.end().messages);
+    assert!(slow.contains("exit status: 3") && hangs.contains("took more than 5s"), "{slow}{hangs}");
+}

@@ -18,6 +18,9 @@ use crate::problem::Problem;
 /// The shortest time between two logins that nobody waits for, and the pause after one has failed.
 const PAUSE: Duration = Duration::from_secs(5);
 
+/// The time that a login gets after its limit to kill its plug-in.
+const KILL: Duration = Duration::from_secs(1);
+
 /// A login that is being made. All that wait for it share the work, and none of them can cancel it.
 type Next = Shared<BoxFuture<'static, Result<Arc<Login>, Problem>>>;
 
@@ -31,15 +34,17 @@ pub(super) struct Logins {
 struct State {
     current: Arc<Login>,
     next: Option<Next>,
-    began_at: Moment,
+    /// When the next login began, or else when the last one was seen to have ended.
+    changed_at: Moment,
     has_failed: bool,
 }
 
 impl Logins {
     /// Logs in for the first time. Each login may take `limit`.
     pub(super) async fn new(config: Config, limit: Duration) -> Result<Self, Problem> {
-        let current = timeout(limit, log_in(config.clone(), limit)).await.map_err(|_| Problem::slow_login(limit))??;
-        let state = State { current, next: None, began_at: Moment::now(), has_failed: false };
+        let first = timeout(limit.saturating_add(KILL), log_in(config.clone(), limit));
+        let current = first.await.map_err(|_| Problem::slow_login(limit))??;
+        let state = State { current, next: None, changed_at: Moment::now(), has_failed: false };
         Ok(Self { config, limit, state: Mutex::new(state) })
     }
 
@@ -85,7 +90,7 @@ impl Logins {
 
     fn next(&self, state: &mut State) -> Next {
         let start = || {
-            state.began_at = Moment::now();
+            state.changed_at = Moment::now();
             log_in(self.config.clone(), self.limit)
         };
         state.next.get_or_insert_with(start).clone()
@@ -95,11 +100,11 @@ impl Logins {
     fn state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(outcome) = state.next.clone().and_then(FutureExt::now_or_never) {
-            (state.next, state.has_failed) = (None, outcome.is_err());
+            (state.next, state.changed_at, state.has_failed) = (None, Moment::now(), outcome.is_err());
             if let Ok(login) = outcome {
                 state.current = login;
             }
-        } else if state.began_at.saturating_add(self.limit) <= Moment::now() {
+        } else if state.changed_at.saturating_add(self.limit).saturating_add(KILL) <= Moment::now() {
             // It hangs, for example on a file.
             state.next = None;
         }
@@ -109,7 +114,7 @@ impl Logins {
 
 impl State {
     fn has_paused(&self) -> bool {
-        self.began_at.saturating_add(PAUSE) <= Moment::now()
+        self.changed_at.saturating_add(PAUSE) <= Moment::now()
     }
 }
 

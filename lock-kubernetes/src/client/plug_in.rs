@@ -1,7 +1,7 @@
 //! Runs the credential plug-in of a kubeconfig. kube would run it three times for each client, and without a limit.
 
 use std::io::{self, IsTerminal};
-use std::process::Stdio;
+use std::process::{ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
@@ -9,7 +9,9 @@ use kube::config::{ExecConfig, ExecInteractiveMode};
 use lock_core::backend::timeout;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::process::Command;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::{Child, Command};
+use tokio::time::sleep;
 
 use crate::problem::Problem;
 
@@ -28,7 +30,7 @@ struct Printed {
     status: Credential,
 }
 
-/// Kills a plug-in that takes longer than `limit`. No error quotes its arguments or its output, which may be secret.
+/// Kills a plug-in that takes longer than `limit`. No error quotes its arguments or its standard output.
 pub(super) async fn run(plug_in: &ExecConfig, limit: Duration) -> Result<Credential, Problem> {
     let program = plug_in.command.as_deref().ok_or_else(|| Problem::failed_login("its plug-in has no `command`"))?;
     let not_run = |cause: io::Error| {
@@ -36,13 +38,42 @@ pub(super) async fn run(plug_in: &ExecConfig, limit: Duration) -> Result<Credent
         let hint = hint.split_whitespace().collect::<Vec<_>>().join(" ");
         Problem::failed_login(format!("its plug-in `{program}` cannot be run ({cause}); {hint}"))
     };
-    let running = command(program, plug_in).spawn().map_err(not_run)?.wait_with_output();
-    let output = timeout(limit, running).await.map_err(|_| Problem::slow_login(limit))?.map_err(not_run)?;
+    let mut child = command(program, plug_in).spawn().map_err(not_run)?;
+    let Ok(output) = timeout(limit, output_of(&mut child)).await else {
+        if child.start_kill().is_ok() {
+            drop(end_of(&mut child).await);
+        }
+        return Err(Problem::slow_login(limit));
+    };
+    let output = output.map_err(not_run)?;
     if !output.status.success() {
         return Err(Problem::failed_plug_in(&output));
     }
     let printed = serde_saphyr::from_slice::<Printed>(&output.stdout);
     printed.map(|printed| printed.status).map_err(|_| Problem::failed_login("its plug-in printed no ExecCredential"))
+}
+
+async fn output_of(child: &mut Child) -> io::Result<Output> {
+    async fn read(pipe: Option<impl AsyncRead + Unpin + Send>) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        if let Some(mut pipe) = pipe {
+            pipe.read_to_end(&mut bytes).await?;
+        }
+        Ok(bytes)
+    }
+
+    let (stdout, stderr) = tokio::try_join!(read(child.stdout.take()), read(child.stderr.take()))?;
+    Ok(Output { status: end_of(child).await?, stdout, stderr })
+}
+
+/// Before Linux 5.10, tokio's own wait needs SIGCHLD, which a program may block or handle itself.
+async fn end_of(child: &mut Child) -> io::Result<ExitStatus> {
+    loop {
+        if let Some(status) = child.try_wait()? {
+            return Ok(status);
+        }
+        sleep(Duration::from_millis(5)).await;
+    }
 }
 
 fn command(program: &str, plug_in: &ExecConfig) -> Command {
@@ -60,7 +91,7 @@ fn command(program: &str, plug_in: &ExecConfig) -> Command {
         .filter_map(|variable| Some((variable.get("name")?, variable.get("value").map_or("", String::as_str))));
     let mut command = Command::new(program);
     command.args(plug_in.args.iter().flatten()).envs(variables).env("KUBERNETES_EXEC_INFO", question.to_string());
-    command.stdout(Stdio::piped()).kill_on_drop(true);
+    command.stdout(Stdio::piped());
     if !is_interactive {
         command.stdin(Stdio::null()).stderr(Stdio::piped());
     }

@@ -74,14 +74,14 @@ impl Pool {
         }
     }
 
-    /// Takes a connection back. One that was late is used last, because another may lead to a quicker server.
-    pub(super) fn put(&self, mut connection: Connection, was_late: bool) {
-        connection.idle_since = Some(Moment::now());
-        if was_late {
-            self.state().idle.push_front(connection);
-        } else {
-            self.state().idle.push_back(connection);
-        }
+    pub(super) fn put(&self, connection: Connection) {
+        self.state().idle.push_back(Connection { idle_since: Some(Moment::now()), ..connection });
+        self.has_idle.notify_waiters();
+    }
+
+    /// A connection that was too late for its request is used last, because another may lead to a quicker server.
+    pub(super) fn put_late(&self, connection: Connection) {
+        self.state().idle.push_front(Connection { idle_since: Some(Moment::now()), ..connection });
         self.has_idle.notify_waiters();
     }
 
@@ -113,7 +113,7 @@ impl Pool {
                 Connection { sender, certificate: dialer.certificate, opened_at, idle_since: None }
             });
             if let Err(Ok(connection)) = caller.send(connection) {
-                pool.put(connection, true);
+                pool.put_late(connection);
             }
         });
         if let Err(handshake) = self.spawn(handshake) {

@@ -8,9 +8,18 @@ use std::time::Duration;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
 use k8s_openapi::jiff::Timestamp;
 
+use super::terms::PREFIX;
 use super::{MANAGER, Record};
 
+/// The fields of the spec.
+const HOLDER: &str = "f:holderIdentity";
+const RENEWAL: &str = "f:renewTime";
+const TTL: &str = "f:leaseDurationSeconds";
+
 const ROUNDING: Duration = Duration::from_secs(1);
+
+/// The least ttl of a holder without terms, if another program may have overwritten its own.
+const UNKNOWN_TTL: Duration = Duration::from_secs(3_600);
 
 impl Record {
     /// How long a client that has just arrived had to wait when the server answered. None if the server does not tell.
@@ -47,13 +56,15 @@ impl Record {
     /// The rest of the ttl, which is up to two seconds too long.
     pub(super) fn rest_of_ttl(&self) -> Option<Duration> {
         let age = self.time_since(self.terms_written_at()?)?;
-        Some(self.ttl().saturating_sub(age.saturating_sub(ROUNDING)))
+        let ttl = if self.owners(TTL).any(is_ours) { self.granted_ttl() } else { self.ttl() };
+        Some(ttl.saturating_sub(age.saturating_sub(ROUNDING)))
     }
 
     fn life(&self, clock_margin: Duration) -> Duration {
         let terms = self.terms().map(|(_, terms)| terms);
         // client-go counts from the reply to its write, which may have taken almost a whole ttl.
         let ttl = if terms.is_some() || self.claim().is_some() { self.ttl() } else { self.ttl() * 2 };
+        let ttl = if terms.is_none() && self.has_foreign_ttl() { ttl.max(UNKNOWN_TTL) } else { ttl };
         let needs_margin = clock_margin == Duration::MAX || !terms.is_some_and(|terms| terms.is_released);
         (ttl + ROUNDING).saturating_add(if needs_margin { clock_margin } else { Duration::ZERO })
     }
@@ -67,21 +78,29 @@ impl Record {
     }
 
     fn terms_written_at(&self) -> Option<Timestamp> {
-        let field = format!("f:{}", self.terms()?.0);
+        let field = format!("f:{PREFIX}{}", self.terms()?.0);
         let mut ours = self.managed_fields().iter().filter(|entry| is_ours(entry));
         time_of(ours.find(|entry| owns(entry, &["f:metadata", "f:annotations", &field]))?)
     }
 
-    /// The last write of a holder without terms. None if another program may have changed its ttl since.
+    /// The last write of a holder without terms.
     fn spec_written_at(&self) -> Option<Timestamp> {
-        let owners = |field| self.managed_fields().iter().filter(move |entry| owns(entry, &["f:spec", field]));
-        // An apply that has changed nothing has no time.
-        let last_write = |field| owners(field).filter_map(time_of).max();
-        let written_at = last_write("f:renewTime")?.max(last_write("f:holderIdentity").unwrap_or(Timestamp::MIN));
-        let is_holder = |entry| is_ours(entry) || owns(entry, &["f:spec", "f:renewTime"]);
-        let has_own_ttl = owners("f:leaseDurationSeconds").any(is_holder);
-        let has_older_ttl = last_write("f:leaseDurationSeconds") < Some(written_at);
-        (has_own_ttl || has_older_ttl || self.holder().is_none()).then_some(written_at)
+        Some(self.last_write(RENEWAL)?).max(self.last_write(HOLDER))
+    }
+
+    /// Whether another program may have changed the ttl since the holder's last write.
+    fn has_foreign_ttl(&self) -> bool {
+        let is_own = self.owners(TTL).any(|entry| is_ours(entry) || owns(entry, &["f:spec", RENEWAL]));
+        !is_own && self.last_write(TTL) >= self.spec_written_at()
+    }
+
+    /// An apply that has changed nothing has no time.
+    fn last_write(&self, field: &str) -> Option<Timestamp> {
+        self.owners(field).filter_map(time_of).max()
+    }
+
+    fn owners(&self, field: &str) -> impl Iterator<Item = &ManagedFieldsEntry> {
+        self.managed_fields().iter().filter(move |entry| owns(entry, &["f:spec", field]))
     }
 }
 

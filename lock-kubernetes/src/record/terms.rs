@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const PREFIX: &str = "hasp/lease.";
+pub(super) const PREFIX: &str = "hasp/lease.";
 const RELEASED: &str = "released";
 
 /// What a holder has asked for in one write.
@@ -24,16 +24,16 @@ impl Terms {
         Self { ttl, is_released: false }
     }
 
-    /// Finds the last terms of this holder, and the name of their annotation. Other clients keep those of earlier
+    /// Finds the last terms of this holder, and the version in their name. Other clients keep those of earlier
     /// holders, and an applied copy of the Lease may bring older ones back.
-    pub(crate) fn read<'a>(annotations: &'a BTreeMap<String, String>, holder: &str) -> Option<(&'a str, Self)> {
+    pub(crate) fn read(annotations: &BTreeMap<String, String>, holder: &str) -> Option<(u64, Self)> {
         let all = annotations.iter().filter_map(|(name, text)| {
             let (version, mut words) = (name.strip_prefix(PREFIX)?.parse::<u64>().ok()?, text.split(' '));
             words.next().filter(|claim| claim.len() == 32 && holder.ends_with(claim))?;
             let ttl = Duration::from_secs(words.next()?.parse::<u32>().ok()?.into());
-            Some((version, name, Self { ttl, is_released: words.next() == Some(RELEASED) }))
+            Some((version, Self { ttl, is_released: words.next() == Some(RELEASED) }))
         });
-        all.max_by_key(|(version, ..)| *version).map(|(_, name, terms)| (&**name, terms))
+        all.max_by_key(|(version, _)| *version)
     }
 
     /// Replaces all earlier terms.

@@ -37,6 +37,36 @@ async fn a_missing_right_names_its_verb_and_a_role_that_grants_it() {
 }
 
 #[tokio::test]
+async fn a_right_that_has_gone_is_an_outage_but_not_for_a_new_client() {
+    const VERBS: &[&str] = &["get", "create", "update", "delete"];
+
+    let namespace = Namespace::new();
+    let options = namespace.options(&namespace.account(VERBS));
+    let role = format!("/apis/rbac.authorization.k8s.io/v1/namespaces/{}/roles/{}", namespace.name, VERBS.join("-"));
+    let allow = |verbs: &[&str]| {
+        let rules = json!([{ "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs }]);
+        namespace.cluster.call("PATCH", &role, Some(&json!({ "rules": rules }))).unwrap();
+    };
+    let backend = namespace.connect_with(options.clone()).await;
+    let grant = acquire(&backend, &fixed_claim("a", LONG)).await;
+
+    allow(&["get"]);
+    eventually("writes are refused", async || renew(&backend, &grant).await.is_err()).await;
+    assert_says(&renew(&backend, &grant).await.unwrap_err(), ErrorKind::Unavailable, "the right `update` is missing");
+    allow(&["watch"]);
+    eventually("reads are refused", async || backend.inspect(&grant.claim.key).await.is_err()).await;
+    assert_says(&backend.release(&grant).await.unwrap_err(), ErrorKind::Unavailable, "is missing");
+    let (other, newcomer) = (fixed_claim("b", LONG), namespace.connect_with(options).await);
+    assert_says(&backend.try_acquire(&other).await.unwrap_err(), ErrorKind::Unavailable, "the right `get` is missing");
+    assert!(!newcomer.try_acquire(&other).await.unwrap_err().is_temporary());
+
+    allow(VERBS);
+    eventually("the rights are back", async || renew(&backend, &grant).await.is_ok()).await;
+    assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
+    assert_eq!(namespace.names(), [""; 0]);
+}
+
+#[tokio::test]
 async fn with_three_rights_a_waiter_polls_and_a_free_lease_stays() {
     let namespace = Namespace::new();
     let (backend, proxy) = namespace.through_proxy(&namespace.account(&["get", "create", "update"])).await;

@@ -27,6 +27,7 @@ impl Scheduler {
         let (mut command, folder) = (Process::command(program), TempFolder::new("hasp-scheduler-").unwrap());
         command.arg("--kubeconfig").arg(namespace.cluster.kubeconfig()).args(["--secure-port=0", "-v=4"]);
         command.args(["--leader-elect-resource-name", KEY, "--leader-elect-resource-namespace", &namespace.name]);
+        command.arg("--leader-elect-resource-lock=leases").args((namespace.minor_version() < 23).then_some("--port=0"));
         command.arg(format!("--leader-elect-lease-duration={}s", ttl.as_secs()));
         command.arg(format!("--leader-elect-renew-deadline={}s", ttl.as_secs() - 1));
         command.arg("--leader-elect-retry-period=200ms").stderr(File::create(folder.path().join("log")).unwrap());
@@ -63,6 +64,11 @@ async fn a_rolling_deploy_hands_the_lease_over_in_both_directions() {
     assert!(backend.try_acquire(&fixed_claim(KEY, LONG)).await.unwrap().is_none());
     let waiter = Waiter::start(backend.clone(), fixed_claim(KEY, LONG)).await;
     assert!(Command::new("sh").args(["-c", &format!("kill {}", scheduler.process.pid())]).status().unwrap().success());
+    // An old scheduler ends without a release.
+    if namespace.minor_version() < 24 {
+        scheduler.process.kill().unwrap();
+        backend.force_release_seen(&first.claim.key, &seen).await.map(drop).unwrap();
+    }
     let second = waiter.granted().await;
     assert!(second.fencing_token > first.fencing_token);
 

@@ -8,14 +8,7 @@ use lock_testkit::fault::Request;
 use lock_testkit::support::{Waiter, acquire, eventually, fixed_claim, soon};
 use serde_json::json;
 
-use crate::fixture::{LONG, Namespace, renew};
-
-/// Longer than any test.
-const SOME: Duration = Duration::from_secs(600);
-
-async fn is_taken(backend: &Kubernetes, key: &str) -> bool {
-    backend.try_acquire(&fixed_claim(key, LONG)).await.unwrap().is_some()
-}
+use crate::fixture::{LONG, Namespace, SOME, is_taken, renew};
 
 #[tokio::test]
 async fn one_try_takes_over_after_the_ttl_and_the_margin_whatever_the_holders_clock_showed() {
@@ -46,7 +39,7 @@ async fn a_holder_that_is_another_program_gets_a_second_ttl() {
     assert_eq!((seen.holder.as_deref(), seen.label, seen.fencing_token), (Some("go"), None, None));
     assert!(!is_taken(&backend, "a").await);
     namespace.age("a", SOME * 2);
-    assert!(is_taken(&backend, "a").await);
+    assert_eq!(is_taken(&backend, "a").await, namespace.minor_version() >= 25);
 }
 
 #[tokio::test]
@@ -131,4 +124,24 @@ async fn a_client_that_creates_a_lease_deletes_those_of_hasp_that_have_ended() {
     deletion.release();
     backend.close().await.unwrap();
     assert_eq!(namespace.names(), ["foreign", "held", "new", "renewed-meanwhile"]);
+}
+
+#[tokio::test]
+async fn a_delayed_release_needs_no_clock_margin_unless_no_clock_is_trusted() {
+    let namespace = Namespace::new();
+    let connect =
+        async |margin| namespace.connect_with(namespace.options(&namespace.admin()).with_clock_margin(margin)).await;
+    let (backend, distrustful) = (connect(LONG).await, connect(Duration::MAX).await);
+    // The clean-up leaves this one alone.
+    namespace.apply("a", &json!({}));
+    let grant = acquire(&backend, &fixed_claim("a", LONG)).await;
+    backend.renew(&[Renew::last(&grant, LONG)]).await.remove(0).unwrap();
+    namespace.age("a", LONG - SOME);
+    let remaining = async |backend: &Kubernetes| backend.inspect(&grant.claim.key).await.unwrap().remaining;
+    assert!((SOME / 2..=SOME + Duration::from_secs(1)).contains(&remaining(&backend).await.unwrap()));
+    assert!(!is_taken(&backend, "a").await && remaining(&distrustful).await.is_none());
+    namespace.age("a", SOME + Duration::from_secs(1));
+    assert!(!is_taken(&distrustful, "a").await && is_taken(&backend, "a").await);
+    namespace.age("a", LONG + SOME);
+    assert!(!is_taken(&backend, "a").await, "the next holder has its margin");
 }

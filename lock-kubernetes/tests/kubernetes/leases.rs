@@ -1,11 +1,14 @@
 //! What is stored, and what other writers of a Lease can do to its holder.
 
+use std::fs;
+
 use futures_util::future::join_all;
 use k8s_openapi::jiff::Timestamp;
 use lock_core::backend::Backend;
-use lock_core::{ErrorKind, Release};
+use lock_core::{ErrorKind, FencingToken, Release};
 use lock_kubernetes::Kubernetes;
 use lock_testkit::support::{acquire, fixed_claim};
+use lock_testkit::{EtcdCluster, KubernetesCluster, TempFolder};
 use serde_json::{Value, json};
 
 use crate::fixture::{LONG, Namespace, renew};
@@ -135,4 +138,37 @@ async fn a_list_has_all_pages_and_only_names_that_lead_to_their_lease() {
     let mut listed = Vec::from_iter(backend.list("").await.unwrap().iter().map(ToString::to_string));
     listed.sort();
     assert_eq!(listed, names);
+}
+
+#[tokio::test]
+async fn tokens_grow_where_versions_have_19_digits() {
+    const FIRST: u64 = 1_798_750_334_313_845_518;
+
+    // As `etcdutl snapshot restore --bump-revision`, which older releases lack: etcd begins at its last compaction.
+    let folder = TempFolder::new("hasp-revision-").unwrap();
+    let etcd = EtcdCluster::builder().quick().flag("data-dir", folder.path().to_str().unwrap()).start().unwrap();
+    etcd.call("/v3/kv/put", &json!({ "key": "YQ==" })).unwrap();
+    etcd.call("/v3/kv/compaction", &json!({ "revision": 2, "physical": true })).unwrap();
+    etcd.member(0).kill().unwrap();
+    let (file, mark) =
+        (folder.path().join("member/snap/db"), |at: u64| [&b"CompactRev"[..], &at.to_be_bytes()].concat());
+    let (mut data, old) = (fs::read(&file).unwrap(), mark(2));
+    while let Some(at) = data.windows(old.len()).position(|part| part == old) {
+        data.splice(at..at + old.len(), mark(FIRST));
+    }
+    fs::write(file, data).unwrap();
+    etcd.member(0).restart().unwrap();
+
+    let leases_at = format!("coordination.k8s.io/leases#{}", etcd.urls()[0]);
+    let cluster = KubernetesCluster::builder().flag("etcd-servers-overrides", &leases_at).start().unwrap();
+    let namespace = Namespace::of(&cluster);
+    namespace.apply("kept", &json!({}));
+    let (backend, mut last) = (namespace.connect().await, Some(FencingToken::new(FIRST)));
+    for key in ["kept", "kept", "deleted", "deleted"] {
+        let grant = acquire(&backend, &fixed_claim(key, LONG)).await;
+        assert!(grant.fencing_token > std::mem::replace(&mut last, grant.fencing_token));
+        renew(&backend, &grant).await.unwrap();
+        assert_eq!(backend.inspect(&grant.claim.key).await.unwrap().fencing_token, last);
+        assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
+    }
 }

@@ -40,7 +40,8 @@ async fn a_write_that_is_applied_after_its_504_is_found_again() {
     );
     for error in [first.unwrap_err(), second.unwrap_err(), third.unwrap_err(), fourth.unwrap_err()] {
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown), "{error:?}");
-        assert!(error.to_string().contains("answered 504"), "{error:?}");
+        // An old server may close the connection instead.
+        assert!(error.to_string().contains("answered 504") || namespace.minor_version() < 29, "{error:?}");
     }
     assert_eq!(versions(), before);
     late.release();
@@ -111,6 +112,8 @@ async fn the_late_reply_to_a_renewal_counts_once_and_only_for_its_own_lock_and_t
     eventually("a renewal succeeds without a new request", async || {
         renew(&patient, &held).await.unwrap();
         let Ok(backend) = Kubernetes::connect_with(&namespace.name, options.clone()).await else { return false };
+        // The first write has a longer limit.
+        let Ok(_) = renew(&backend, &other).await else { return false };
         let late = proxy.when(Request::any()).every_time().hold_reply();
         assert_eq!(renew(&backend, &held).await.unwrap_err().kind(), ErrorKind::Unavailable);
         let failed_at = Moment::now();

@@ -8,7 +8,7 @@ use std::{fmt, fs, io, thread};
 use serde_json::{Value, json};
 
 pub use self::api_server::ApiServer;
-use self::api_server::find_program;
+use self::api_server::{find_program, has_insecure_port};
 use crate::fault::Proxy;
 use crate::{Certificates, EtcdCluster, TempFolder};
 
@@ -247,7 +247,8 @@ impl KubernetesClusterBuilder {
             ("token-auth-file", file("tokens.csv", &format!("{token},admin,admin,system:masters"))?),
             ("authorization-mode", "RBAC".to_owned()),
         ];
-        let flags: Vec<_> = flags.iter().map(|(name, value)| format!("--{name}={value}")).chain(self.flags).collect();
+        let flags = flags.into_iter().chain(has_insecure_port(&program)?.then(|| ("insecure-port", "0".to_owned())));
+        let flags: Vec<_> = flags.map(|(name, value)| format!("--{name}={value}")).chain(self.flags).collect();
         let server = |index: usize| {
             let member = proxy.as_ref().map_or_else(|| etcd.member(index % members).addr(), Proxy::addr);
             let flags = [&flags[..], &[format!("--etcd-servers=http://{member}")]].concat();

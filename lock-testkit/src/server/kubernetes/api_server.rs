@@ -1,6 +1,7 @@
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{env, fmt};
@@ -159,6 +160,12 @@ impl fmt::Debug for ApiServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ApiServer").field("url", &self.url()).finish_non_exhaustive()
     }
+}
+
+/// Before 1.20, a server also listens on port 8080, without a login. Recent ones refuse the flag that turns it off.
+pub(super) fn has_insecure_port(program: &Path) -> io::Result<bool> {
+    let version = Command::new(program).arg("--version").output()?.stdout;
+    Ok(String::from_utf8_lossy(&version).split('.').nth(1).is_some_and(|minor| matches!(minor.parse(), Ok(..20_u32))))
 }
 
 pub(super) fn find_program() -> io::Result<PathBuf> {

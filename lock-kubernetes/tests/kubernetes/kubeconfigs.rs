@@ -1,0 +1,121 @@
+//! Kubeconfigs, tokens and certificates as people and tools save them.
+
+use std::fs;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use lock_core::Result;
+use lock_core::backend::Backend;
+use lock_kubernetes::{Kubernetes, KubernetesOptions};
+use lock_testkit::support::TEST_LIMIT;
+use lock_testkit::{Certificates, TempFolder};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, copy_bidirectional};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::fixture::{OLD_CERTIFICATE, SHARED};
+
+/// A folder with a kubeconfig, whose paths are relative.
+struct Saved(TempFolder);
+
+impl Saved {
+    fn new() -> Self {
+        let saved = Self(TempFolder::new("hasp-kubeconfig-").unwrap());
+        fs::copy(SHARED.kubeconfig().with_file_name("authority.crt"), saved.0.path().join("ca")).unwrap();
+        saved
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::write(self.0.path().join(name), content).unwrap();
+    }
+
+    async fn list(&self, kubeconfig: impl AsRef<[u8]> + Send) -> Result<()> {
+        self.write("config", kubeconfig);
+        let options = KubernetesOptions::new().with_kubeconfig(self.0.path().join("config"));
+        Kubernetes::connect_with("default", options.with_request_limit(TEST_LIMIT)).await?.list("").await.map(drop)
+    }
+}
+
+/// `cluster` has further lines of the cluster. The list of the users comes last.
+fn text(cluster: &str, user: &Value) -> String {
+    let url = SHARED.servers()[0].url();
+    let cluster = format!("- name: c\n  cluster:\n    server: {url}\n    certificate-authority: ca\n    {cluster}");
+    let context = "current-context: c\ncontexts:\n- { name: c, context: { cluster: c, user: u } }";
+    format!("{context}\nclusters:\n{cluster}\nusers:\n- {{ name: u, user: {user} }}\n")
+}
+
+fn utf_16(text: &str) -> Vec<u8> {
+    format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+#[tokio::test]
+async fn what_kubectl_accepts_works() {
+    let (saved, token) = (Saved::new(), SHARED.token());
+    let admin = json!({ "token": token });
+    let (plain, authority) = (text("", &admin), BASE64_STANDARD.encode(fs::read(saved.0.path().join("ca")).unwrap()));
+    for kubeconfig in [
+        format!("{plain}- {{ name: unused, user: {{ auth-provider: {{ name: other, config: null }} }} }}"),
+        format!("current-context: overwritten\n{plain}preferences: {{}}\npreferences: {{}}"),
+        plain.replace("contexts:", "contexts:\n- { name: unused, context: {} }"),
+        text(&format!("certificate-authority-data: |\n      {}\n      {}", &authority[..64], &authority[64..]), &admin),
+        text("certificate-authority-data: ''\n    tls-server-name: ''\n    proxy-url: ''", &admin),
+        text("", &json!({ "token": token, "client-certificate-data": "", "client-key-data": "", "client-key": "" })),
+        text("", &json!({ "token": token, "username": "", "password": "", "tokenFile": "", "as": "" })),
+        text("", &json!({ "token": format!("{token}\n") })),
+        text("", &json!({ "auth-provider": { "name": "oidc", "config": { "id-token": format!("{token}\n") } } })),
+    ] {
+        saved.list(&kubeconfig).await.expect(&kubeconfig);
+    }
+    saved.list(utf_16(&plain)).await.unwrap();
+    let wrapped = format!("{}\n{}\n", &token[..9], &token[9..]);
+    for file in [format!("\u{feff}{token}\r\n").into(), wrapped.into(), utf_16(token)] {
+        saved.write("token", file);
+        saved.list(text("", &json!({ "tokenFile": "token" }))).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn each_login_reaches_the_server_or_fails_with_its_cause() {
+    let (saved, (certificate, key), other) = (Saved::new(), &*OLD_CERTIFICATE, Certificates::new().unwrap());
+    let unknown_key = other.server().replace("CERTIFICATE", "PRIVATE KEY");
+    for (name, content) in [("old", &**certificate), ("key", key), ("other", other.server()), ("odd", &unknown_key)] {
+        saved.write(name, content);
+    }
+    let files = |certificate, key| json!({ "client-certificate": certificate, "client-key": key });
+    let printed = json!({ "status": { "clientCertificateData": certificate, "clientKeyData": key } }).to_string();
+    let variables = json!([{ "name": "PRINTED", "value": printed }]);
+    for (user, part) in [
+        // The server knows these users, but they have no rights.
+        (files("old", "key"), "the right `list` is missing"),
+        (json!({ "exec": { "command": "printenv", "args": ["PRINTED"], "env": variables } }), "`list` is missing"),
+        (json!({ "token": SHARED.token(), "as": "guest" }), r#"User "guest" cannot list"#),
+        (files("other", "key"), "does not belong to the client certificate"),
+        (files("old", "odd"), "rustls cannot sign with the client key"),
+        (files("key", "key"), "the client certificate is not in PEM"),
+        (json!({ "token": "hunter2\u{1}" }), "its token contains a control character"),
+        (json!({ "exec": { "command": "./none", "installHint": "get\nit" } }), "; get it"),
+    ] {
+        let error = saved.list(text("", &user)).await.unwrap_err();
+        assert!(error.to_string().contains(part) && !format!("{error:?}").contains("hunter2"), "{user}: {error}");
+    }
+    let error = saved.list(b"\xff\xfea").await.unwrap_err();
+    assert!(error.to_string().contains("neither UTF-8 nor UTF-16"), "{error}");
+}
+
+#[tokio::test]
+async fn a_proxy_gets_its_password_and_carries_the_requests() {
+    let (saved, listener) = (Saved::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let line = format!("proxy-url: http://me:p%40ss@{}", listener.local_addr().unwrap());
+    let (server, mut head) = (SHARED.servers()[0].url().replace("https://", ""), String::new());
+    let proxy = async {
+        let mut client = BufReader::new(listener.accept().await.unwrap().0);
+        while client.read_line(&mut head).await.unwrap() > 2 {}
+        client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+        drop(copy_bidirectional(&mut client, &mut TcpStream::connect(&server).await.unwrap()).await);
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = proxy => {}
+        listed = saved.list(text(&line, &json!({ "token": SHARED.token() }))) => listed.unwrap(),
+    }
+    assert!(head.starts_with(&format!("CONNECT {server} ")) && head.contains("Basic bWU6cEBzcw=="), "{head}");
+}
