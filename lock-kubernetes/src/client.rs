@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode, Uri};
 use http_body_util::BodyExt;
 use hyper::body::{Bytes, Incoming};
 use lock_core::backend::{RequestLimit, timeout};
@@ -45,7 +45,7 @@ pub(crate) struct Client {
     logins: Logins,
     pool: Arc<Pool>,
     pub(crate) request_limit: Duration,
-    pub(crate) limit: RequestLimit,
+    limit: RequestLimit,
     /// How many seconds the last write took; none if the limit is set. The next one gets this much more time, whatever
     /// the reads in between have shown, because a webhook or a slow disk delays only writes.
     last_write: Option<Arc<AtomicU64>>,
@@ -86,8 +86,9 @@ impl Client {
             return Err(Problem::invalid("`server` in the kubeconfig must be a URL that begins with https://"));
         };
         let server = format!("{scheme}://{host}{}", url.port().map(|port| format!(":{port}")).unwrap_or_default());
+        let proxy = config.proxy_url.as_ref().and_then(Uri::host).map(|host| format!(" through the proxy {host}"));
         let logins = Logins::new(config, options.login_limit()).await?;
-        let pool = Pool::new(server.clone(), options.handshake_limit());
+        let pool = Pool::new(format!("{server}{}", proxy.unwrap_or_default()), options.handshake_limit());
         pool.put(pool.take(&logins.last().dialer).await?);
         let (request_limit, may_grow) = (options.request_limit, options.has_default_request_limit());
         let limit = RequestLimit::new(request_limit, may_grow);
@@ -105,9 +106,15 @@ impl Client {
         self.request_limit.saturating_add(Duration::from_secs(last.min(SLOWEST_WRITE)))
     }
 
-    /// The longest that a request on a new connection may usually take now.
+    /// The longest that the next request may take, if it needs a new connection.
     pub(crate) fn longest_request(&self) -> Duration {
-        self.read_limit().saturating_add(self.pool.last_handshake())
+        let login = Some(self.logins.last()).filter(|login| login.due_at <= Moment::now()).map(|login| login.took);
+        self.read_limit().saturating_add(self.pool.last_handshake() + login.unwrap_or_default())
+    }
+
+    /// That time, while it is above the default limit. The driver and `hasp` then wait longer, too.
+    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+        self.last_write.as_ref().map(|_| self.longest_request()).filter(|longest| *longest > self.request_limit)
     }
 
     /// Sends a request, and reads its reply.
@@ -159,7 +166,7 @@ impl Client {
         let began = Moment::now();
         // In a box, because the future of every call has room for several of these.
         let outcome = Box::pin(async {
-            let limit = self.read_limit().saturating_add(Duration::from_secs(login.took.as_secs()));
+            let limit = self.read_limit().saturating_add(login.took);
             let request = timeout(limit, login.complete(request.clone())).await;
             let request = request.map_err(|_| Problem::slow_login(limit))??;
             loop {

@@ -41,6 +41,11 @@ pub(crate) async fn find(options: &KubernetesOptions) -> Result<Config, Problem>
     if !names_proxy && config.cluster_url.host().is_some_and(is_loopback) {
         config.proxy_url = None;
     }
+    if let Some(bare) = config.proxy_url.as_mut().filter(|proxy| proxy.scheme().is_none())
+        && let Ok(url) = format!("http://{bare}").parse()
+    {
+        *bare = url;
+    }
     Ok(config)
 }
 
@@ -86,9 +91,11 @@ fn parse_leniently(text: &str) -> Option<Kubeconfig> {
     let documents = serde_saphyr::from_multiple_with_options::<Value>(text, options).ok()?;
     documents.into_iter().try_fold(Kubeconfig::default(), |all, mut document| {
         remove_nulls(&mut document);
-        // A context that is not used need not be complete.
-        for named in document.get_mut("contexts").and_then(Value::as_array_mut).into_iter().flatten() {
-            if let Some(Value::Object(context)) = named.get_mut("context") {
+        // An entry that is not used need not be complete.
+        let lists = document.as_object_mut()?.values_mut().filter_map(Value::as_array_mut);
+        for entry in lists.flatten().filter_map(Value::as_object_mut) {
+            entry.entry("name").or_insert(json!(""));
+            if let Some(Value::Object(context)) = entry.get_mut("context") {
                 context.entry("cluster").or_insert(json!(""));
             }
         }
@@ -98,7 +105,10 @@ fn parse_leniently(text: &str) -> Option<Kubeconfig> {
 
 fn remove_nulls(value: &mut Value) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        Value::Array(items) => {
+            items.retain(|item| !item.is_null());
+            items.iter_mut().for_each(remove_nulls);
+        }
         Value::Object(fields) => {
             // An extension belongs to another program, and must be present.
             fields.retain(|name, value| name == "extension" || !value.is_null());
@@ -117,7 +127,9 @@ fn correct(kubeconfig: &mut Kubeconfig, folder: &Path) {
         text(field);
         *field = field.take().map(|path| folder.join(&path).into_os_string().into_string().unwrap_or(path));
     };
-    text(&mut kubeconfig.current_context);
+    if kubeconfig.contexts.iter().all(|context| !context.name.is_empty()) {
+        text(&mut kubeconfig.current_context);
+    }
     for cluster in kubeconfig.clusters.iter_mut().flat_map(|named| &mut named.cluster) {
         text(&mut cluster.proxy_url);
         text(&mut cluster.tls_server_name);

@@ -291,7 +291,7 @@ impl Backend for Kubernetes {
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.0.api.client.limit.grown()
+        self.0.api.client.grown_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

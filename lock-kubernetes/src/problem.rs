@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::fmt::Display;
 use std::io;
 use std::iter::successors;
-use std::process::Output;
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -143,13 +143,21 @@ impl Problem {
     /// no source.
     pub(crate) fn of_provider(error: &(dyn StdError + 'static)) -> Self {
         match error.downcast_ref() {
-            Some(AuthError::AuthExecRun { out, .. }) => Self::failed_plug_in(out),
+            Some(AuthError::AuthExecRun { out, .. }) => Self::failed_plug_in(out.status, &out.stderr),
             _ => Self::failed_login(error),
         }
     }
 
-    pub(crate) fn failed_plug_in(Output { status, stderr, .. }: &Output) -> Self {
-        Self::failed_login(format!("its plug-in ended with {status}: {}", String::from_utf8_lossy(stderr).trim()))
+    pub(crate) fn failed_plug_in(status: ExitStatus, stderr: &[u8]) -> Self {
+        Self::failed_login(format!("its plug-in ended with {status}")).quoting(stderr)
+    }
+
+    /// Adds what a plug-in has told its user.
+    pub(crate) fn quoting(self, stderr: &[u8]) -> Self {
+        match String::from_utf8_lossy(stderr).trim() {
+            "" => self,
+            said => Self { message: format!("{}: {said}", self.message), ..self },
+        }
     }
 
     pub(crate) fn failed_login(cause: impl Display) -> Self {
@@ -174,6 +182,7 @@ impl Problem {
             // A rotated token may be on its way, and a server that cannot check a token refuses it too.
             401 => Self::login(format!("{server} does not accept the login; check or renew the credentials")),
             403 if said.contains(" quota: ") => rejected(format!("{said}; check the ResourceQuota")).temporary(),
+            403 if said.ends_with(" is being terminated") => rejected(format!("{said}; create it again")).temporary(),
             403 if said.contains("\"system:anonymous\"") => {
                 rejected(format!("{server} got no login; check the user of the kubeconfig's context"))
             }
@@ -183,7 +192,7 @@ impl Problem {
                 Self { is_forbidden: true, ..rejected(message) }
             }
             404 if kind_in(body).as_deref() == Some("namespaces") => {
-                rejected(format!("the namespace `{namespace}` does not exist; create it, or name another"))
+                rejected(format!("the namespace `{namespace}` does not exist; create it, or name another")).temporary()
             }
             409 => Self::unavailable(format!("{server} answered 409 ({said})")),
             429 => Self::unavailable(format!(
@@ -237,12 +246,14 @@ fn missing_verb(said: &str) -> Option<&str> {
 
 /// What to do about a failure of TLS. rustls refuses some certificates that kubectl accepts.
 fn remedy(error: &rustls::Error) -> &'static str {
-    // rustls has no variants for these.
+    // rustls has no variant for the first one.
     let name = format!("{error:?}");
     if name.contains("CaUsedAsEndEntity") {
         "rustls refuses a server's certificate that is an authority itself, so issue it again with CA:FALSE"
     } else if name.contains("UnsupportedSignatureAlgorithm") || name.contains("HandshakeFailure") {
         "rustls needs TLS 1.2 or later, and certificates with RSA from 2048 bits, P-256, P-384 or Ed25519"
+    } else if name.contains("UnknownIssuer") {
+        "check `server` and `certificate-authority` in the kubeconfig, which must be the certificate's issuer"
     } else {
         "check `server` and `certificate-authority` in the kubeconfig"
     }

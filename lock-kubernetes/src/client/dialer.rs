@@ -73,13 +73,22 @@ impl Dialer {
             None => Box::new(self.secure(tcp).oneshot(url).await?),
             Some(proxy) if matches!(proxy.scheme_str(), Some("http" | "https")) => {
                 let mut tunnel = Tunnel::new(proxy.clone(), self.secure(tcp));
-                if let Some((login, _)) = proxy.authority().and_then(|at| at.as_str().rsplit_once('@')) {
-                    let login = BASE64_STANDARD.encode(percent_decode_str(login).collect::<Vec<_>>());
+                if let Some((user, password)) = login_in(proxy) {
+                    let login = BASE64_STANDARD.encode([user, password].join(&b':'));
                     tunnel = tunnel.with_auth(format!("Basic {login}").try_into()?);
                 }
                 Box::new(self.secure(tunnel).oneshot(url).await?)
             }
-            Some(proxy) => Box::new(self.secure(SocksV5::new(proxy.clone(), tcp)).oneshot(url).await?),
+            Some(proxy) => {
+                let socks = SocksV5::new(proxy.clone(), tcp);
+                // hyper offers a proxy only one way to log in, and it may want no password.
+                Box::new(match (self.secure(socks.clone()).oneshot(url.clone()).await, login_in(proxy)) {
+                    (Err(_), Some((user, password))) => {
+                        self.secure(socks.with_auth(user.try_into()?, password.try_into()?)).oneshot(url).await?
+                    }
+                    (stream, _) => stream?,
+                })
+            }
         };
         let (sender, connection) = http1::handshake(stream).await?;
         // It ends with its sender, or when a request is dropped.
@@ -101,13 +110,20 @@ impl Identity {
         let chain = chain.filter(|chain| !chain.is_empty()).ok_or("the client certificate is not in PEM")?;
         let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|_| "the client key is encrypted, or not in PEM")?;
         let unsupported =
-            "rustls cannot sign with the client key; use RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519";
+            "rustls cannot sign with the client key; make a new one with RSA-2048, P-256, P-384 or Ed25519";
         let key = CertifiedKey::new(chain, provider.key_provider.load_private_key(key).map_err(|_| unsupported)?);
         if key.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
             return Err("the client key does not belong to the client certificate");
         }
         Ok(key)
     }
+}
+
+/// The user and the password in a URL.
+fn login_in(url: &Uri) -> Option<(Vec<u8>, Vec<u8>)> {
+    let (login, _) = url.authority()?.as_str().rsplit_once('@')?;
+    let (user, password) = login.split_once(':').unwrap_or((login, ""));
+    Some((percent_decode_str(user).collect(), percent_decode_str(password).collect()))
 }
 
 trait Stream: Read + Write + Send + Unpin {}

@@ -31,7 +31,7 @@ pub(super) struct Login {
     base: BaseUriLayer,
     authorization: Option<AuthLayer>,
     impersonation: ExtraHeadersLayer,
-    /// How long it took to get them.
+    /// How long it took to get them, rounded down to a second.
     pub(super) took: Duration,
     /// From when the next login is made in the background.
     pub(super) due_at: Moment,
@@ -60,7 +60,8 @@ impl Login {
             Some((chain, key)) if !chain.is_empty() => Some(Identity { chain: chain.into(), key: key.into() }),
             _ => stored_identity(user)?,
         };
-        let (due, life) = match credential.expiration_timestamp {
+        // Some plug-ins write the end of the year 9999, which is no `Timestamp`.
+        let (due, life) = match credential.expiration_timestamp.and_then(|end| end.parse::<Timestamp>().ok()) {
             Some(end) => {
                 let life = Duration::try_from(end.duration_since(Timestamp::now())).unwrap_or_default();
                 (life.saturating_sub(MINUTE).max(life / 2), life)
@@ -73,7 +74,7 @@ impl Login {
             base: config.base_uri_layer(),
             authorization: config.auth_layer().map_err(|error| Problem::of_configuration(&error))?,
             impersonation: config.extra_headers_layer().map_err(|error| Problem::of_configuration(&error))?,
-            took: Moment::now().saturating_duration_since(began),
+            took: Duration::from_secs(Moment::now().saturating_duration_since(began).as_secs()),
             due_at: Moment::now().saturating_add(due),
             ends_at: Moment::now().saturating_add(life),
         })

@@ -84,7 +84,7 @@ impl Logins {
             }
             self.next(&mut state)
         };
-        let limit = patience.saturating_add(Duration::from_secs(used.took.as_secs()));
+        let limit = patience.saturating_add(used.took);
         timeout(limit, next).await.map_err(|_| Problem::slow_login(limit))?
     }
 

@@ -1,15 +1,14 @@
 //! Runs the credential plug-in of a kubeconfig. kube would run it three times for each client, and without a limit.
 
 use std::io::{self, IsTerminal};
-use std::process::{ExitStatus, Output, Stdio};
+use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use k8s_openapi::jiff::Timestamp;
 use kube::config::{ExecConfig, ExecInteractiveMode};
 use lock_core::backend::timeout;
 use serde::Deserialize;
 use serde_json::json;
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
 use tokio::time::sleep;
 
@@ -22,7 +21,7 @@ pub(super) struct Credential {
     pub(super) token: Option<String>,
     pub(super) client_certificate_data: Option<String>,
     pub(super) client_key_data: Option<String>,
-    pub(super) expiration_timestamp: Option<Timestamp>,
+    pub(super) expiration_timestamp: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -39,31 +38,41 @@ pub(super) async fn run(plug_in: &ExecConfig, limit: Duration) -> Result<Credent
         Problem::failed_login(format!("its plug-in `{program}` cannot be run ({cause}); {hint}"))
     };
     let mut child = command(program, plug_in).spawn().map_err(not_run)?;
-    let Ok(output) = timeout(limit, output_of(&mut child)).await else {
+    let mut stderr = Vec::new();
+    let Ok(output) = timeout(limit, output_of(&mut child, &mut stderr)).await else {
         if child.start_kill().is_ok() {
             drop(end_of(&mut child).await);
         }
-        return Err(Problem::slow_login(limit));
+        // It may have asked the user to do something.
+        return Err(Problem::slow_login(limit).quoting(&stderr));
     };
-    let output = output.map_err(not_run)?;
-    if !output.status.success() {
-        return Err(Problem::failed_plug_in(&output));
+    let (status, stdout) = output.map_err(not_run)?;
+    if !status.success() {
+        return Err(Problem::failed_plug_in(status, &stderr));
     }
-    let printed = serde_saphyr::from_slice::<Printed>(&output.stdout);
+    let printed = serde_saphyr::from_slice::<Printed>(&stdout);
     printed.map(|printed| printed.status).map_err(|_| Problem::failed_login("its plug-in printed no ExecCredential"))
 }
 
-async fn output_of(child: &mut Child) -> io::Result<Output> {
-    async fn read(pipe: Option<impl AsyncRead + Unpin + Send>) -> io::Result<Vec<u8>> {
-        let mut bytes = Vec::new();
+/// Does not wait for the end of the standard error, which a helper of the plug-in may keep open.
+async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<(ExitStatus, Vec<u8>)> {
+    let pipe = child.stderr.take();
+    let messages = async {
         if let Some(mut pipe) = pipe {
-            pipe.read_to_end(&mut bytes).await?;
+            while pipe.read_buf(stderr).await? > 0 {}
         }
-        Ok(bytes)
+        std::future::pending().await
+    };
+    let output = async {
+        let mut stdout = Vec::new();
+        child.stdout.take().expect("it is a pipe").read_to_end(&mut stdout).await?;
+        Ok((end_of(child).await?, stdout))
+    };
+    tokio::select! {
+        biased;
+        failed = messages => failed,
+        output = output => output,
     }
-
-    let (stdout, stderr) = tokio::try_join!(read(child.stdout.take()), read(child.stderr.take()))?;
-    Ok(Output { status: end_of(child).await?, stdout, stderr })
 }
 
 /// Before Linux 5.10, tokio's own wait needs SIGCHLD, which a program may block or handle itself.

@@ -52,10 +52,17 @@ async fn what_kubectl_accepts_works() {
     let (saved, token) = (Saved::new(), SHARED.token());
     let admin = json!({ "token": token });
     let (plain, authority) = (text("", &admin), BASE64_STANDARD.encode(fs::read(saved.0.path().join("ca")).unwrap()));
+    let lasting = json!({ "status": { "token": token, "expirationTimestamp": "9999-12-31T23:59:59Z" } });
+    let with_helper = format!(r#"echo '{lasting}'; exec >&-; while [ -e "$0" ]; do sleep 0.1; done &"#);
     for kubeconfig in [
         format!("{plain}- {{ name: unused, user: {{ auth-provider: {{ name: other, config: null }} }} }}"),
         format!("current-context: overwritten\n{plain}preferences: {{}}\npreferences: {{}}"),
-        plain.replace("contexts:", "contexts:\n- { name: unused, context: {} }"),
+        plain.replace("contexts:", "contexts:\n- { context: {} }\n-"),
+        plain.replace("context: c", "context: ''").replace("{ name: c,", "{ name: '',"),
+        text(
+            "",
+            &json!({ "exec": { "command": "sh", "args": ["-c", with_helper, saved.0.path()], "interactiveMode": "Never" } }),
+        ),
         text(&format!("certificate-authority-data: |\n      {}\n      {}", &authority[..64], &authority[64..]), &admin),
         text("certificate-authority-data: ''\n    tls-server-name: ''\n    proxy-url: ''", &admin),
         text("", &json!({ "token": token, "client-certificate-data": "", "client-key-data": "", "client-key": "" })),
@@ -104,14 +111,14 @@ async fn each_login_reaches_the_server_or_fails_with_its_cause() {
 #[tokio::test]
 async fn a_proxy_gets_its_password_and_carries_the_requests() {
     let (saved, listener) = (Saved::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let line = format!("proxy-url: http://me:p%40ss@{}", listener.local_addr().unwrap());
+    let line = format!("proxy-url: me:p%40ss@{}", listener.local_addr().unwrap());
     let (server, mut head) = (SHARED.servers()[0].url().replace("https://", ""), String::new());
     let proxy = async {
         let mut client = BufReader::new(listener.accept().await.unwrap().0);
         while client.read_line(&mut head).await.unwrap() > 2 {}
         client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
         drop(copy_bidirectional(&mut client, &mut TcpStream::connect(&server).await.unwrap()).await);
-        std::future::pending().await
+        std::future::pending::<()>().await;
     };
     tokio::select! {
         () = proxy => {}

@@ -67,12 +67,15 @@ async fn a_handshake_outlasts_its_request_and_a_dead_connection_is_replaced() {
     let namespace = Namespace::new();
     let (proxy, url) = balancer(&namespace);
     let options = impatient(namespace.options_at(&url, &namespace.admin()));
-    let backend = namespace.connect_with(options.clone()).await;
+    let backend = namespace.connect_with(options).await;
     proxy.set_connect_delay(SHORT * 3);
     proxy.silence_connections();
     assert!(!reads(&backend).await);
     let reconnected = eventually("a request gets a new connection", async || reads(&backend).await);
-    tokio::join!(reconnected, namespace.connect_with(options));
+    let usual =
+        KubernetesOptions::new().with_kubeconfig_text(namespace.cluster.kubeconfig_text(&url, &namespace.admin()));
+    let ((), newcomer) = tokio::join!(reconnected, namespace.connect_with(usual.with_connect_limit(TEST_LIMIT)));
+    assert_eq!([&backend, &newcomer].map(|client| client.grown_request_limit().is_some()), [false, true]);
 }
 
 #[tokio::test]
