@@ -164,13 +164,14 @@ impl Client {
     /// Sends a request at most once.
     async fn exchange(&self, login: &Login, request: &Request<String>, expected: Expected) -> Result<Reply, Problem> {
         let began = Moment::now();
+        let patience = if let Expected::First(limit) = expected { limit } else { self.read_limit() };
         // In a box, because the future of every call has room for several of these.
         let outcome = Box::pin(async {
-            let limit = self.read_limit().saturating_add(login.took);
+            let limit = patience.saturating_add(login.took);
             let request = timeout(limit, login.complete(request.clone())).await;
             let request = request.map_err(|_| Problem::slow_login(limit))??;
             loop {
-                let limit = self.read_limit().saturating_add(self.pool.last_handshake());
+                let limit = patience.saturating_add(self.pool.last_handshake());
                 let connection = timeout(limit, self.pool.take(&login.dialer)).await;
                 let connection = connection.map_err(|_| Problem::no_connection(&self.server, limit))??;
                 if let Some(reply) = self.limited(connection, request.clone(), expected).await? {

@@ -109,8 +109,8 @@ async fn the_connect_limit_ends_a_handshake_and_a_plug_in() {
 async fn a_plug_in_runs_once_for_each_token_and_requests_go_on_meanwhile() {
     let (namespace, plug_in) = (Namespace::new(), PlugIn::new());
     let (proxy, url) = balancer(&namespace);
-    let reader = namespace.account(&["get"]);
-    plug_in.give(reader["token"].as_str().unwrap(), SHORT);
+    let without_list = namespace.account(&["get", "create", "update"]);
+    plug_in.give(without_list["token"].as_str().unwrap(), SHORT);
     let backend = namespace.connect_with(impatient(namespace.options_at(&url, &plug_in.user()))).await;
     eventually("the next login begins", async || reads(&backend).await && plug_in.runs().len() > 1).await;
     eventually("the old token is used", async || reads(&backend).await).await;
