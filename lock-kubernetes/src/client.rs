@@ -89,7 +89,7 @@ impl Client {
         let proxy = config.proxy_url.as_ref().and_then(Uri::host).map(|host| format!(" through the proxy {host}"));
         let logins = Logins::new(config, options.login_limit()).await?;
         let pool = Pool::new(format!("{server}{}", proxy.unwrap_or_default()), options.handshake_limit());
-        pool.put(pool.take(&logins.last().dialer).await?);
+        pool.open_first(&logins.last().dialer, options.request_limit).await?;
         let (request_limit, may_grow) = (options.request_limit, options.has_default_request_limit());
         let limit = RequestLimit::new(request_limit, may_grow);
         let last_write = may_grow.then(|| Arc::new(AtomicU64::new(FIRST_WRITE)));

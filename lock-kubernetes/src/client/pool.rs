@@ -13,6 +13,7 @@ use lock_core::Moment;
 use lock_core::backend::timeout;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use super::dialer::Dialer;
 use crate::problem::Problem;
@@ -54,6 +55,26 @@ impl Pool {
     /// How long it took to open the last connection, rounded down to a second.
     pub(super) fn last_handshake(&self) -> Duration {
         Duration::from_secs(self.state().last_handshake.as_secs())
+    }
+
+    /// Opens a connection within the connect limit. A load balancer may choose a dead server, so another handshake
+    /// begins after each `pause`.
+    pub(super) async fn open_first(self: &Arc<Self>, dialer: &Dialer, pause: Duration) -> Result<(), Problem> {
+        let further = async {
+            sleep(pause).await;
+            loop {
+                match timeout(pause, self.take(dialer)).await {
+                    Ok(Ok(connection)) => return connection,
+                    Ok(Err(_)) => sleep(pause).await,
+                    Err(_still_running) => {}
+                }
+            }
+        };
+        self.put(tokio::select! {
+            first = self.take(dialer) => first?,
+            further = further => further,
+        });
+        Ok(())
     }
 
     /// Returns an idle connection or a new one, whichever is there first.

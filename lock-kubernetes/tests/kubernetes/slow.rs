@@ -83,12 +83,19 @@ async fn a_handshake_that_hangs_keeps_no_other_from_starting() {
     let namespace = Namespace::new();
     let (proxy, url) = balancer(&namespace);
     let options = impatient(namespace.options_at(&url, &namespace.admin())).with_connect_limit(LONG);
-    let backend = namespace.connect_with(options).await;
+    let backend = namespace.connect_with(options.clone()).await;
     proxy.set_connect_delay(LONG);
     proxy.cut_connections();
     eventually("a handshake hangs", async || !reads(&backend).await && proxy.connections() > 2).await;
     proxy.set_connect_delay(Duration::ZERO);
     eventually("another succeeds", async || reads(&backend).await).await;
+
+    let before = proxy.connections();
+    proxy.set_connect_delay(LONG);
+    tokio::join!(namespace.connect_with(options), async {
+        eventually("a new client tries twice", async || proxy.connections() > before + 1).await;
+        proxy.set_connect_delay(Duration::ZERO);
+    });
 }
 
 #[tokio::test]
