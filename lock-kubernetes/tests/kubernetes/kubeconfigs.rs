@@ -54,15 +54,13 @@ async fn what_kubectl_accepts_works() {
     let (plain, authority) = (text("", &admin), BASE64_STANDARD.encode(fs::read(saved.0.path().join("ca")).unwrap()));
     let lasting = json!({ "status": { "token": token, "expirationTimestamp": "9999-12-31T23:59:59Z" } });
     let with_helper = format!(r#"echo '{lasting}'; exec >&-; while [ -e "$0" ]; do sleep 0.1; done &"#);
+    let plug_in = json!({ "command": "sh", "args": ["-c", with_helper, saved.0.path()], "interactiveMode": "Never" });
     for kubeconfig in [
         format!("{plain}- {{ name: unused, user: {{ auth-provider: {{ name: other, config: null }} }} }}"),
         format!("current-context: overwritten\n{plain}preferences: {{}}\npreferences: {{}}"),
         plain.replace("contexts:", "contexts:\n- { context: {} }\n-"),
         plain.replace("context: c", "context: ''").replace("{ name: c,", "{ name: '',"),
-        text(
-            "",
-            &json!({ "exec": { "command": "sh", "args": ["-c", with_helper, saved.0.path()], "interactiveMode": "Never" } }),
-        ),
+        text("", &json!({ "exec": plug_in })),
         text(&format!("certificate-authority-data: |\n      {}\n      {}", &authority[..64], &authority[64..]), &admin),
         text("certificate-authority-data: ''\n    tls-server-name: ''\n    proxy-url: ''", &admin),
         text("", &json!({ "token": token, "client-certificate-data": "", "client-key-data": "", "client-key": "" })),
