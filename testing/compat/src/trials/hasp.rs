@@ -103,7 +103,8 @@ impl SharedLock {
         for field in ["key", "holder", "label"] {
             assert_eq!(own[field], other[field], "{field}");
         }
-        assert_eq!(own["remaining_ms"].is_u64(), other["remaining_ms"].is_u64());
+        let never_tells_time = self.url.starts_with("kubernetes") && matches!(self.second, Version::Released("0.1.2"));
+        assert_eq!(own["remaining_ms"].is_u64() && !never_tells_time, other["remaining_ms"].is_u64());
         assert_eq!(self.status(self.second, "--prefix")["key"], self.key);
 
         self.start(self.second, "unlock --force --yes", &[]).exits_with(0);
