@@ -51,26 +51,27 @@ mod grant;
 mod guarantees;
 mod request_limit;
 mod shared;
+mod stop;
 mod task;
 mod timeout;
 pub mod wait;
 mod yielding;
 
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The attribute that `impl Backend` needs, re-exported from the crate `async-trait`.
 pub use async_trait::async_trait;
 
 pub use self::claim::{Claim, ClaimId};
+pub(crate) use self::grant::Waiters;
 pub use self::grant::{Grant, LossSignal, Renew, Renewal};
 pub use self::guarantees::{Exclusion, Expiry, Fencing, Guarantees, NodeFailure, OwnerCheck, WakeUp};
 pub use self::request_limit::RequestLimit;
+pub use self::stop::Stop;
 pub use self::task::MovableTask;
 pub use self::timeout::{Elapsed, timeout};
 pub use self::yielding::yielding;
-use crate::flag::Flag;
 pub use crate::lease::drift;
 pub use crate::mode::Predecessors;
 use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Result};
@@ -188,7 +189,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// Each answer has its own error. `Lost` only if the store reports that the claim no longer holds the lock.
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>>;
 
-    /// Releases one grant.
+    /// Releases one grant. If waiters race for the lock, [report them](Grant::report_waiters), so that none starves.
     ///
     /// # Contract
     ///
@@ -296,73 +297,6 @@ pub trait Backend: Debug + Send + Sync + 'static {
     ///
     /// If a session could not be ended cleanly. Its locks then end with their leases.
     async fn close(&self) -> Result<()>;
-}
-
-/// The signal by which the driver stops a waiting [`Backend::acquire`]. Clones share one signal.
-#[derive(Clone, Debug, Default)]
-pub struct Stop(Arc<Signals>);
-
-#[derive(Debug, Default)]
-struct Signals {
-    fired: Flag,
-    waiting: Flag,
-    blocker: Mutex<Option<String>>,
-}
-
-impl Stop {
-    /// Creates a signal that has not been fired.
-    #[must_use]
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Requests that the waiting call leaves any queue and returns.
-    pub fn fire(&self) {
-        self.0.fired.raise();
-    }
-
-    /// Returns whether it has been fired.
-    #[must_use]
-    pub fn is_fired(&self) -> bool {
-        self.0.fired.is_raised()
-    }
-
-    /// Waits until it is fired.
-    ///
-    /// # Cancel safety
-    ///
-    /// Cancel safe: nothing is lost if the future is dropped.
-    pub async fn fired(&self) {
-        self.0.fired.raised().await;
-    }
-
-    /// Reports that the store has answered and that the call now waits for its turn. From now on, reaching the caller's
-    /// limit means contention, not failure.
-    pub fn report_waiting(&self) {
-        self.0.waiting.raise();
-    }
-
-    /// Returns whether [`report_waiting`](Stop::report_waiting) has been called.
-    #[must_use]
-    pub fn is_waiting(&self) -> bool {
-        self.0.waiting.is_raised()
-    }
-
-    /// Reports what keeps the lock from being granted although no lease runs, as in [`Inspection::blocked_by`], or
-    /// `None` if that has ended. The error of a waiter that reaches its limit names it.
-    pub fn report_blocker(&self, blocker: Option<String>) {
-        *self.0.blocker.lock().unwrap_or_else(PoisonError::into_inner) = blocker;
-    }
-
-    /// Returns what the backend has last passed to [`report_blocker`](Stop::report_blocker).
-    pub(crate) fn blocker(&self) -> Option<String> {
-        self.0.blocker.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Waits until the backend calls [`report_waiting`](Stop::report_waiting).
-    pub(crate) async fn waiting(&self) {
-        self.0.waiting.raised().await;
-    }
 }
 
 /// The result of [`abandon`](Backend::abandon).

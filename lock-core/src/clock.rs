@@ -58,6 +58,10 @@ impl Moment {
         Self::at(self.nanos.get().saturating_add(signed_nanos(duration.min(YEAR * 10))))
     }
 
+    pub(crate) fn saturating_sub(self, duration: Duration) -> Self {
+        Self::at(self.nanos.get().saturating_sub(signed_nanos(duration)))
+    }
+
     /// Returns the last multiple of `step` that is not after this instant.
     pub(crate) fn rounded_down(self, step: Duration) -> Self {
         let nanos = self.nanos.get();

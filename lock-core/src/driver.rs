@@ -1,6 +1,7 @@
 //! The part of a lock that does not depend on its store. Its files follow the life of a lock:
 //!
-//! 1. `acquire`: a task waits for its `turn` in the local `queue`, then asks the store, within its `limits`.
+//! 1. `acquire`: a task waits for its `turn` in the local `queue`, then asks the store, within its `limits`. For
+//!    `fairness`, a busy client sometimes lets other clients go first.
 //! 2. `held_lease`: the grant becomes a lease. Its rules are in `lease_state`, and `schedule` says when it is due.
 //! 3. `keeper`: one task renews all leases and ends them on time. `supervision` and the `watchdog` keep it running.
 //! 4. `release`: the holder ends the lease. What no caller waits for is `pending`, and the keeper sends it.
@@ -18,6 +19,7 @@
 mod acquire;
 mod backoff;
 mod call;
+mod fairness;
 mod held_lease;
 mod keeper;
 pub(crate) mod lease_state;
@@ -49,6 +51,7 @@ use tokio::sync::Notify;
 
 pub(crate) use self::acquire::{Acquisition, LockRequest};
 pub(crate) use self::backoff::Backoff;
+use self::fairness::Fairness;
 pub(crate) use self::held_lease::HeldLease;
 pub(crate) use self::keeper::panic_message;
 use self::lease_state::PlannedEnd;
@@ -85,6 +88,7 @@ pub(crate) struct Driver {
     /// the call may panic.
     has_sessions: AtomicBool,
     queue: Arc<LocalQueue>,
+    fairness: Fairness,
     closing: Flag,
     /// The number of acquisitions and releases that callers wait for. A call is counted before it checks for a
     /// shutdown, so either the call sees the shutdown or the shutdown sees the call.
@@ -125,6 +129,7 @@ impl Driver {
             backend,
             options,
             queue: Arc::default(),
+            fairness: Fairness::default(),
             closing: Flag::default(),
             calls: AtomicUsize::new(0),
             state: Mutex::new(DriverState::new(&report)),
@@ -364,6 +369,11 @@ impl Driver {
     #[cfg(test)]
     pub(crate) fn has_queued_releases(&self) -> bool {
         self.state().pending_releases.next_due().is_some()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn contests(&self) -> usize {
+        self.fairness.len()
     }
 
     #[cfg(test)]

@@ -197,7 +197,7 @@ impl std::error::Error for Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// Another client held the lock until the caller's limit. This is normal contention: answer "busy, try again
+    /// Other clients had the lock until the caller's limit. This is normal contention: answer "busy, try again
     /// later", such as HTTP 409 or 503, or put the message back into its queue.
     TimedOut,
     /// This client no longer holds the lock, and another client may hold it. Stop the work that the lock guards and do

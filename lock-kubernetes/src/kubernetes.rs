@@ -303,6 +303,9 @@ impl Backend for Kubernetes {
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let (watch, is_busy) = (Watch::default(), Notify::new());
+        if stop.should_step_back() {
+            is_busy.notify_one();
+        }
         let attempt = async || {
             let attempt = self.attempt(claim, &watch).await;
             is_busy.notify_one();
@@ -329,6 +332,12 @@ impl Backend for Kubernetes {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
+        /// The server does not tell who watches a Lease. So a busy client always steps back, as if this many waited.
+        const WAITERS: u64 = 5;
+        /// A waiter reads the Lease before it writes it.
+        const REQUESTS: u8 = 2;
+
+        grant.report_waiters(WAITERS, REQUESTS);
         self.call("release", &grant.claim.key, async {
             let seen = Held::of(grant)?.seen().clone();
             self.end(seen).await

@@ -95,6 +95,9 @@ impl Watch {
     fn event(&self, lease: Lease, exists: bool) -> String {
         let record = Record::new(lease, None);
         let version = record.version().to_owned();
+        if !exists || record.holder().is_none() {
+            self.signal.wake_after_release();
+        }
         self.changed(exists.then_some(record));
         version
     }

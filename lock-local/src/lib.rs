@@ -33,6 +33,7 @@ mod entry;
 mod error;
 mod folder;
 mod local;
+mod mark;
 mod options;
 mod protocol;
 mod record;

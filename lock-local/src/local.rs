@@ -1,7 +1,7 @@
 //! The backend, which runs each request of [the protocol](crate::protocol) on a thread that may block.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lock_core::backend::wait::{self, Attempt};
@@ -13,6 +13,7 @@ use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release
 
 use crate::error::{self, Failure, NAME};
 use crate::folder::Folder;
+use crate::mark::Mark;
 use crate::options::Options;
 use crate::protocol::{self, Holder};
 use crate::state::State;
@@ -148,6 +149,16 @@ impl Local {
         answer.map_err(|failure| failure.during(operation))
     }
 
+    /// Tries once. Returns the grant, or as `Err` the token of the holder.
+    async fn attempt(&self, claim: &Claim) -> Result<Result<Grant, FencingToken>> {
+        let with_key = |error: Error| error.with_key(&claim.key);
+        let ttl = Self::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(with_key)?;
+        let (sent_at, owned) = (Moment::now(), claim.clone());
+        let token = self.request("acquire", move |folder| protocol::acquire(folder, &owned, ttl)).await;
+        let grant = |token| Grant::new(claim.clone(), sent_at, ttl).with_fencing_token(FencingToken::new(token));
+        Ok(token.map_err(with_key)?.map(grant).map_err(FencingToken::new))
+    }
+
     async fn free(&self, operation: &'static str, key: &LockKey, of: Holder) -> Result<Release> {
         let owned = key.clone();
         let answer = self.request(operation, move |folder| protocol::release(folder, &owned, of)).await;
@@ -180,17 +191,24 @@ impl Backend for Local {
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        let with_key = |error: Error| error.with_key(&claim.key);
-        let ttl = Self::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(with_key)?;
-        let (sent_at, owned) = (Moment::now(), claim.clone());
-        let token = self.request("acquire", move |folder| protocol::acquire(folder, &owned, ttl)).await;
-        let grant = |token| Grant::new(claim.clone(), sent_at, ttl).with_fencing_token(FencingToken::new(token));
-        Ok(token.map_err(with_key)?.map(grant))
+        Ok(self.attempt(claim).await?.ok())
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
+        let mark = OnceLock::new();
         wait::poll(stop, self.0.options.poll_interval, || async {
-            Ok(self.try_acquire(claim).await?.map_or(Attempt::Busy { remaining: None }, Attempt::Granted))
+            let holder = match self.attempt(claim).await? {
+                Ok(grant) => return Ok(Attempt::Granted(grant)),
+                Err(holder) => holder,
+            };
+            // A mark keeps a file open, so only a waiter that has been overtaken sets one.
+            if stop.report_holder(holder) && mark.get().is_none() {
+                let key = claim.key.clone();
+                if let Ok(Some(new)) = self.request("acquire", move |folder| Ok(Mark::set(folder, &key))).await {
+                    mark.get_or_init(|| new);
+                }
+            }
+            Ok(Attempt::Busy { remaining: None })
         })
         .await
     }
@@ -222,7 +240,21 @@ impl Backend for Local {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.free("release", &grant.claim.key, holder(grant)).await
+        /// Marks cannot be counted, so one stands for this many waiters.
+        const WAITERS: u64 = 8;
+        /// After a shorter turn, only one release in eight looks for a mark, so that a tight loop is no slower.
+        const SHORT_TURN: Duration = Duration::from_millis(1);
+
+        let (key, of) = (grant.claim.key.clone(), holder(grant));
+        let looks = grant.sent_at.saturating_add(SHORT_TURN) < Moment::now() || grant.claim.id.bits().is_multiple_of(8);
+        let release =
+            move |folder: &Folder| Ok((protocol::release(folder, &key, of)?, looks && Mark::exists(folder, &key)));
+        let (answer, is_marked) =
+            self.request("release", release).await.map_err(|error| error.with_key(&grant.claim.key))?;
+        if is_marked {
+            grant.report_waiters(WAITERS, 1);
+        }
+        Ok(answer)
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {

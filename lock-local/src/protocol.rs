@@ -25,8 +25,8 @@ use crate::folder::Folder;
 use crate::record::Record;
 use crate::state::State;
 
-/// Returns the token of the grant, or `None` if another claim holds the lock.
-pub(crate) fn acquire(folder: &Folder, claim: &Claim, ttl: Duration) -> Result<Option<u64>> {
+/// Returns the token of the grant, or as `Err` that of another claim that holds the lock.
+pub(crate) fn acquire(folder: &Folder, claim: &Claim, ttl: Duration) -> Result<std::result::Result<u64, u64>> {
     let (entry, id) = (entry_of(folder, &claim.key), claim.id.bits());
     settle(folder, &entry, |state, now| {
         let Some(state) = state else {
@@ -35,7 +35,7 @@ pub(crate) fn acquire(folder: &Folder, claim: &Claim, ttl: Duration) -> Result<O
         let next = match state.remaining(now) {
             None => State::held(now.date.max(state.token + 1), id, now.plus(ttl)),
             Some(remaining) if state.belongs_to(id) => State::held(state.token, id, now.plus(ttl.max(remaining))),
-            Some(_) => return Ok(Step::Done(None)),
+            Some(_) => return Ok(Step::Done(Err(state.token))),
         };
         if !entry.replace(&state, &next)? {
             return Ok(Step::Again);
@@ -43,7 +43,7 @@ pub(crate) fn acquire(folder: &Folder, claim: &Claim, ttl: Duration) -> Result<O
         // Also without a label, because a power failure may have emptied the file.
         let record = Record::new(&folder.options.prefix, claim.key.as_str(), next.token, claim.label.as_deref());
         entry.write(&next, &record).map_err(Failure::with_unknown_effect)?;
-        Ok(Step::Done(Some(next.token)))
+        Ok(Step::Done(Ok(next.token)))
     })
 }
 
@@ -162,6 +162,6 @@ fn read_held(folder: &Folder, entry: &Entry) -> Result<Option<(State, Duration, 
     })
 }
 
-fn entry_of(folder: &Folder, key: &LockKey) -> Entry {
+pub(crate) fn entry_of(folder: &Folder, key: &LockKey) -> Entry {
     folder.entry(&folder.options.prefix, key.as_str())
 }

@@ -13,6 +13,8 @@ use nix::fcntl::OFlag;
 use nix::sys::statfs::statfs;
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, User, eaccess, geteuid};
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
 
 use crate::error::{Failure, Result, step};
 
@@ -28,6 +30,16 @@ const FILE_SYSTEMS: [(&str, u32); 8] = [
     ("tmpfs", 0x0102_1994),
     ("overlayfs", 0x794c_7630),
 ];
+
+/// Takes a shared `flock` without waiting. It lasts until the file is closed.
+pub(crate) fn try_lock_shared(file: &File) -> bool {
+    flock(file, FlockOperation::NonBlockingLockShared).is_ok()
+}
+
+/// Whether somebody else has a `flock`. If not, the caller has one until it closes the file.
+pub(crate) fn is_locked(file: &File) -> bool {
+    flock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
+}
 
 pub(crate) fn boot_id() -> Result<u128> {
     let path = Path::new("/proc/sys/kernel/random/boot_id");

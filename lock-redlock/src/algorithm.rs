@@ -33,7 +33,6 @@ use crate::ask::{self, SharedRound, Tally};
 use crate::batch::Batch;
 use crate::entry::Entry;
 use crate::error::{explain, too_late};
-use crate::fencing;
 use crate::merge::{RefusalLog, Refusals};
 use crate::node::{Ballot, GrantId, VoteRenewal};
 use crate::nodes::Nodes;
@@ -42,6 +41,7 @@ use crate::round::{Round, RoundKind, Verdict};
 use crate::settings::Settings;
 use crate::votes::End;
 use crate::won_round::{WonLease, WonRound};
+use crate::{fencing, listeners};
 
 /// Acquires, renews and releases locks on a majority of the nodes.
 #[derive(Debug)]
@@ -160,7 +160,8 @@ impl Algorithm {
             won.round.lock().mark_released();
             (won.round.clone(), GrantId { round: won.number, token: grant.fencing_token })
         });
-        let (tally, limit) = self.release_all(&grant.claim, grant.ttl, "release", won, |was_there| was_there).await?;
+        let (tally, limit) = self.release_all(&grant.claim, grant.ttl, "release", won, |woken| woken).await?;
+        grant.report_waiters(listeners::waiters(tally.yes.iter().copied()), 1);
         match tally.verdict {
             Verdict::Won if !is_lost => Ok(Release::Released),
             Verdict::Won | Verdict::Refused => Ok(Release::NotHeld),
@@ -175,7 +176,7 @@ impl Algorithm {
     pub(crate) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         // A node's reply counts as a yes whether the key existed or not, because it does not exist now. A majority of
         // such nodes is enough: the votes that may remain on a minority are not a lock.
-        let (tally, limit) = self.release_all(claim, claim.lease.ttl(), "abandon", None, |_| Some(())).await?;
+        let (tally, limit) = self.release_all(claim, claim.lease.ttl(), "abandon", None, |_| Some(0)).await?;
         match tally.verdict {
             // An acquiring request that the network has delayed may still arrive.
             Verdict::Won => Ok(Undone::MayStillLand),
@@ -185,16 +186,16 @@ impl Algorithm {
         }
     }
 
-    /// Deletes the claim's key on every node. Each node reports whether the key existed, and `vote` turns that into its
-    /// vote. `won` is the round that won the lock and its grant, if they are known.
+    /// Deletes the claim's key on every node. If the key existed, the node reports how many waiters it has woken, and
+    /// `vote` turns that into its vote. `won` is the round that won the lock and its grant, if they are known.
     async fn release_all(
         &self,
         claim: &Claim,
         ttl: Duration,
         operation: &'static str,
         won: Option<(SharedRound, GrantId)>,
-        vote: fn(Option<()>) -> Option<()>,
-    ) -> Result<(Tally<()>, Duration)> {
+        vote: fn(Option<u64>) -> Option<u64>,
+    ) -> Result<(Tally<u64>, Duration)> {
         let entry = self.settings.entry(claim, operation)?;
         let limit = self.nodes.limit(&self.settings.options, ttl);
         let calls = self.nodes.calls(|nodes, at| {
@@ -203,7 +204,7 @@ impl Algorithm {
                 let mut released = nodes[at].release(&entry, grant, operation).await;
                 // The release may have overtaken a vote that was still on its way.
                 if let Some(won) = won
-                    && won.lock().release_ended(at, matches!(released, Ok(Some(()))))
+                    && won.lock().release_ended(at, matches!(released, Ok(Some(_))))
                 {
                     released = Box::pin(nodes[at].release(&entry, grant, operation)).await;
                 }

@@ -62,6 +62,11 @@ impl<'a> Listeners<'a> {
         Ok(self)
     }
 
+    /// Subscribes on all nodes, so that each release counts this waiter, whichever nodes answer it first.
+    pub(crate) fn join_all(&self) {
+        (0..self.nodes.len()).for_each(|node| self.subscribe(node));
+    }
+
     /// Whether messages have woken the waiter since the last call.
     pub(crate) fn take_woken(&self) -> bool {
         self.has_woken.swap(false, Ordering::Relaxed)
@@ -84,7 +89,7 @@ impl WakeSource for &Listeners<'_> {
     /// The first message comes from the fastest node. So this waits until most of the nodes have sent one.
     fn woken(&self) -> impl Future<Output = ()> + Send {
         if !is_proven(self.proven_until()) {
-            (0..self.nodes.len()).for_each(|node| self.subscribe(node));
+            self.join_all();
         }
         let mut messages: FuturesUnordered<_> = self.joined().map(WakeSource::woken).collect();
         let needed = majority(messages.len());
@@ -107,6 +112,16 @@ impl WakeSource for &Listeners<'_> {
         proofs.sort_unstable();
         proofs[proofs.len() - self.needed.load(Ordering::Relaxed)]
     }
+
+    fn releases(&self) -> u64 {
+        self.joined().map(WakeSource::releases).max().unwrap_or(0)
+    }
+}
+
+/// Estimates how many clients wait, from the numbers that some nodes have `woken`. In a crowd, no node knows them all.
+pub(crate) fn waiters(woken: impl Iterator<Item = u64> + Clone) -> u64 {
+    let most = woken.clone().max().unwrap_or(0);
+    if most < CROWD { most } else { woken.sum::<u64>().min(2 * most) }
 }
 
 fn is_proven(until: Option<Moment>) -> bool {

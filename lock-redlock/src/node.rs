@@ -300,18 +300,20 @@ impl Node {
         Ok(seen.and_then(|seen| entry.round_in(&seen.value)))
     }
 
-    /// Deletes the claim's vote, and wakes the waiters. Returns `None` if there was none, or it was not of `grant`.
+    /// Deletes the claim's vote, and wakes the waiters. Returns how many this node has woken, or `None` if there was
+    /// no vote, or it was not of `grant`.
     pub(crate) async fn release(
         &self,
         entry: &Entry,
         grant: Option<GrantId>,
         operation: &'static str,
-    ) -> Result<Option<()>> {
+    ) -> Result<Option<u64>> {
         let (connection, channel) = self.publishing().await?;
         let (keys, [won, token]) = (entry.names.all(), grant.map(GrantId::args).unwrap_or_default());
         let args = [&*entry.claim, "", channel.to_publish(entry.names.channel()), channel.publish(), &won, &token];
         let (keys, args) = if grant.is_some() { (&keys[..], &args[..]) } else { (&keys[..1], &args[..4]) };
-        self.delete(connection, operation, &self.checked().release, &Call { keys, args }).await
+        let answer = self.delete(connection, operation, &self.checked().release, &Call { keys, args }).await?;
+        Ok(answer.map(|answer| Channel::waiters(connection, entry.names.channel(), answer)))
     }
 
     /// Deletes the claim's vote if it is of `round` or an earlier one. Wakes the waiters if they may have taken this
@@ -320,7 +322,7 @@ impl Node {
         let (connection, channel) = self.publishing().await?;
         let args = [&*entry.claim, &round.to_string(), channel.to_publish(entry.names.channel()), channel.publish()];
         let call = Call { keys: &[&entry.names.lock], args: if may_have_held { &args } else { &args[..2] } };
-        self.delete(connection, "acquire", &self.checked().release, &call).await
+        Ok(self.delete(connection, "acquire", &self.checked().release, &call).await?.map(drop))
     }
 
     /// Deletes the vote if it is one of `targets`, and wakes the waiters. Returns `None` otherwise.
@@ -344,15 +346,16 @@ impl Node {
         Ok(None)
     }
 
+    /// Returns the answer of the script if it has deleted the vote.
     async fn delete(
         &self,
         connection: &Connection,
         operation: &'static str,
         script: &Script,
         call: &Call<'_>,
-    ) -> Result<Option<()>> {
+    ) -> Result<Option<i64>> {
         let answer = connection.run_script(operation, script, call).await?;
-        Ok((self.checked().channel.released(answer) == Release::Released).then_some(()))
+        Ok((self.checked().channel.released(answer) == Release::Released).then_some(answer))
     }
 
     /// The connection, and the rights to publish over it.

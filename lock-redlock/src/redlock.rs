@@ -13,6 +13,7 @@ use lock_redis::{Connection, Ttl};
 
 use crate::algorithm::{Algorithm, Outcome};
 use crate::error::explain;
+use crate::merge::Refusals;
 use crate::node::Node;
 use crate::nodes::Nodes;
 use crate::reply::NodeView;
@@ -313,14 +314,17 @@ impl Backend for Redlock {
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ttl = self.algorithm.settings.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let entry = self.algorithm.settings.entry(claim, "acquire")?;
-        match self.algorithm.acquire(claim, &ttl, &entry).await? {
-            Outcome::Granted(grant) => Ok(Some(grant)),
-            Outcome::Refused(refusals) => {
-                let waiter = Waiter { algorithm: &self.algorithm, claim, ttl: &ttl, entry: &entry, stop };
-                // Boxed, so that the future of a waiter does not enlarge that of an acquisition that need not wait.
-                Box::pin(waiter.wait(refusals)).await
+        let refusals = if stop.should_step_back() {
+            Refusals::default()
+        } else {
+            match self.algorithm.acquire(claim, &ttl, &entry).await? {
+                Outcome::Granted(grant) => return Ok(Some(grant)),
+                Outcome::Refused(refusals) => refusals,
             }
-        }
+        };
+        let waiter = Waiter { algorithm: &self.algorithm, claim, ttl: &ttl, entry: &entry, stop };
+        // Boxed, so that the future of a waiter does not enlarge that of an acquisition that need not wait.
+        Box::pin(waiter.wait(refusals)).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {

@@ -1,7 +1,7 @@
 -- Deletes a lock if it belongs to this claim, and wakes the waiters. A server that is out of memory still accepts every
 -- command used here.
--- Returns 1 if the lock was deleted; 2 if it was and the server refused the message; 0 if not, or if the vote was
--- not part of the grant.
+-- Returns 1 if the lock was deleted; 2 if it was and the server refused the message; 2 plus its receivers if it has
+-- any; 0 if the lock was not deleted, or if the vote was not part of the grant.
 
 local lock, fence = unpack(KEYS) -- The fence comes only with a token.
 -- `lost` is the number of a lost round, so that votes of later rounds stay; empty means any round. The others may be
@@ -16,6 +16,7 @@ if lost ~= '' and tonumber(round) > tonumber(lost) then return 0 end
 local counts = is_of_grant(round, won or 0, fence, token)
 redis.call('DEL', lock)
 -- The message is only a hint, so the lock is released even if the server refuses the message.
-local sent = (channel or '') == '' or redis.pcall(publish, channel, '0')
+local receivers = (channel or '') == '' and 0 or redis.pcall(publish, channel, '0')
 if not counts then return 0 end
-return type(sent) == 'table' and 2 or 1
+if receivers == 0 then return 1 end
+return type(receivers) == 'table' and 2 or 2 + receivers

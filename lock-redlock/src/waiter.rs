@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use lock_core::backend::wait::{self, Attempt};
+use lock_core::backend::wait::{self, Attempt, WakeSource};
 use lock_core::backend::{Claim, Grant, Stop, WakeUp};
 use lock_core::{Moment, Result};
 use lock_redis::Ttl;
@@ -21,6 +21,12 @@ const ROUNDS_PER_WAITER: u32 = 8;
 /// The range of the pause after a split vote, in rounds. Most of the other waiters have not tried.
 const ROUNDS_AFTER_SPLIT: u32 = 4;
 
+/// A waiter that others have overtaken for this long must be ready when they step back.
+const OVERDUE: Duration = Duration::from_millis(200);
+
+/// They then leave the lock free for about this long. An overdue waiter fits its pause and its two requests into it.
+const GAP: Duration = Duration::from_millis(60);
+
 /// A claim that waits for its lock.
 pub(crate) struct Waiter<'a> {
     pub(crate) algorithm: &'a Algorithm,
@@ -35,6 +41,7 @@ struct Contender<'a> {
     waiter: &'a Waiter<'a>,
     listeners: &'a Listeners<'a>,
     last: Mutex<LastRound>,
+    overdue_at: Moment,
 }
 
 struct LastRound {
@@ -45,14 +52,15 @@ struct LastRound {
 }
 
 impl Waiter<'_> {
-    /// Waits for a lock after a first round that the nodes have refused.
+    /// Waits for a lock after a first round that the nodes have refused. A claim that steps back has had no round.
     pub(crate) async fn wait(self, refusals: Refusals) -> Result<Option<Grant>> {
         let Self { algorithm, claim, ttl, entry, stop } = self;
         let (nodes, options) = (&algorithm.nodes, &algorithm.settings.options);
         if nodes.wake_up() == WakeUp::Push {
             let listeners = &Listeners::new(nodes, options, nodes.limit(options, ttl.given), entry.names.channel());
-            let last = Mutex::new(LastRound { took: Duration::ZERO, refusals, is_new: true });
-            let contender = Contender { waiter: &self, listeners, last };
+            let last = Mutex::new(LastRound { took: Duration::ZERO, refusals, is_new: !stop.should_step_back() });
+            let contender =
+                Contender { waiter: &self, listeners, last, overdue_at: Moment::now().saturating_add(OVERDUE) };
             return wait::notified(stop, || contender.attempt(), || contender.listen()).await;
         }
         // Not `wait::poll`: after a split vote, the clients' pauses must differ by more than its jitter.
@@ -82,11 +90,16 @@ impl Contender<'_> {
         let Waiter { algorithm, claim, ttl, entry, stop } = *self.waiter;
         let others = self.last().refusals.waiters.saturating_sub(1);
         let others = u32::try_from(others).unwrap_or(u32::MAX);
-        let mut pause = (self.listeners.take_woken() && others > 0)
-            .then(|| ROUNDS_PER_WAITER.saturating_mul(others.saturating_add(1)));
+        let (is_woken, took) = (self.listeners.take_woken(), self.last().took);
+        let mut pause = (is_woken && others > 0)
+            .then(|| took.saturating_mul(ROUNDS_PER_WAITER.saturating_mul(others.saturating_add(1))));
+        if is_woken && self.listeners.releases() > 0 && self.overdue_at.remaining().is_zero() {
+            self.listeners.join_all();
+            pause = pause.min(GAP.checked_sub(took.saturating_mul(2)));
+        }
         loop {
-            if let Some(rounds) = pause
-                && !self.is_free_after(rounds).await
+            if let Some(longest) = pause
+                && !self.is_free_after(longest).await
             {
                 // The node may hold a vote that is about to be undone, so do not sleep for long.
                 return Ok(Attempt::Busy { remaining: Some(algorithm.settings.options.retry_delay()) });
@@ -103,7 +116,7 @@ impl Contender<'_> {
                 return Ok(Attempt::Busy { remaining });
             }
             stop.report_waiting();
-            pause = Some(ROUNDS_AFTER_SPLIT);
+            pause = Some(took.saturating_mul(ROUNDS_AFTER_SPLIT));
         }
     }
 
@@ -118,10 +131,9 @@ impl Contender<'_> {
         self.listeners.join(holding, waiters).await
     }
 
-    /// Pauses for up to the duration of this many rounds, and returns whether one node says that the lock is free.
-    async fn is_free_after(&self, rounds: u32) -> bool {
+    /// Pauses for up to `longest`, and returns whether one node says that the lock is free.
+    async fn is_free_after(&self, longest: Duration) -> bool {
         let Waiter { algorithm: Algorithm { nodes, settings }, ttl, entry, stop, .. } = *self.waiter;
-        let longest = self.last().took.saturating_mul(rounds);
         let pause = longest.mul_f64(fastrand::f64()).min(settings.options.retry_delay());
         tokio::select! {
             biased;

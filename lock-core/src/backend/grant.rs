@@ -1,6 +1,6 @@
 use std::any::Any;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::backend::Claim;
@@ -23,13 +23,21 @@ pub struct Grant {
     pub state: Option<Arc<dyn Any + Send + Sync>>,
     /// Fired by the backend if it detects a loss before the next renewal would.
     pub loss: Option<LossSignal>,
+    pub(crate) waiters: OnceLock<Waiters>,
+}
+
+/// What a release has [reported](Grant::report_waiters). Each held lease has room for it, so it is small.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Waiters {
+    pub(crate) count: u16,
+    pub(crate) requests: u8,
 }
 
 impl Grant {
     /// Creates a grant without fencing token, state or signal.
     #[must_use]
     pub fn new(claim: Claim, sent_at: Moment, ttl: Duration) -> Self {
-        Self { claim, fencing_token: None, sent_at, ttl, state: None, loss: None }
+        Self { claim, fencing_token: None, sent_at, ttl, state: None, loss: None, waiters: OnceLock::new() }
     }
 
     /// Returns the same grant with a fencing token.
@@ -51,6 +59,18 @@ impl Grant {
     pub fn with_loss_signal(mut self, signal: LossSignal) -> Self {
         self.loss = Some(signal);
         self
+    }
+
+    /// Reports, during the release of this grant, that `count` other clients wait for the lock. Each needs this many
+    /// `requests`, one after another, to take a free lock.
+    ///
+    /// Call it if waiters race for the lock. A client that keeps taking the lock then steps back about every two
+    /// seconds: it lets `count` turns pass, unless the lock stays free. So a distant waiter does not starve. If the
+    /// count is an estimate, it should rather be too high. Only the first count above zero has an effect.
+    pub fn report_waiters(&self, count: u64, requests: u8) {
+        if count > 0 {
+            self.waiters.get_or_init(|| Waiters { count: count.try_into().unwrap_or(u16::MAX), requests });
+        }
     }
 }
 

@@ -3,13 +3,16 @@
 //! Both start with an attempt, so a free lock costs one request. Both report to the driver when the store has answered
 //! "busy". Neither drops a request that has been sent.
 
+mod step_back;
 mod turn;
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
+pub(crate) use self::step_back::StepBack;
 pub use self::turn::{Taken, Turn};
 use crate::backend::{Grant, Stop};
 use crate::clock::sleep_until;
@@ -78,12 +81,19 @@ pub trait WakeSource: Send + Sync {
 
     /// Returns until when a message would arrive, as far as is known now, or `None` if that was never proven.
     fn proven_until(&self) -> Option<Moment>;
+
+    /// Returns a number that grows by one with each release of the lock that is announced. A waiter that
+    /// [steps back](Stop::should_step_back) counts the turns of the others by it. By default it never grows.
+    fn releases(&self) -> u64 {
+        0
+    }
 }
 
 /// Connects a subscription with its waiters: it wakes them, and it records for how long they may rely on being woken.
 #[derive(Debug, Default)]
 pub struct Signal {
     woken: Notify,
+    releases: AtomicU64,
     proven_until: Mutex<Option<Moment>>,
 }
 
@@ -97,6 +107,12 @@ impl Signal {
     /// Wakes every waiter, because a message has arrived or may have been missed.
     pub fn wake(&self) {
         self.woken.notify_waiters();
+    }
+
+    /// Wakes every waiter because the lock has been released, and [counts](WakeSource::releases) that.
+    pub fn wake_after_release(&self) {
+        self.releases.fetch_add(1, Ordering::SeqCst);
+        self.wake();
     }
 
     /// Records that the connection that carries the messages is alive and subscribed: the server has answered a request
@@ -133,6 +149,10 @@ impl WakeSource for Signal {
     fn proven_until(&self) -> Option<Moment> {
         *self.proof()
     }
+
+    fn releases(&self) -> u64 {
+        self.releases.load(Ordering::SeqCst)
+    }
 }
 
 impl<S: AsRef<Signal> + Send + Sync> WakeSource for S {
@@ -142,6 +162,10 @@ impl<S: AsRef<Signal> + Send + Sync> WakeSource for S {
 
     fn proven_until(&self) -> Option<Moment> {
         self.as_ref().proven_until()
+    }
+
+    fn releases(&self) -> u64 {
+        self.as_ref().releases()
     }
 }
 
@@ -216,7 +240,9 @@ where
     G: Future<Output = Result<W>> + Send,
     W: WakeSource,
 {
-    if let Attempt::Granted(grant) = attempt().await? {
+    if !stop.should_step_back()
+        && let Attempt::Granted(grant) = attempt().await?
+    {
         return Ok(Some(grant));
     }
     stop.report_waiting();
@@ -244,14 +270,35 @@ where
     F: Future<Output = Result<Attempt>> + Send,
 {
     let mut pace = Pace::new();
+    let mut step_back = stop.notes().step_back.take();
+    let mut releases = source.releases();
     loop {
+        let known_releases = releases;
+        if let Some(step_back) = &mut step_back {
+            tokio::select! {
+                biased;
+                () = stop.fired() => return Ok(None),
+                () = step_back.listen(source, &mut releases) => {}
+            }
+        } else {
+            releases = source.releases();
+        }
+        step_back.take_if(|step_back| step_back.is_over());
         // Called before the attempt, so that a release between the attempt and the sleep is not missed.
         let woken = source.woken();
         let remaining = match attempt().await? {
-            Attempt::Granted(grant) => return Ok(Some(grant)),
+            Attempt::Granted(grant) => {
+                if step_back.is_some() {
+                    stop.notes().unwanted_at = Some(Moment::now());
+                }
+                return Ok(Some(grant));
+            }
             Attempt::Busy { remaining } => remaining,
         };
         stop.report_waiting();
+        if releases > known_releases {
+            stop.notes().changed_hands_at = Some(Moment::now());
+        }
         tokio::select! {
             biased;
             () = stop.fired() => return Ok(None),

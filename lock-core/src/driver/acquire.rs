@@ -9,13 +9,14 @@ use tracing::Instrument;
 
 use super::backoff::Backoff;
 use super::call::Call;
+use super::fairness::Contest;
 use super::limits::{Limits, timed_out};
 use super::pending::{OrphanedCall, PendingRelease};
 use super::queue::{Delay, Outage, QueueEntry};
 use super::report::Reporter;
 use super::turn::{try_for_turn, wait_for_turn};
 use super::{Driver, HeldLease, InFlight, LATE, Retries, nested};
-use crate::backend::{Claim, ClaimId, Grant, Stop};
+use crate::backend::{Claim, ClaimId, Grant, Stop, WakeUp};
 use crate::clock::sleep_until;
 use crate::owner::random_bits;
 use crate::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Result, lease, options};
@@ -123,7 +124,7 @@ impl<'a> Acquisition<'a> {
             // In a box, because the future of every acquisition would have room for it.
             _ => Box::pin(acquisition.ask_patiently(patience)).await,
         };
-        let held = answer.and_then(|grant| grant.map(|grant| acquisition.accept_grant(grant)).transpose());
+        let held = answer.and_then(|grant| grant.map(|grant| acquisition.accept_grant(grant, None)).transpose());
         held.map_err(|error| acquisition.with_effect(error))
     }
 
@@ -147,12 +148,14 @@ impl<'a> Acquisition<'a> {
         // The first call may take as long as the backend allows, even in an outage that other tasks have already seen,
         // because the store may be back.
         let mut call_limits = Limits { has_outage_limit: false, ..limits };
+        let arrived_at = Moment::now();
+        let contest = self.enter_contest(arrived_at, limits);
+        let mut since = arrived_at;
         loop {
             self.driver.check_open("acquire")?;
-            let since = Moment::now();
             self.driver.supervisor().ensure_keeper_at(since);
             let error = match self.wait_once(call_limits).await {
-                Ok(grant) => match self.accept_grant(grant) {
+                Ok(grant) => match self.accept_grant(grant, Some(self.wanted_at(arrived_at, contest.as_deref()))) {
                     Ok(held) => return Ok(held),
                     Err(error) => error,
                 },
@@ -170,12 +173,10 @@ impl<'a> Acquisition<'a> {
             limits.arrived.get_or_insert(since);
             call_limits = limits;
             // A call that waited for its turn had an answer from the store, so the outage starts now.
-            let since = if self.stop.is_waiting() {
+            if self.stop.is_waiting() {
                 backoff = Backoff::of_outage();
-                Moment::now()
-            } else {
-                since
-            };
+                since = Moment::now();
+            }
             self.stop = Stop::new();
             let outage = self.entry_mut().note_failure(since, &error);
             // In a box, because outages are rare.
@@ -184,13 +185,48 @@ impl<'a> Acquisition<'a> {
             {
                 return Err(limits.error(self.driver, &self.claim.key, self.claim.mode, &cause));
             }
+            since = Moment::now();
         }
+    }
+
+    /// If the last release of this lock has left waiters, returns that contest, and lets the first call step back if
+    /// that is due. It is in a box, because most locks have none.
+    fn enter_contest(&self, now: Moment, limits: Limits) -> Option<Box<Contest>> {
+        let Self { driver, claim, stop, .. } = self;
+        let contest = driver.fairness.enter(&claim.key, now).filter(|_| claim.mode.is_exclusive())?;
+        let gives_up_at = limits.own.map_or(Moment::NEVER, |(end, _)| end);
+        let is_re_entry =
+            || driver.queue.holders(&claim.key, 1).iter().any(|held| held.grant.claim.owner == claim.owner);
+        if let Some(step_back) = contest.step_back(gives_up_at, driver.granted_guarantees())
+            && !is_re_entry()
+        {
+            stop.notes().step_back = Some(Box::new(step_back));
+            // A task that reaches its limit meanwhile has met contention, and no silent store.
+            stop.report_waiting();
+        }
+        Some(Box::new(contest))
+    }
+
+    /// Since when this client has wanted the lock, without leaving the others a gap.
+    fn wanted_at(&self, arrived_at: Moment, contest: Option<&Contest>) -> Moment {
+        let Some(contest) = contest else { return arrived_at };
+        self.stop.notes().unwanted_at.unwrap_or_else(|| contest.wanted_at(arrived_at, self.stop.is_waiting()))
     }
 
     /// Runs one waiting call of the backend, within the limits.
     async fn wait_once(&mut self, limits: Limits) -> Result<Grant> {
         let (backend, claim, stop) = (Arc::clone(&self.driver.backend), self.claim.clone(), self.stop.clone());
-        self.call = Some(Call::new(async move { backend.acquire(&claim, &stop).await }));
+        let must_look = stop.should_step_back() && self.driver.guarantees().wake_up != WakeUp::Push;
+        let step_back = if must_look { stop.notes().step_back.take() } else { None };
+        self.call = Some(Call::new(async move {
+            if let Some(step_back) = step_back {
+                Box::pin(step_back.look(&*backend, &claim.key, &stop)).await;
+                if stop.is_fired() {
+                    return Ok(None);
+                }
+            }
+            backend.acquire(&claim, &stop).await
+        }));
         let (driver, mut waiting) = (self.driver, false);
         loop {
             let outage = if limits.are_set() && !waiting { self.entry().outage() } else { None };
@@ -276,7 +312,7 @@ impl<'a> Acquisition<'a> {
 
     /// Turns a grant into a held lease. Fails if the deadline has already passed (which is retried), or if these locks
     /// are shut down.
-    fn accept_grant(&mut self, grant: Grant) -> Result<Arc<HeldLease>> {
+    fn accept_grant(&mut self, grant: Grant, wanted_at: Option<Moment>) -> Result<Arc<HeldLease>> {
         let ttl = self.claim.lease.ttl().min(grant.ttl);
         if self.driver.closing.is_raised() {
             self.reject_grant(grant);
@@ -297,9 +333,9 @@ impl<'a> Acquisition<'a> {
         }
         let entry = self.entry.take().expect("the entry is kept until the lease takes it");
         let uncertain = std::mem::take(&mut self.uncertain);
-        let driver = self.driver;
+        let (driver, wait) = (self.driver, wanted_at.unwrap_or(grant.sent_at)..now);
         let held =
-            HeldLease::new(driver.new_id(), grant, now, driver.options.max_hold, entry, uncertain, &driver.report);
+            HeldLease::new(driver.new_id(), grant, wait, driver.options.max_hold, entry, uncertain, &driver.report);
         driver.track(&held, now);
         Ok(held)
     }

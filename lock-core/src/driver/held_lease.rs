@@ -1,6 +1,7 @@
 //! A held lease as its holder sees it: how long the holder may act, and which requests are in flight. No I/O.
 
 use std::num::NonZeroU32;
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -20,8 +21,10 @@ use crate::{Effect, Error, LossReason, Moment, Release, Result};
 pub(crate) struct HeldLease {
     pub(crate) id: u64,
     pub(crate) grant: Grant,
+    /// Since when this client has wanted the lock, as [fairness](super::fairness) counts it.
+    pub(super) wanted_at: Moment,
     /// When the holder got the lock. `grant.sent_at` may be seconds earlier.
-    granted_at: Moment,
+    pub(super) granted_at: Moment,
     state: Mutex<HeldState>,
     pub(crate) changed: Notify,
     /// Weak, because a `Watch` must not keep the backend.
@@ -62,7 +65,7 @@ impl HeldLease {
     pub(crate) fn new(
         id: u64,
         grant: Grant,
-        granted_at: Moment,
+        Range { start: wanted_at, end: granted_at }: Range<Moment>,
         max_hold: Option<Duration>,
         entry: QueueEntry,
         uncertain: bool,
@@ -79,7 +82,8 @@ impl HeldLease {
             is_given_up: false,
         };
         let report = Arc::downgrade(report);
-        let held = Arc::new(Self { id, grant, granted_at, state: Mutex::new(state), changed: Notify::new(), report });
+        let (state, changed) = (Mutex::new(state), Notify::new());
+        let held = Arc::new(Self { id, grant, wanted_at, granted_at, state, changed, report });
         entry.hold(&held);
         held
     }

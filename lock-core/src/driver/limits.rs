@@ -91,9 +91,10 @@ fn outage_limit(driver: &Driver) -> Duration {
     driver.options.unavailable_after.saturating_add(grown.unwrap_or_default().saturating_mul(REQUESTS))
 }
 
-/// Returns the error for a lock that was held during all of `limit`, or at the only attempt if `limit` is zero.
+/// Returns the error for a lock that others had during `limit`, or at the only attempt if `limit` is zero.
 pub(super) fn timed_out(driver: &Driver, key: &LockKey, mode: Mode, limit: Duration) -> Error {
-    let message = if let Some(message) = nested::explain_timeout(driver, key, mode, limit) {
+    let has_changed_hands = driver.queue.changed_hands_at(key) > Some(Moment::now().saturating_sub(limit));
+    let message = if let Some(message) = nested::explain_timeout(driver, key, mode, limit, has_changed_hands) {
         message
     } else if let Some(blocker) = driver.queue.blocker(key) {
         format!(
@@ -102,8 +103,11 @@ pub(super) fn timed_out(driver: &Driver, key: &LockKey, mode: Mode, limit: Durat
         )
     } else if limit.is_zero() {
         "another client holds the lock; try again later or wait longer".to_owned()
+    } else if has_changed_hands {
+        format!("the lock changed hands, but this call had no turn within {limit:?}; try again later or wait longer")
     } else {
-        format!("another client held the lock for all of {limit:?}; try again later or wait longer")
+        // Not every store tells a waiter of the turns before its own.
+        format!("another client holds the lock, or is next, after a wait of {limit:?}; try again later or wait longer")
     };
     driver.error(ErrorKind::TimedOut, "acquire", message).with_key(key)
 }

@@ -16,7 +16,13 @@ const LONG_WAIT: Duration = Duration::from_secs(10);
 const HOLDERS: usize = 64;
 
 /// Returns the message for a wait that has timed out, if this process holds the lock.
-pub(super) fn explain_timeout(driver: &Driver, key: &LockKey, mode: Mode, limit: Duration) -> Option<String> {
+pub(super) fn explain_timeout(
+    driver: &Driver,
+    key: &LockKey,
+    mode: Mode,
+    limit: Duration,
+    has_changed_hands: bool,
+) -> Option<String> {
     let is_own = own_lease(driver, key, Moment::now()).is_some();
     let advice = if is_own {
         ", and this task has acquired it; release it first, or for re-entry use one owner (`with_owner`) on a \
@@ -25,7 +31,11 @@ pub(super) fn explain_timeout(driver: &Driver, key: &LockKey, mode: Mode, limit:
         "; try again later or wait longer; if the holder waits for this call, re-entry needs `with_owner` and a \
          re-entrant strategy"
     };
-    let waited = if limit.is_zero() { String::new() } else { format!("the lock was not free within {limit:?}: ") };
+    let waited = match limit {
+        Duration::ZERO => String::new(),
+        _ if has_changed_hands => format!("the lock changed hands, but this call had no turn within {limit:?}: "),
+        _ => format!("the lock was not free within {limit:?}: "),
+    };
     (is_own || driver.queue.is_filled(key, mode)).then(|| format!("{waited}this process holds the key{advice}"))
 }
 

@@ -44,6 +44,11 @@ impl LocalQueue {
         self.slots().get(key)?.blocker()
     }
 
+    /// Returns when the tasks that want `key` have last seen the lock change hands.
+    pub(super) fn changed_hands_at(&self, key: &LockKey) -> Option<Moment> {
+        self.slots().get(key)?.changed_hands_at()
+    }
+
     /// Returns at most `count` of the leases that hold `key` in this process, or are being released.
     pub(super) fn holders(&self, key: &LockKey, count: usize) -> Vec<Arc<HeldLease>> {
         self.slots().get(key).into_iter().flat_map(Slot::holders).take(count).filter_map(Weak::upgrade).collect()

@@ -9,6 +9,14 @@ use lock_core::ErrorKind;
 
 use crate::error::{Failure, Result};
 
+pub(crate) fn try_lock_shared(_: &File) -> bool {
+    false
+}
+
+pub(crate) fn is_locked(_: &File) -> bool {
+    false
+}
+
 pub(crate) fn boot_id() -> Result<u128> {
     unsupported()
 }

@@ -63,7 +63,7 @@ impl World {
         self.a_is_done.set(self.a_is_done.get() || matches!(act, ReleaseLater | Free | Abandon));
         match act {
             Acquire => {
-                if let Some(token) = protocol::acquire(folder, &self.a, TTL).unwrap() {
+                if let Ok(token) = protocol::acquire(folder, &self.a, TTL).unwrap() {
                     self.token_of_a.set(token);
                     rely(Held { token, ..a }, TTL);
                 }
@@ -216,7 +216,7 @@ fn a_late_release_leaves_the_next_grant_of_its_claim_alone() {
     let store = Store::new();
     let first = store.hold(KEY);
     pass(TTL);
-    assert!(protocol::acquire(&store.folder, &first.claim, TTL).unwrap() > Some(first.token));
+    assert!(protocol::acquire(&store.folder, &first.claim, TTL).unwrap().ok() > Some(first.token));
     assert_eq!(store.release(&first), Release::NotHeld);
     assert_eq!(store.remaining(KEY), Some(TTL));
 }

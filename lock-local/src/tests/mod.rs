@@ -101,7 +101,7 @@ impl Store {
     /// Tries with a new claim, and returns the grant.
     fn acquire(&self, key: &str) -> Result<Option<Held>> {
         let claim = fixed_claim(key, TTL);
-        Ok(protocol::acquire(&self.folder, &claim, TTL)?.map(|token| Held { claim, token }))
+        Ok(protocol::acquire(&self.folder, &claim, TTL)?.ok().map(|token| Held { claim, token }))
     }
 
     fn hold(&self, key: &str) -> Held {

@@ -112,7 +112,7 @@ impl Table {
         waiter: Option<&Waiter>,
         searches: &Searches<'_>,
     ) -> Result<Attempt> {
-        let mut attempt = self.take(claim, id, waiter).await?;
+        let mut attempt = self.take(claim, id, waiter, searches.stop).await?;
         if attempt.is_none() && searches.may_begin() {
             for _ in 0..SEARCHES {
                 let cleared = Box::pin(self.blockers().clear(&claim.key)).await;
@@ -120,7 +120,7 @@ impl Table {
                     cleared.map_err(|failure| explain(failure, NAME, "acquire").with_key(&claim.key))?;
                 searches.report(blocker.as_ref());
                 if has_gone {
-                    attempt = self.take(claim, id, waiter).await?;
+                    attempt = self.take(claim, id, waiter, searches.stop).await?;
                 }
                 if !has_gone || attempt.is_some() {
                     break;
@@ -134,7 +134,7 @@ impl Table {
     }
 
     /// Returns `None` if the lock is free, but another transaction seems to have locked its row.
-    async fn take(&self, claim: &Claim, id: &str, waiter: Option<&Waiter>) -> Result<Option<Attempt>> {
+    async fn take(&self, claim: &Claim, id: &str, waiter: Option<&Waiter>, stop: &Stop) -> Result<Option<Attempt>> {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
         let ttl = ttl.map_err(|error| error.with_key(&claim.key))?;
@@ -167,7 +167,10 @@ impl Table {
                     };
                     return Ok(Some(Attempt::Granted(grant)));
                 }
-                Some(Reply::Held { remaining, entered, may_be_blocked }) => {
+                Some(Reply::Held { holder, remaining, entered, may_be_blocked }) => {
+                    if let Some(token) = holder {
+                        stop.report_holder(token);
+                    }
                     let must_look = waiter
                         .zip(entered)
                         .is_some_and(|(waiter, (ticket, is_first))| waiter.listen(ticket) && is_first);
@@ -285,7 +288,11 @@ impl Table {
     pub(super) async fn release(&self, grant: &Grant) -> Result<Release> {
         let claim = &grant.claim;
         if claim.mode.is_exclusive() {
-            return self.free(&claim.key, &id(claim), grant.fencing_token, "release").await;
+            let answer = self.ask_to_free(&claim.key, &id(claim), grant.fencing_token).await;
+            // The queue orders the waiters, so a client that steps back only has to let the first one begin.
+            grant.report_waiters(answer.as_ref().is_ok_and(has_woken).into(), 1);
+            let released = answer.and_then(|answer| self.read_release(&answer));
+            return released.map_err(|failure| explain(failure, NAME, "release").with_key(&claim.key));
         }
         let released = self.release_hold(claim, grant.fencing_token).await;
         released.map_err(|failure| explain(failure, NAME, "release").with_key(&claim.key))
@@ -311,15 +318,18 @@ impl Table {
         token: Option<FencingToken>,
         operation: &'static str,
     ) -> Result<Release> {
+        let released = self.ask_to_free(key, id, token).await.and_then(|answer| self.read_release(&answer));
+        released.map_err(|failure| explain(failure, NAME, operation).with_key(key))
+    }
+
+    async fn ask_to_free(&self, key: &LockKey, id: &str, token: Option<FencingToken>) -> Result<Answer, Failure> {
         let values = [Value::Text(key.as_str()), Value::Text(id), Value::Integer(stored(token))];
-        let answer = if token.is_some() {
+        if token.is_some() {
             let call = Call { key: key.clone(), id: id.to_owned(), number: stored(token), label: None };
             self.releases.run(&self.connections, &self.statements, call, &values).await
         } else {
             self.connections.run(&self.statements.release, &values).await
-        };
-        let released = answer.and_then(|answer| self.read_release(&answer));
-        released.map_err(|failure| explain(failure, NAME, operation).with_key(key))
+        }
     }
 
     pub(super) fn read_release(&self, answer: &Answer) -> Result<Release, Failure> {
@@ -343,4 +353,9 @@ impl Table {
     pub(super) fn blockers(&self) -> Blockers<'_> {
         Blockers { connections: &self.connections, statements: &self.statements }
     }
+}
+
+/// Whether a release has woken a waiter. The answer of a batch lacks the column, because its locks have no waiters.
+fn has_woken(answer: &Answer) -> bool {
+    answer.rows.first().is_some_and(|row| row.try_get::<i64, _>("woken").is_ok_and(|woken| woken > 0))
 }

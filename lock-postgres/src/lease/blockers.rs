@@ -43,7 +43,7 @@ pub(crate) struct Blockers<'a> {
 
 /// When one acquiring call has last searched for blockers, and whom it tells of them.
 pub(crate) struct Searches<'a> {
-    stop: &'a Stop,
+    pub(super) stop: &'a Stop,
     last: Mutex<Option<Moment>>,
 }
 

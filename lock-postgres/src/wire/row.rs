@@ -19,6 +19,8 @@ pub(crate) enum Reply {
     },
     /// The rest of the lease, and the ticket in the queue with whether the queue was empty until now.
     Held {
+        /// The token of the holder, in the answer to a writer.
+        holder: Option<FencingToken>,
         remaining: Duration,
         entered: Option<(i64, bool)>,
         /// Only waiters are in the way of this reader or permit, and a transaction may be in theirs.
@@ -44,7 +46,9 @@ impl Reply {
                 let ticket: Option<i64> = row.try_get("ticket")?;
                 let is_first: Option<bool> = row.try_get("is_first")?;
                 let may_be_blocked = row.len() > EXCLUSIVE_COLUMNS && row.try_get("may_be_blocked")?;
+                let holder = if row.len() > EXCLUSIVE_COLUMNS { None } else { Some(token(row.try_get("token")?)) };
                 Self::Held {
+                    holder,
                     remaining: duration(row.try_get("remaining")?),
                     entered: ticket.zip(is_first),
                     may_be_blocked,

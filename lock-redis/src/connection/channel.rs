@@ -15,6 +15,9 @@ use crate::connection::Connection;
 use crate::error::{CONNECT, Failure, explain};
 use crate::wire::pubsub_command::PubSubCommand;
 
+/// What a release script returns if the server has refused its message.
+const REFUSED: i64 = 2;
+
 /// The user's rights on the channels of one strategy. They decide whether its waiters are woken by push or poll.
 ///
 /// A release script gets two arguments: the channel, or an empty text, and the command that publishes. It must delete
@@ -89,14 +92,26 @@ impl Channel {
     }
 
     /// Returns the meaning of the result of a release script: 1 if the lock is released, 2 if it is released and the
-    /// server refused the message, which is logged once, and 0 if the lock was not held.
+    /// server refused the message, which is logged once, and 0 if the lock was not held. If the message has
+    /// receivers, the script may return 2 plus their number instead of 1.
     pub fn released(&self, answer: i64) -> Release {
-        if answer > 1 && !self.has_warned.swap(true, Ordering::Relaxed) {
+        if answer == REFUSED && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "the user has lost the right to publish, so waiters notice releases late; grant PUBLISH and the channel"
             );
         }
         if answer > 0 { Release::Released } else { Release::NotHeld }
+    }
+
+    /// Returns how many clients wait on the channel `name`, by [the result](Self::released) of a release script that has
+    /// run over `connection`.
+    #[must_use]
+    pub fn waiters(connection: &Connection, name: &str, answer: i64) -> u64 {
+        if answer <= REFUSED {
+            return 0;
+        }
+        let is_receiver = connection.subscriber().is_some_and(|subscriber| subscriber.subscriptions.is_idle(name));
+        answer.abs_diff(REFUSED) - u64::from(is_receiver)
     }
 
     /// Returns the command that publishes: `PUBLISH`, or `SPUBLISH` in a cluster with sharded channels.

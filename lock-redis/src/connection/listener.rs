@@ -10,11 +10,13 @@ use crate::connection::subscriptions::Subscription;
 pub struct Listener {
     subscription: Subscription,
     connection: Connection,
+    /// Each listener counts from zero, so that those of several servers can be compared.
+    earlier_releases: u64,
 }
 
 impl Listener {
     pub(super) fn new(subscription: Subscription, connection: Connection) -> Self {
-        let listener = Self { subscription, connection };
+        let listener = Self { earlier_releases: subscription.releases(), subscription, connection };
         listener.ensure_owner();
         listener
     }
@@ -35,6 +37,10 @@ impl WakeSource for Listener {
 
     fn proven_until(&self) -> Option<Moment> {
         self.subscription.proven_until()
+    }
+
+    fn releases(&self) -> u64 {
+        self.subscription.releases() - self.earlier_releases
     }
 }
 

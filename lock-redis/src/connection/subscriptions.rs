@@ -79,6 +79,11 @@ impl Subscriptions {
         Some(Subscription { channel: name, signal, subscriptions: Arc::clone(self) })
     }
 
+    /// Whether the server still counts this client as a receiver on the channel, although its last waiter has left.
+    pub(crate) fn is_idle(&self, name: &str) -> bool {
+        self.state().channels.get(name).is_some_and(|channel| channel.waiters == 0 && channel.subscribed.is_confirmed())
+    }
+
     /// Adds a waiter to a channel. Its signal is proven, and then woken, when the server has confirmed the subscription.
     pub(crate) fn add(self: &Arc<Self>, name: &str) -> Subscription {
         self.register(name).0
@@ -113,7 +118,7 @@ impl Subscriptions {
                     && !texts.next().is_some_and(|message| message.is_ok_and(|text| self.hand_overs.deliver(&text)))
                     && let Some(channel) = self.state().channels.get(&*name)
                 {
-                    channel.signal.wake();
+                    channel.signal.wake_after_release();
                 }
             }
             // The reply to our own request. Or another user of the connection has unsubscribed. Or the slot of the

@@ -82,12 +82,17 @@ impl Reentrant {
     }
 
     /// Step 3: ends the hold of `claim`, if it has one.
-    async fn end_hold(&self, claim: &Claim, token: Option<FencingToken>, operation: &'static str) -> Result<Release> {
+    async fn end_hold(&self, claim: &Claim, grant: Option<&Grant>, operation: &'static str) -> Result<Release> {
+        let token = grant.and_then(|grant| grant.fencing_token);
         let names = Names::new(&claim.key, operation)?;
         let channel = self.channel.to_publish(names.channel);
         let args = [&*owner(claim), &id(claim), &channel, self.channel.publish(), &fence::argument(token)];
         let answer = fence::release(&self.scripts.release, &self.connection, claim.key.as_str(), &args).await;
-        Ok(self.channel.released(answer.map_err(|failure| explain_key(&failure, operation, &claim.key))?))
+        let answer = answer.map_err(|failure| explain_key(&failure, operation, &claim.key))?;
+        if let Some(grant) = grant {
+            grant.report_waiters(Channel::waiters(&self.connection, &channel, answer), 1);
+        }
+        Ok(self.channel.released(answer))
     }
 
     /// Reads the lock, and ends the grant that it has found: all holds of that owner with that token.
@@ -151,7 +156,7 @@ impl Backend for Reentrant {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.ledger.release(grant, || self.end_hold(&grant.claim, grant.fencing_token, "release")).await
+        self.ledger.release(grant, || self.end_hold(&grant.claim, Some(grant), "release")).await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {

@@ -112,8 +112,9 @@ impl Token {
         renewal::run(&self.connection, min_replicas, &self.scripts.renew, self.name(), batch, &add).await
     }
 
-    /// Step 3.
-    async fn unlock(&self, claim: &Claim, token: Option<FencingToken>, operation: &'static str) -> Result<Release> {
+    /// Step 3, for one grant of the claim or for any.
+    async fn unlock(&self, claim: &Claim, grant: Option<&Grant>, operation: &'static str) -> Result<Release> {
+        let token = grant.and_then(|grant| grant.fencing_token);
         let key = self.entries.key(&claim.key, operation)?;
         let channel = self.channel.to_publish(keys::channel_of(&key));
         let value = keys::of_claim(claim);
@@ -125,7 +126,11 @@ impl Token {
             }
             (Unlock::Script | Unlock::Watch, _) => self.unlock_by_script(&key, &value, token, &channel).await,
         };
-        Ok(self.channel.released(answer.map_err(|failure| self.entries.explain(&failure, operation, &claim.key))?))
+        let answer = answer.map_err(|failure| self.entries.explain(&failure, operation, &claim.key))?;
+        if let Some(grant) = grant {
+            grant.report_waiters(Channel::waiters(&self.connection, &channel, answer), 1);
+        }
+        Ok(self.channel.released(answer))
     }
 
     async fn unlock_by_script(
@@ -232,7 +237,7 @@ impl Backend for Token {
         if self.is_permit(&grant.claim) {
             return self.ledger.release(grant, || self.permits.release(grant)).await;
         }
-        self.ledger.release(grant, || self.unlock(&grant.claim, grant.fencing_token, "release")).await
+        self.ledger.release(grant, || self.unlock(&grant.claim, Some(grant), "release")).await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {

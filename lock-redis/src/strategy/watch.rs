@@ -16,8 +16,8 @@ use crate::wire::request::bounded;
 /// changes it too.
 const TRIES: u32 = 5;
 
-/// Deletes `key` if it holds `value`, and publishes on `channel` unless that is empty. Returns 1 if it deleted the key,
-/// 2 if the server then refused the message, and 0 if the key holds another value, or the last token is not `token`.
+/// Deletes `key` if it holds `value`, and publishes on `channel` unless that is empty. It does neither if the last
+/// token is not `token`. Answers as `token/release.lua` does.
 ///
 /// From `WATCH` to `EXEC` no other request uses the connection (redis.io, "Transactions": optimistic locking).
 pub(crate) async fn unlock(
@@ -41,13 +41,14 @@ pub(crate) async fn unlock(
     }
     // The lock is released, even if the message fails.
     let mut publish = redis::cmd("PUBLISH");
-    match bounded(pool.limit(), limit, publish.arg(channel).arg("0").exec_async(&mut pooled.connection)).await {
+    match bounded(pool.limit(), limit, publish.arg(channel).arg("0").query_async::<u32>(&mut pooled.connection)).await {
         Err(failure) if failure.is_refusal() => Ok(2),
         Err(_unanswered) => {
             pooled.end(false);
             Ok(1)
         }
-        Ok(()) => Ok(1),
+        Ok(0) => Ok(1),
+        Ok(receivers) => Ok(2 + i64::from(receivers)),
     }
 }
 

@@ -40,6 +40,8 @@ struct Crowd {
     outage: Option<Outage>,
     /// The signals of the call that has last begun to wait at the store.
     contender: Option<Stop>,
+    /// When a writer of this process has last passed the lock on, or got it after a wait at the store.
+    changed_hands_at: Option<Moment>,
 }
 
 /// A task that may send requests, and holds nothing yet.
@@ -125,6 +127,9 @@ impl Slot {
         if contender.mode.is_exclusive() {
             self.writers += 1;
             self.writer_has_turn |= contender.has_turn;
+            if contender.is_waiting {
+                self.crowd().changed_hands_at = Some(held.granted_at);
+            }
         } else if let Some(crowd) = &mut self.crowd {
             crowd.shared.note_grant(contender.is_waiting);
         }
@@ -140,6 +145,9 @@ impl Slot {
         if held.grant.claim.mode.is_exclusive() {
             self.writers -= 1;
             self.writer_has_turn &= !had_turn;
+            if let Some(crowd) = self.crowd.as_mut().filter(|_| self.writers == 0) {
+                crowd.changed_hands_at = Some(Moment::now());
+            }
             self.note_busy();
         }
         let further = self.crowd.as_mut().map(|crowd| &mut crowd.holders);
@@ -234,12 +242,18 @@ impl Slot {
 
     /// Records that the call with these signals waits at the store.
     pub(super) fn note_waiting(&mut self, stop: &Stop) {
+        self.crowd().changed_hands_at = self.changed_hands_at();
         self.crowd().contender = Some(stop.clone());
         self.note_answer();
     }
 
     pub(super) fn blocker(&self) -> Option<String> {
-        self.crowd.as_ref()?.contender.as_ref()?.blocker()
+        self.crowd.as_ref()?.contender.as_ref()?.notes().blocker.clone()
+    }
+
+    pub(super) fn changed_hands_at(&self) -> Option<Moment> {
+        let crowd = self.crowd.as_ref()?;
+        crowd.changed_hands_at.max(crowd.contender.as_ref().and_then(|stop| stop.notes().changed_hands_at))
     }
 
     /// Whether a writer holds the lock here, or a contender waits at the store.

@@ -4,7 +4,7 @@
 --     if HINCRBY lock owner -1 > 0 then PEXPIRE lock ttl else DEL lock; PUBLISH channel 0
 --
 -- Here the ttl of the remaining holds does not change, because they may have a longer lease than this one.
--- Returns 1; 2 if the server refused the message; or 0 if the claim holds nothing.
+-- Returns 1; 2 if the server refused the message; 2 plus its receivers if it has any; or 0 if the claim holds nothing.
 
 local lock, fence = unpack(KEYS) -- The fence comes only with a token.
 -- `publish` is PUBLISH or SPUBLISH. An empty channel: no message.
@@ -34,5 +34,6 @@ end
 -- for a user who never re-enters, and has no right to HDEL.
 if redis.pcall('HDEL', lock, owner, claim) ~= 2 then redis.call('DEL', lock) end
 -- Added: the message is only a hint, so a refusal does not fail the release (S26d).
-local sent = channel == '' or redis.pcall(publish, channel, '0')
-return type(sent) == 'table' and 2 or 1
+local receivers = channel == '' and 0 or redis.pcall(publish, channel, '0')
+if receivers == 0 then return 1 end
+return type(receivers) == 'table' and 2 or 2 + receivers

@@ -2,7 +2,8 @@
 --
 --     if GET lock == value then DEL lock
 --
--- Returns 1; 2 if the server refused the message; or 0 if the claim does not hold the lock.
+-- Returns 1; 2 if the server refused the message; 2 plus its receivers if it has any; or 0 if the claim does not hold
+-- the lock.
 -- A full server accepts every command here (S26a).
 
 local lock, fence = unpack(KEYS) -- The fence comes only with a token.
@@ -16,5 +17,6 @@ if held ~= value or is_interrupted(fence, token) then
 end
 redis.call('DEL', lock)
 -- Added: a message, so that waiters need not poll. It comes last, so a refusal cannot prevent the release (S26d).
-local sent = channel == '' or redis.pcall(publish, channel, '0')
-return type(sent) == 'table' and 2 or 1
+local receivers = channel == '' and 0 or redis.pcall(publish, channel, '0')
+if receivers == 0 then return 1 end
+return type(receivers) == 'table' and 2 or 2 + receivers

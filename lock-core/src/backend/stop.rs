@@ -1,0 +1,106 @@
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::wait::StepBack;
+use crate::flag::Flag;
+use crate::{FencingToken, Moment};
+
+/// The signal by which the driver stops a waiting [`Backend::acquire`](super::Backend::acquire), and through which that
+/// call reports why it waits. Clones share one signal.
+#[derive(Clone, Debug, Default)]
+pub struct Stop(Arc<Signals>);
+
+#[derive(Debug, Default)]
+struct Signals {
+    fired: Flag,
+    waiting: Flag,
+    notes: Mutex<Notes>,
+}
+
+/// What the driver and a waiting call tell each other.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    pub(crate) blocker: Option<String>,
+    holder: Option<FencingToken>,
+    /// When the call has last seen the lock change hands.
+    pub(crate) changed_hands_at: Option<Moment>,
+    /// Set by the driver, and taken by the loop that waits.
+    pub(crate) step_back: Option<Box<StepBack>>,
+    /// When the call has stepped back for a whole gap, and no other client has taken the lock.
+    pub(crate) unwanted_at: Option<Moment>,
+}
+
+impl Stop {
+    /// Creates a signal that has not been fired.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Requests that the waiting call leaves any queue and returns.
+    pub fn fire(&self) {
+        self.0.fired.raise();
+    }
+
+    /// Returns whether it has been fired.
+    #[must_use]
+    pub fn is_fired(&self) -> bool {
+        self.0.fired.is_raised()
+    }
+
+    /// Waits until it is fired.
+    ///
+    /// # Cancel safety
+    ///
+    /// Cancel safe: nothing is lost if the future is dropped.
+    pub async fn fired(&self) {
+        self.0.fired.raised().await;
+    }
+
+    /// Reports that the store has answered and that the call now waits for its turn. From now on, reaching the caller's
+    /// limit means contention, not failure.
+    pub fn report_waiting(&self) {
+        self.0.waiting.raise();
+    }
+
+    /// Returns whether [`report_waiting`](Stop::report_waiting) has been called.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.0.waiting.is_raised()
+    }
+
+    /// Reports what keeps the lock from being granted although no lease runs, as in
+    /// [`Inspection::blocked_by`](super::Inspection::blocked_by), or `None` if that has ended. The error of a waiter
+    /// that reaches its limit names it.
+    pub fn report_blocker(&self, blocker: Option<String>) {
+        self.notes().blocker = blocker;
+    }
+
+    /// Reports the token of the holder that an attempt has found. Returns whether the lock has changed hands during
+    /// this call. The error of a waiter that reaches its limit then says so.
+    ///
+    /// A backend that [counts releases](super::wait::WakeSource::releases) need not call this.
+    pub fn report_holder(&self, token: FencingToken) -> bool {
+        let mut notes = self.notes();
+        if notes.holder.replace(token).is_some_and(|earlier| earlier != token) {
+            notes.changed_hands_at = Some(Moment::now());
+        }
+        notes.changed_hands_at.is_some()
+    }
+
+    /// Returns whether the call should let [other waiters](super::Grant::report_waiters) go first. It should then
+    /// subscribe and call [`wait::subscribed`](super::wait::subscribed), without an attempt of its own.
+    /// [`wait::notified`](super::wait::notified) does that by itself.
+    #[must_use]
+    pub fn should_step_back(&self) -> bool {
+        self.is_waiting() && self.notes().step_back.is_some()
+    }
+
+    pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {
+        self.0.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until the backend calls [`report_waiting`](Stop::report_waiting).
+    pub(crate) async fn waiting(&self) {
+        self.0.waiting.raised().await;
+    }
+}

@@ -1,0 +1,181 @@
+//! Eventual fairness for strategies whose waiters race for a released lock. The nearest client wins every such race, so
+//! a busy one has to step back now and then.
+//!
+//! 1. A release [reports](Grant::report_waiters) how many other clients wait. Without waiters, nothing happens here.
+//! 2. Time is divided into *periods*. After its first turn in each period, a busy client [steps back](StepBack): it lets
+//!    as many turns pass as there were waiters.
+//! 3. So the near clients leave the race one after another, until only the most distant one is left.
+//! 4. A waiter may have stopped. So a client that has stepped back takes a lock that stays free for a *gap*.
+//!
+//! Step 3 works only if all clients begin a period together. They use the store's clock if the fencing token shows it,
+//! and otherwise their wall clocks. A wrong clock costs only fairness, because no lease depends on this file.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, UNIX_EPOCH};
+
+use crate::backend::wait::StepBack;
+use crate::backend::{Fencing, Grant, Guarantees, Waiters, WakeUp};
+use crate::{LockKey, Moment};
+
+/// Long enough that a distant client's turn and a gap take a tenth of it. Clients of all releases must agree on it.
+const PERIOD: Duration = Duration::from_millis(1_800);
+
+/// At the beginning of a period, a client steps back after each turn. So clocks may differ by this much.
+const SKEW: Duration = Duration::from_millis(50);
+
+/// How much longer each request of a distant waiter may take: 25 ms in each direction.
+const DISTANCE: Duration = Duration::from_millis(50);
+
+/// The rest of a gap, for the work of the store and of the waiter.
+const SLACK: Duration = Duration::from_millis(30);
+
+/// A client is busy when it has held or wanted a lock for this long without a break, while others waited.
+const BUSY: Duration = Duration::from_millis(200);
+
+/// How long waiters still count when releases no longer see them. On PostgreSQL, a woken waiter leaves the queue for a
+/// round trip.
+const MEMORY: Duration = Duration::from_millis(200);
+
+/// What one `Locks` knows about the locks that it has recently released to waiters.
+#[derive(Debug, Default)]
+pub(super) struct Fairness {
+    /// So that locks without waiters need neither the mutex nor the clock.
+    has_contests: AtomicBool,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    contests: HashMap<LockKey, Contest>,
+    /// When old contests are removed next.
+    clean_at: Option<Moment>,
+}
+
+/// A lock that other clients want too, as its last release has left it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Contest {
+    waiters: Waiters,
+    waiters_seen_at: Moment,
+    busy_since: Moment,
+    released_at: Moment,
+    period_began_at: Moment,
+    /// How long the request for the last grant has taken.
+    round_trip: Duration,
+    should_step_back: bool,
+}
+
+impl Fairness {
+    /// Records a release. The client has wanted the lock since `wanted_at`, and got it at `granted_at`.
+    pub(super) fn note_release(&self, grant: &Grant, wanted_at: Moment, granted_at: Moment, fencing: Fencing) {
+        let reported = grant.waiters.get().copied();
+        if reported.is_none() && !self.has_contests.load(Ordering::Relaxed) || !grant.claim.mode.is_exclusive() {
+            return;
+        }
+        let now = Moment::now();
+        let mut state = self.state(now);
+        let last = state.contests.remove(&grant.claim.key);
+        let (waiters, waiters_seen_at) = match (reported, last) {
+            (Some(waiters), _) => (waiters, now),
+            (None, Some(last)) if now < last.waiters_seen_at.saturating_add(MEMORY) => {
+                (last.waiters, last.waiters_seen_at)
+            }
+            (None, _) => return,
+        };
+        let busy_since = last.filter(|last| wanted_at <= last.released_at).map_or(wanted_at, |last| last.busy_since);
+        // Each reading of the clock is a little different, and no period may begin twice.
+        let reading = beginning_of_period(grant, fencing, now);
+        let known = last.map(|last| last.period_began_at).filter(|at| reading < at.saturating_add(PERIOD * 3 / 4));
+        let period_began_at = known.unwrap_or(reading);
+        let is_due = wanted_at < period_began_at || now < period_began_at.saturating_add(SKEW);
+        let contest = Contest {
+            waiters,
+            waiters_seen_at,
+            busy_since,
+            released_at: now,
+            period_began_at,
+            round_trip: granted_at.saturating_duration_since(grant.sent_at),
+            should_step_back: is_due && busy_since.saturating_add(BUSY) <= now,
+        };
+        state.contests.insert(grant.claim.key.clone(), contest);
+        self.has_contests.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the contest that an acquisition enters. After each release, only one acquisition steps back.
+    pub(super) fn enter(&self, key: &LockKey, now: Moment) -> Option<Contest> {
+        if !self.has_contests.load(Ordering::Relaxed) {
+            return None;
+        }
+        let mut state = self.state(now);
+        let contest = state.contests.get_mut(key).filter(|contest| contest.is_recent(now))?;
+        Some(Contest { should_step_back: std::mem::take(&mut contest.should_step_back), ..*contest })
+    }
+
+    fn state(&self, now: Moment) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.clean_at <= Some(now) {
+            state.clean_at = Some(now.saturating_add(PERIOD));
+            state.contests.retain(|_, contest| contest.is_recent(now));
+            state.contests.shrink_to_fit();
+            self.has_contests.store(!state.contests.is_empty(), Ordering::Relaxed);
+        }
+        state
+    }
+
+    #[cfg(test)]
+    pub(super) fn len(&self) -> usize {
+        self.state.lock().unwrap().contests.len()
+    }
+}
+
+impl Contest {
+    /// Returns how an acquisition steps back, if it does. It uses at most half of the time until the caller `gives_up_at`,
+    /// so that the caller still gets a lock that nobody else takes.
+    pub(super) fn step_back(&self, gives_up_at: Moment, guarantees: &Guarantees) -> Option<StepBack> {
+        /// The requests that must fit into the other half.
+        const REQUESTS: u32 = 4;
+
+        let mut longest = gives_up_at.remaining() / 2;
+        if !self.should_step_back || longest < self.round_trip.saturating_mul(REQUESTS).saturating_add(SLACK) {
+            return None;
+        }
+        if guarantees.wake_up != WakeUp::Push {
+            // A client that only looks at the lock sends many requests, and no release counts it as a waiter.
+            longest = longest.min(PERIOD / 2);
+        }
+        Some(StepBack {
+            turns: self.waiters.count.into(),
+            // With a fixed gap, the attempt could always meet the release of a turn of that length.
+            gap: self.gap().mul_f64(1.0 + fastrand::f64() / 16.0),
+            released_at: self.released_at,
+            ends_at: Moment::now().saturating_add(longest),
+        })
+    }
+
+    /// Returns since when an acquisition has wanted the lock. The time since the last release counts too, unless the
+    /// waiters had their chance in it: it was longer than a gap, and the lock was free afterwards.
+    pub(super) fn wanted_at(&self, arrived_at: Moment, has_waited: bool) -> Moment {
+        if has_waited || arrived_at < self.released_at.saturating_add(self.gap()) {
+            self.released_at
+        } else {
+            arrived_at
+        }
+    }
+
+    fn gap(&self) -> Duration {
+        DISTANCE * self.waiters.requests.into() + SLACK
+    }
+
+    fn is_recent(&self, now: Moment) -> bool {
+        now < self.released_at.saturating_add(PERIOD)
+    }
+}
+
+fn beginning_of_period(grant: &Grant, fencing: Fencing, now: Moment) -> Moment {
+    let clock = match grant.fencing_token.filter(|_| fencing == Fencing::ServerClock) {
+        Some(token) => Duration::from_micros(token.value()) + now.saturating_duration_since(grant.sent_at),
+        None => UNIX_EPOCH.elapsed().unwrap_or_default(),
+    };
+    now.saturating_sub(Duration::from_micros((clock.as_micros() % PERIOD.as_micros()) as u64))
+}
