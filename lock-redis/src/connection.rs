@@ -39,6 +39,8 @@ pub use self::identity::Identity;
 pub use self::listener::Listener;
 pub use self::options::ConnectionOptions;
 pub(crate) use self::script::Calls;
+#[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
+pub use self::script::Shortcut;
 pub use self::script::{Call, Script};
 pub use self::set_if_absent::SetIfAbsent;
 use self::sharding::Sharding;

@@ -3,15 +3,20 @@
 use lock_core::LockKey;
 use lock_core::backend::Claim;
 
+pub use crate::connection::Shortcut;
 pub use crate::strategy::Scripts;
 pub use crate::strategy::queue::holds::HoldScripts;
-use crate::strategy::{keys, queue};
+use crate::strategy::{keys, queue, token};
 use crate::{Fair, Reentrant, Script, Token, TokenOptions};
 
 pub const TOKEN_SCRIPTS: Scripts<&str> = Token::SCRIPTS;
 pub const REENTRANT_SCRIPTS: Scripts<&str> = Reentrant::SCRIPTS;
 pub const FAIR_SCRIPTS: Scripts<&str> = queue::SCRIPTS;
 pub const HOLD_SCRIPTS: HoldScripts<&str> = queue::holds::SCRIPTS;
+
+/// What [`Token`] sends before two of its scripts. With other scripts it has no shortcuts.
+pub const ACQUIRE_SHORTCUT: Shortcut = token::shortcut::ACQUIRE;
+pub const RELEASE_SHORTCUT: Shortcut = token::shortcut::RELEASE;
 
 /// The beginning of the channels on which fair locks are handed over.
 pub const FAIR_CHANNELS: &str = queue::texts::GRANTED;

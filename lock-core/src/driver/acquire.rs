@@ -1,5 +1,6 @@
 //! Acquiring: the turn in the local queue, the calls of the backend, and the retries during an outage.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -389,19 +390,28 @@ impl Event {
         limits: Limits,
         outage: Option<&Outage>,
     ) -> Self {
-        // In a box, because the future of every acquisition has room for this one.
-        Box::pin(async move {
-            tokio::select! {
-                biased;
-                () = stop.waiting(), if !waiting => Self::Waiting,
-                () = driver.closing.raised() => Self::Closing,
-                () = limits.reached(driver, outage) => Self::LimitReached,
-                // The waiter may depend on a release that only a keeper sends.
-                never = driver.supervisor().supervise(Some(LATE)), if waiting => match never {},
-                never = nested::warn_of_long_wait(driver, key), if waiting => match never {},
+        let after_some_time = async move {
+            if !waiting && !limits.are_set() {
+                return pending().await;
             }
-        })
-        .await
+            // In a box, because the future of every acquisition would have room for these timers.
+            Box::pin(async move {
+                tokio::select! {
+                    biased;
+                    () = limits.reached(driver, outage) => Self::LimitReached,
+                    // The waiter may depend on a release that only a keeper sends.
+                    never = driver.supervisor().supervise(Some(LATE)), if waiting => match never {},
+                    never = nested::warn_of_long_wait(driver, key), if waiting => match never {},
+                }
+            })
+            .await
+        };
+        tokio::select! {
+            biased;
+            () = stop.waiting(), if !waiting => Self::Waiting,
+            () = driver.closing.raised() => Self::Closing,
+            event = after_some_time => event,
+        }
     }
 }
 

@@ -127,23 +127,28 @@ impl Drop for ReleaseCall<'_> {
 pub(super) async fn send_release(driver: &Arc<Driver>, held: &HeldLease) -> Result<Release> {
     // A renewal in flight could reach the store after the release.
     if held.is_renewing() {
-        // The keeper's runtime may not be driven any more.
-        driver.wake_keeper_now();
-        tokio::select! {
-            biased;
-            () = held.renewal_ended() => {}
-            never = driver.supervisor().supervise(Some(LATE)) => match never {},
-        }
+        // The rare cases are in boxes, because each release allocates this future.
+        Box::pin(await_renewal(driver, held)).await;
     }
     let _freed = OnDrop(|| held.leave_queue());
     if let Some(ttl) = held.planned_end().and_then(PlannedEnd::ttl) {
-        return renew_last(driver, held, ttl).await;
+        return Box::pin(renew_last(driver, held, ttl)).await;
     }
     held.begin_release();
     let answer = driver.backend.release(&held.grant).await;
     held.end_release(&answer);
     driver.fairness.note_release(&held.grant, held.wanted_at, held.granted_at, driver.granted_guarantees().fencing);
     answer
+}
+
+async fn await_renewal(driver: &Arc<Driver>, held: &HeldLease) {
+    // The keeper's runtime may not be driven any more.
+    driver.wake_keeper_now();
+    tokio::select! {
+        biased;
+        () = held.renewal_ended() => {}
+        never = driver.supervisor().supervise(Some(LATE)) => match never {},
+    }
 }
 
 async fn renew_last(driver: &Driver, held: &HeldLease, ttl: Duration) -> Result<Release> {

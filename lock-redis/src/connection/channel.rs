@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join, join3};
+use futures_util::future::{BoxFuture, Either, join, join3};
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Grant, Stop, WakeUp};
 use lock_core::{ErrorKind, Release, Result};
@@ -150,27 +150,34 @@ impl Channel {
         A: Fn() -> F + Send + Sync,
         F: Future<Output = Result<Attempt>> + Send,
     {
-        let attempt = || async {
-            tokio::select! {
-                biased;
-                permit = connection.transport().attempt_permit(is_pinned) => {
-                    // Not called before: a future that another one has captured takes its space twice.
-                    permit.run(attempt()).await
-                }
-                () = stop.fired() => Ok(Attempt::Busy { remaining: None }),
+        // Only the first attempt on a connection without a pool is not boxed, because most calls need nothing else.
+        let subscriber = connection.subscriber().filter(|_| self.pushes());
+        let attempt = || {
+            if let Some(subscriber) = subscriber.filter(|_| stop.is_waiting()) {
+                subscriber.ensure_owner();
+            }
+            match connection.transport().pool() {
+                None => Either::Left(attempt()),
+                Some(pool) => Either::Right(Box::pin(async {
+                    tokio::select! {
+                        biased;
+                        permit = pool.waiter_permit(is_pinned) => {
+                            // Not called before: a future that another one has captured takes its space twice.
+                            permit.run(attempt()).await
+                        }
+                        () = stop.fired() => Ok(Attempt::Busy { remaining: None }),
+                    }
+                })),
             }
         };
-        let Some(subscriber) = connection.subscriber().filter(|_| self.pushes()) else {
-            return wait::poll(stop, self.poll_interval, attempt).await;
+        let Some(subscriber) = subscriber else {
+            return Box::pin(wait::poll(stop, self.poll_interval, &attempt)).await;
         };
-        let attempt = || {
+        if let Some(subscription) = subscriber.subscriptions.rejoin(&name) {
             subscriber.ensure_owner();
-            attempt()
-        };
-        match subscriber.subscriptions.rejoin(&name) {
-            Some(subscription) => wait::subscribed(stop, attempt, &subscription).await,
-            None => wait::notified(stop, attempt, || async { Ok(subscriber.join(&name()).await) }).await,
+            return Box::pin(wait::subscribed(stop, &attempt, &subscription)).await;
         }
+        wait::notified(stop, &attempt, || async { Ok(subscriber.join(&name()).await) }).await
     }
 }
 

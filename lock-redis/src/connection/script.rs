@@ -2,20 +2,22 @@
 
 mod batch;
 mod calls;
+mod shortcut;
 
-use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lock_core::backend::batch::CALLS;
 use redis::{Cmd, FromRedisValue, Pipeline, RedisResult, Value};
 
 use self::batch::Batches;
 pub(crate) use self::calls::Calls;
+#[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
+pub use self::shortcut::Shortcut;
 use crate::connection::Connection;
 use crate::connection::sharding::Sharding;
-use crate::connection::transport::link::Link;
 use crate::connection::transport::pinned::Pinned;
 use crate::error::{Failure, is_about_key, is_in_script};
 use crate::wire::request::{Request, typed};
@@ -30,7 +32,9 @@ const PIPELINE_BYTES: usize = 64 * 1024;
 /// A Lua script and its digest.
 #[derive(Debug)]
 pub struct Script {
-    source: Cow<'static, str>,
+    parts: (Shortcut, &'static str),
+    /// The text that the server gets.
+    source: String,
     digest: String,
     /// A panic ends only the batch in which it happens.
     batches: Option<AssertUnwindSafe<Arc<Batches>>>,
@@ -40,16 +44,23 @@ impl Script {
     /// Makes a script from its text.
     #[must_use]
     pub fn new(source: &'static str) -> Self {
-        Self::of_text(source.into())
+        Self::with_shortcut(source, Shortcut::default())
     }
 
-    fn of_text(source: Cow<'static, str>) -> Self {
-        Self { digest: redis::Script::new(&source).get_hash().to_owned(), source, batches: None }
+    pub(crate) fn with_shortcut(script: &'static str, shortcut: Shortcut) -> Self {
+        let source = shortcut.alone(script);
+        Self {
+            parts: (shortcut, script),
+            digest: redis::Script::new(&source).get_hash().to_owned(),
+            source,
+            batches: None,
+        }
     }
 
     /// Lets its calls over `connection` share requests, while `sharding` finds that one server has all their keys.
     pub(super) fn batch_on(&mut self, connection: &Connection, sharding: &Arc<Sharding>) {
-        let batches = Batches::new(connection.clone(), Arc::clone(sharding), &self.source);
+        let (shortcut, script) = self.parts;
+        let batches = Batches::new(connection.clone(), Arc::clone(sharding), shortcut.batch(script));
         self.batches = Some(AssertUnwindSafe(Arc::new(batches)));
     }
 
@@ -59,47 +70,61 @@ impl Script {
 
     /// Runs the script by its digest. If the server does not have the script, it has not run, and is sent again as
     /// text. After a quick start the server may not have it, so the text is sent at once.
-    pub(crate) async fn run<T: FromRedisValue + Send>(
+    pub(crate) fn run<T: FromRedisValue + Send>(
         &self,
         connection: &Connection,
         call: &Call<'_>,
-    ) -> Result<T, Failure> {
-        typed(self.reply(connection, call).await)
+    ) -> impl Future<Output = Result<T, Failure>> + Send {
+        self.reply(connection, call, false).map(typed)
     }
 
     /// Like [`run`](Self::run), for a script that may run twice.
-    pub(crate) async fn run_idempotent<T: FromRedisValue + Send>(
+    pub(crate) fn run_idempotent<T: FromRedisValue + Send>(
         &self,
         connection: &Connection,
         call: &Call<'_>,
-    ) -> Result<T, Failure> {
-        let mut reply = self.reply(connection, call).await;
-        if reply.as_ref().is_err_and(|failure| connection.transport().should_repeat(failure)) {
-            // The first request may have been applied, so its error stays if the second one fails, too.
-            reply = self.reply(connection, call).await.or(reply);
-        }
-        typed(reply)
+    ) -> impl Future<Output = Result<T, Failure>> + Send {
+        self.reply(connection, call, true).map(typed)
     }
 
     /// The reply to the script. This is separate from its conversion, so that it is compiled only once.
-    async fn reply(&self, connection: &Connection, call: &Call<'_>) -> Result<Value, Failure> {
+    ///
+    /// Each call of a backend allocates and copies this future. So what a member of a batch does not need is boxed.
+    async fn reply(&self, connection: &Connection, call: &Call<'_>, is_idempotent: bool) -> Result<Value, Failure> {
         let running = self.batches(connection).map(|batches| (batches, batches.enter()));
         if let Some((batches, running)) = &running
-            && let Some(answer) = batches.with_others(running, call).await
+            && let Some(Some(answer)) = batches.with_others(running, call).await
         {
-            return answer;
+            return answer.map_err(|failure| *failure);
         }
-        // Not a `match`: there the first command would stay in memory beside the second, and enlarge the future of
-        // every request.
-        let first = if connection.options().quick_start { self.eval(call) } else { self.evalsha(call) };
-        let mut answer = connection.transport().send(Request::One(&first)).await;
-        if answer.as_ref().is_err_and(|failure| failure.is_server_code("NOSCRIPT")) {
-            answer = connection.transport().send(Request::One(&self.eval(call))).await;
-        }
+        let recovery = {
+            let first = if connection.options().quick_start { self.eval(call) } else { self.evalsha(call) };
+            match Box::pin(connection.transport().send(Request::One(&first))).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => Box::pin(self.recover(connection, call, failure, is_idempotent)),
+            }
+        };
+        recovery.await
+    }
+
+    /// Sends the script again if that can help, and otherwise explains the failure.
+    async fn recover(
+        &self,
+        connection: &Connection,
+        call: &Call<'_>,
+        failure: Failure,
+        is_idempotent: bool,
+    ) -> Result<Value, Failure> {
+        let (transport, text) = (connection.transport(), self.eval(call));
+        let answer =
+            if failure.is_server_code("NOSCRIPT") { transport.send(Request::One(&text)).await } else { Err(failure) };
         match answer {
-            // Boxed, so that the future of a successful run does not have its size.
+            // The first request may have been applied, so its error stays if the second one fails, too.
+            Err(failure) if is_idempotent && transport.should_repeat(&failure) => {
+                transport.send(Request::One(&text)).await.or(Err(failure))
+            }
             Err(failure) if failure.is_command_missing() || failure.is_server_code("WRONGTYPE") => {
-                Err(Box::pin(self.forbidden(connection, call, failure)).await)
+                Err(self.forbidden(connection, call, failure).await)
             }
             answer => answer,
         }
@@ -154,7 +179,9 @@ impl Script {
         };
         let left = calls.iter().zip(&batched).filter(|(_, answer)| answer.is_none()).map(|(call, _)| *call);
         let mut alone = self.run_pipelined(connection, &mut Target::Any, &Vec::from_iter(left)).await.into_iter();
-        let answers = batched.into_iter().map(|answer| answer.or_else(|| alone.next()));
+        let answers = batched
+            .into_iter()
+            .map(|answer| answer.map(|answer| answer.map_err(|failure| *failure)).or_else(|| alone.next()));
         answers.map(|answer| typed(answer.expect("each call has a result"))).collect()
     }
 
@@ -167,9 +194,7 @@ impl Script {
     ) -> Vec<Result<Value, Failure>> {
         let mut answers = Vec::with_capacity(calls.len());
         let mut rest = calls;
-        // A batch must learn that the server lacks its script, because that may be a new shard.
-        let sends_text = are_urgent(connection, calls) && !matches!(target, Target::Tested(..));
-        let first = if sends_text { Self::eval } else { Self::evalsha };
+        let first = if are_urgent(connection, calls) { Self::eval } else { Self::evalsha };
         while !rest.is_empty() {
             let calls;
             (calls, rest) = rest.split_at(fitting(rest, PIPELINE));
@@ -178,11 +203,7 @@ impl Script {
                 .filter(|&at| matches!(&chunk[at], Err(failure) if failure.is_server_code("NOSCRIPT")))
                 .collect();
             if !forgotten.is_empty() {
-                let again = match target.may_load().await {
-                    Ok(true) => target.run(connection, forgotten.iter().map(|&at| self.eval(&calls[at]))).await,
-                    Ok(false) => Vec::new(),
-                    Err(failure) => vec![Err(failure); forgotten.len()],
-                };
+                let again = target.run(connection, forgotten.iter().map(|&at| self.eval(&calls[at]))).await;
                 for (at, answer) in forgotten.into_iter().zip(again) {
                     chunk[at] = answer;
                 }
@@ -285,16 +306,9 @@ fn fitting(calls: &[Call<'_>], most: usize) -> usize {
 enum Target<'a> {
     Any,
     Pinned(&'a mut Pinned),
-    /// One that has passed the test for batches.
-    Tested(&'a Sharding, Arc<Link>),
 }
 
 impl Target<'_> {
-    /// Whether to send the text of a script that the server lacks. For a batch, that server may be a new shard.
-    async fn may_load(&self) -> Result<bool, Failure> {
-        if let Self::Tested(sharding, link) = self { sharding.test(link).await } else { Ok(true) }
-    }
-
     /// Sends the commands in one round trip to each server.
     async fn run(
         &mut self,
@@ -313,7 +327,6 @@ impl Target<'_> {
         let answers = match self {
             Self::Any => connection.transport().pipeline::<Vec<RedisResult<Value>>>(pipeline).await,
             Self::Pinned(pinned) => pinned.send(Request::Many(pipeline), connection.options().request_limit).await,
-            Self::Tested(sharding, link) => sharding.send(link, pipeline).await,
         };
         match answers {
             Ok(answers) => {

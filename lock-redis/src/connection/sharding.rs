@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use lock_core::{Moment, Owner};
-use redis::{Pipeline, RedisResult, Value};
+use redis::{Cmd, Pipeline, RedisResult, Value};
 
 use crate::connection::transport::link::Link;
 use crate::connection::transport::multiplexed::Multiplexed;
@@ -64,7 +64,7 @@ impl Sharding {
         let is_one_server = match known {
             Some(known) => known,
             // Each task sends its own test, because the runtime of another task may have stopped.
-            None => self.test(&link).await?,
+            None => Box::pin(self.test(&link)).await?,
         };
         Ok(is_one_server.then_some(link))
     }
@@ -98,6 +98,15 @@ impl Sharding {
     /// Sends the pipeline on `link`, and never on a connection that has replaced it.
     pub(super) async fn send(&self, link: &Arc<Link>, pipeline: &Pipeline) -> Result<Vec<RedisResult<Value>>, Failure> {
         typed(self.multiplexed.send_on(link, Request::Many(pipeline)).await)
+    }
+
+    /// Does the same for one command.
+    pub(super) fn send_one(
+        &self,
+        link: &Arc<Link>,
+        command: &Cmd,
+    ) -> impl Future<Output = Result<Value, Failure>> + Send {
+        self.multiplexed.send_on(link, Request::One(command))
     }
 
     /// One script writes random keys, and a separate command must find each of them.

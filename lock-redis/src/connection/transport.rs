@@ -199,8 +199,8 @@ impl Transport {
         self.watch_masters(None);
         let answer = match &*self.connection {
             ConnectionKind::Own(multiplexed) => multiplexed.send(request, self.limit).await,
-            ConnectionKind::Manager(managed) => managed.send(request, self.limit).await,
-            // Boxed, so that the futures of the other kinds do not have its size.
+            // Boxed, so that the future of the usual kind does not have their size.
+            ConnectionKind::Manager(managed) => Box::pin(managed.send(request, self.limit)).await,
             ConnectionKind::Pool(pool) => Box::pin(pool.send(request, self.limit)).await,
             ConnectionKind::Cluster(cluster) => cluster.send(request).await,
         };
@@ -231,6 +231,11 @@ impl Transport {
     pub(crate) async fn attempt_permit(&self, is_pinned: bool) -> WaiterPermit {
         let ConnectionKind::Pool(pool) = &*self.connection else { return WaiterPermit::default() };
         pool.waiter_permit(is_pinned).await
+    }
+
+    /// The pool, if all requests use one.
+    pub(crate) fn pool(&self) -> Option<&NamedPool> {
+        if let ConnectionKind::Pool(pool) = &*self.connection { Some(pool) } else { None }
     }
 
     /// The name of the server in errors.

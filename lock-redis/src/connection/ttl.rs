@@ -37,9 +37,18 @@ impl Ttl {
     ///
     /// `InvalidInput` below [`MIN`](Ttl::MIN) and above [`Lease::MAX_TTL`].
     pub fn new(ttl: Duration, backend: &str, operation: &'static str) -> Result<Self> {
+        Self::with_fence(ttl, Self::FENCE_OUTLIVES, backend, operation)
+    }
+
+    /// The same for a last fencing token that `outlives` the lock by another time, which has been checked.
+    pub(crate) fn with_fence(
+        ttl: Duration,
+        outlives: Duration,
+        backend: &str,
+        operation: &'static str,
+    ) -> Result<Self> {
         let given = ONE_SERVER.round_ttl(ttl, backend, operation)?;
-        let millis = Digits::of(given);
-        Ok(Self { given, millis, fence_millis: millis }.with_fence_outlives(Self::FENCE_OUTLIVES))
+        Ok(Self { given, millis: Digits::of(given), fence_millis: Digits::of(given + outlives) })
     }
 
     /// Keeps the last fencing token for `duration` longer than the lock, at most for [`Lease::MAX_TTL`].

@@ -70,11 +70,8 @@ impl Entries {
     }
 
     pub(crate) fn ttl(&self, ttl: Duration, operation: &'static str, key: &LockKey) -> Result<Ttl> {
-        let ttl = Ttl::new(ttl, self.strategy, operation).map_err(|error| error.with_key(key))?;
-        Ok(match self.fence_outlives {
-            Some(duration) => ttl.with_fence_outlives(duration),
-            None => ttl,
-        })
+        let outlives = self.fence_outlives.unwrap_or(Ttl::FENCE_OUTLIVES);
+        Ttl::with_fence(ttl, outlives, self.strategy, operation).map_err(|error| error.with_key(key))
     }
 
     pub(crate) fn explain(&self, failure: &Failure, operation: &'static str, key: &LockKey) -> Error {

@@ -32,7 +32,8 @@ pub(crate) fn reserved(key: &str) -> Option<&'static str> {
 ///
 /// Two keys never share a sibling. If `key` contains a brace, the whole key follows the tag.
 pub(crate) fn sibling(namespace: &str, key: &str) -> String {
-    if key.bytes().any(|byte| matches!(byte, b'{' | b'}')) {
+    // Without an early exit, the compiler compares many bytes at once.
+    if key.bytes().fold(false, |found, byte| found | matches!(byte, b'{' | b'}')) {
         joined(&[namespace, ":{", &tag(key), "}:", key])
     } else {
         joined(&[namespace, ":{", key, "}"])

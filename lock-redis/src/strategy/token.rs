@@ -12,12 +12,14 @@
 //! reply. And step 3 publishes a message, so waiters need not poll. Steps 2 and 3 also compare the
 //! token (`fence.lua`).
 //!
-//! Each script is written for one lock. `connection/script/batch.rs` runs it for many in one request.
+//! Each script is written for one lock. `connection/script/batch.rs` runs it for many in one request, and
+//! `token/shortcut.rs` makes the usual case cheaper. Neither changes what a script does.
 //!
 //! A lease counts from `sent_at`, which is taken before the request, so it ends before the server expires the key.
 
 pub(crate) mod options;
 mod permits;
+pub(crate) mod shortcut;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +62,8 @@ impl Token {
         let attempt = match (self.entries.fence(key), &self.options.min_replicas) {
             (Some(fence), _) => self.acquire_by_script(claim, ttl, &[key, &fence], &value).await,
             (None, Some(_)) => self.acquire_by_script(claim, ttl, &[key], &value).await,
-            (None, None) => self.acquire_by_set(claim, ttl, key, &value).await,
+            // Boxed, so that the future of the usual attempt does not have its size.
+            (None, None) => Box::pin(self.acquire_by_set(claim, ttl, key, &value)).await,
         };
         attempt.map_err(|failure| self.entries.explain(&failure, "acquire", &claim.key))
     }
@@ -290,9 +293,16 @@ impl Token {
         ),
     };
 
-    /// The texts of the scripts for locks without a fencing token.
-    const UNFENCED_SCRIPTS: Scripts<&'static str> =
-        Scripts { acquire: include_str!("token/acquire_unfenced.lua"), ..Self::SCRIPTS };
+    /// The scripts for locks with or without fencing tokens.
+    fn scripts(fencing: bool) -> Scripts<Script> {
+        let acquire = if fencing {
+            Script::with_shortcut(Self::SCRIPTS.acquire, shortcut::ACQUIRE)
+        } else {
+            Script::new(include_str!("token/acquire_unfenced.lua"))
+        };
+        let release = Script::with_shortcut(Self::SCRIPTS.release, shortcut::RELEASE);
+        Scripts { acquire, release, ..Self::SCRIPTS.map(Script::new) }
+    }
 
     /// Connects to the server at `url` with the default options. [`Connection::connect_with`] describes the forms of a
     /// URL.
@@ -349,7 +359,7 @@ impl Token {
             options: TokenOptions { min_replicas: None, ..self.options.clone() },
             entries: self.entries.clone(),
             channel: self.channel.duplicate(),
-            scripts: Self::SCRIPTS.map(Script::new),
+            scripts: Self::scripts(self.options.fencing),
             permits: Arc::clone(&self.permits),
             ledger: Ledger::default(),
         }

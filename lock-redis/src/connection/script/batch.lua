@@ -1,8 +1,16 @@
--- Runs a script for each lock of a batch. The client inserts the two parts of that script at the two marks in
+-- Runs a script for each lock of a batch. The client inserts its shortcut and its two parts at the marks in
 -- double brackets below, so these comments are code.
 -- KEYS: those of each lock in turn. ARGV: number of locks; a sign for each argument of the script (`=` if it is the
 -- same for all locks, else `+`); the common arguments; the others of each lock in turn.
--- Returns the answer for each lock, or nil in place of an error.
+-- Returns the answer for each lock, or nil in place of an error. A number is the answer for all locks.
+
+-- A shortcut that serves locks sets `usual` to their answer. Under the number of each other lock it puts the answer
+-- into `unusual`, or `true` to leave that lock to the script.
+local usual, unusual = nil, {}
+do
+--[[shortcut]]
+end
+if usual and not next(unusual) then return usual end
 
 local all_keys, all_args = KEYS, ARGV
 local KEYS, ARGV = {}, {}
@@ -28,10 +36,15 @@ end
 
 local answers, keys, args = {}, #all_keys / locks, #differing
 for before = 0, locks - 1 do
-  for at = 1, keys do KEYS[at] = all_keys[before * keys + at] end
-  for at = 1, args do ARGV[differing[at]] = all_args[read + before * args + at] end
-  local has_ended, answer = pcall(for_one_lock)
-  -- A nil would end the list, and false becomes nil in the reply.
-  answers[before + 1] = has_ended and not (type(answer) == 'table' and answer.err) and answer or false
+  local served = usual and (unusual[before + 1] or usual)
+  if type(served) == 'number' then
+    answers[before + 1] = served
+  else
+    for at = 1, keys do KEYS[at] = all_keys[before * keys + at] end
+    for at = 1, args do ARGV[differing[at]] = all_args[read + before * args + at] end
+    local has_ended, answer = pcall(for_one_lock)
+    -- A nil would end the list, and false becomes nil in the reply.
+    answers[before + 1] = has_ended and not (type(answer) == 'table' and answer.err) and answer or false
+  end
 end
 return answers

@@ -1,8 +1,8 @@
 //! Runs a script for many locks in one request, because starting a script costs the server more than its commands do.
 //!
 //! 1. **Collect.** Renewals come as a list. Other calls meet in [`lock_core::backend::batch`].
-//! 2. **Run.** `batch.lua` is a loop around the script for one lock. It catches the error of each lock. It is
-//!    sent only on a connection that has passed the test of [`Sharding`].
+//! 2. **Run.** `batch.lua` is a loop around the script for one lock, after its shortcut if it has one. It catches
+//!    the error of each lock. It is sent only on a connection that has passed the test of [`Sharding`].
 //! 3. **Repeat alone** each call that has failed in the loop, and all if the server refuses one of the keys. So an
 //!    error has the same words as without a batch. An outage fails all calls, and repeats none.
 //!
@@ -25,36 +25,37 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::ErrorKind;
 use lock_core::backend::batch::{self, CALLS, Running};
-use redis::{RedisError, Value};
+use redis::{Cmd, Pipeline, RedisError, Value};
 
-use super::{Call, Calls, Script, Target, fitting};
+use super::{Call, Calls, PIPELINE, fitting};
 use crate::connection::Connection;
 use crate::connection::sharding::Sharding;
+use crate::connection::transport::link::Link;
 use crate::error::Failure;
 
-/// If a script has this line, the text before it runs once for the whole batch.
-const FOR_EACH_LOCK: &str = "\n-- For each lock:\n";
-
 /// What a batch gives to one of its calls; `None` if the call has to be sent alone.
-pub(super) type Answer = Option<Result<Value, Failure>>;
+pub(super) type Answer = Option<Result<Value, Box<Failure>>>;
+
+/// The reply to a whole batch.
+type Reply = Result<Value, Failure>;
 
 /// The batches of one script on one connection.
 pub(super) struct Batches {
     connection: Connection,
     sharding: Arc<Sharding>,
     /// The script inside `batch.lua`.
-    looped: Script,
+    source: String,
+    digest: String,
     /// Set when the server, or a proxy, has shown that it takes no batches.
     are_refused: AtomicBool,
     collected: batch::Batches<Calls, Answer>,
 }
 
 impl Batches {
-    pub(super) fn new(connection: Connection, sharding: Arc<Sharding>, source: &str) -> Self {
-        let (once, each) = source.split_once(FOR_EACH_LOCK).unwrap_or(("", source));
-        let looped = include_str!("batch.lua").replacen("--[[each]]", each, 1).replacen("--[[once]]", once, 1);
+    pub(super) fn new(connection: Connection, sharding: Arc<Sharding>, source: String) -> Self {
+        let digest = redis::Script::new(&source).get_hash().to_owned();
         let (are_refused, collected) = Default::default();
-        Self { connection, sharding, looped: Script::of_text(looped.into()), are_refused, collected }
+        Self { connection, sharding, source, digest, are_refused, collected }
     }
 
     pub(super) fn work_on(&self, connection: &Connection) -> bool {
@@ -67,49 +68,94 @@ impl Batches {
     }
 
     /// Step 1: runs the call together with the others that are ready now, if there are any.
-    pub(super) async fn with_others(self: &Arc<Self>, running: &Running<'_, Calls, Answer>, call: &Call<'_>) -> Answer {
-        let send = |calls: Calls| {
+    pub(super) fn with_others(
+        self: &Arc<Self>,
+        running: &Running<'_, Calls, Answer>,
+        call: &Call<'_>,
+    ) -> impl Future<Output = Option<Answer>> + Send {
+        let send = move |calls: Calls| {
             let batches = Arc::clone(self);
             async move { batches.run(&calls.list(&mut Vec::new())).await }
         };
-        running.with_others(call.len(), |calls| calls.push(call), send).await.flatten()
+        running.with_others(call.len(), move |calls| calls.push(call), send)
     }
 
-    /// Step 2: sends the calls in as few batches as possible. The answers are in their order.
-    pub(super) async fn run(&self, calls: &[Call<'_>]) -> Vec<Answer> {
-        let mut target = match self.sharding.link_to_one_server().await {
-            Ok(Some(link)) => Target::Tested(&self.sharding, link),
+    /// Step 2: sends the calls in as few batches and round trips as possible. The answers are in their order.
+    pub(super) async fn run(&self, mut calls: &[Call<'_>]) -> Vec<Answer> {
+        let link = match self.sharding.link_to_one_server().await {
+            Ok(Some(link)) => link,
             Ok(None) => return vec![None; calls.len()],
-            Err(failure) => return vec![Some(Err(failure)); calls.len()],
+            Err(failure) => return vec![Some(Err(failure.into())); calls.len()],
         };
-        let mut batches = Vec::new();
-        for mut rest in calls.chunk_by(|one, next| one.shape() == next.shape()) {
-            while !rest.is_empty() {
-                let batch;
-                (batch, rest) = rest.split_at(fitting(rest, CALLS));
-                batches.push(Layout::of(batch));
+        let mut answers = Vec::with_capacity(calls.len());
+        while !calls.is_empty() {
+            let some;
+            (some, calls) = calls.split_at(fitting(calls, PIPELINE * CALLS));
+            let alike = some.chunk_by(|one, next| one.shape() == next.shape());
+            let batches: Vec<_> = alike.flat_map(|alike| alike.chunks(CALLS)).collect();
+            let mut replies = self.send(&link, "EVALSHA", &self.digest, &batches).await;
+            if replies.iter().any(lacks_script) {
+                Box::pin(self.send_text(&link, &batches, &mut replies)).await;
+            }
+            for (batch, reply) in batches.iter().zip(replies) {
+                self.divide(reply, batch.len(), &mut answers);
             }
         }
-        let words: Vec<_> = batches.iter().map(|batch| (batch.keys(), batch.args())).collect();
-        let merged: Vec<_> = words.iter().map(|(keys, args)| Call { keys, args }).collect();
-        let replies = self.looped.run_pipelined(&self.connection, &mut target, &merged).await;
-        batches.iter().zip(replies).flat_map(|(batch, reply)| self.answers(reply, batch.calls.len())).collect()
+        answers
+    }
+
+    /// Sends the batches in one round trip, and returns the reply to each.
+    async fn send(&self, link: &Arc<Link>, name: &str, script: &str, batches: &[&[Call<'_>]]) -> Vec<Reply> {
+        if let [batch] = batches {
+            return vec![self.sharding.send_one(link, &command(name, script, batch)).await];
+        }
+        let mut pipeline = Pipeline::with_capacity(batches.len());
+        for batch in batches {
+            pipeline.add_command(command(name, script, batch));
+        }
+        let failed = |error| Failure::from(error).at(&link.server);
+        match Box::pin(self.sharding.send(link, pipeline.ignore_errors())).await {
+            Ok(replies) => replies.into_iter().map(|reply| reply.map_err(failed)).collect(),
+            Err(failure) => vec![Err(failure); batches.len()],
+        }
+    }
+
+    /// Repeats the batches whose script the server lacks. That server may be a new shard, so it is tested first.
+    async fn send_text(&self, link: &Arc<Link>, batches: &[&[Call<'_>]], replies: &mut [Reply]) {
+        let (batches, replies): (Vec<_>, Vec<_>) =
+            batches.iter().copied().zip(replies).filter(|(_, reply)| lacks_script(reply)).unzip();
+        let again = match self.sharding.test(link).await {
+            Ok(true) => self.send(link, "EVAL", &self.source, &batches).await,
+            Ok(false) => return,
+            Err(failure) => vec![Err(failure); batches.len()],
+        };
+        for (reply, new) in replies.into_iter().zip(again) {
+            *reply = new;
+        }
     }
 
     /// Step 3: divides the reply to a batch among its `count` calls.
-    fn answers(&self, reply: Result<Value, Failure>, count: usize) -> Vec<Answer> {
-        let failure = match reply {
-            Ok(Value::Array(answers)) if answers.len() == count => {
-                return answers.into_iter().map(|answer| (answer != Value::Nil).then_some(Ok(answer))).collect();
+    fn divide(&self, reply: Reply, count: usize, answers: &mut Vec<Answer>) {
+        let common = match reply {
+            Ok(Value::Array(each)) if each.len() == count => {
+                return answers.extend(each.into_iter().map(|answer| (answer != Value::Nil).then_some(Ok(answer))));
             }
-            Ok(_) => RedisError::from((redis::ErrorKind::UnexpectedReturnType, "not an answer for each lock")).into(),
+            Ok(number @ Value::Int(_)) => Some(Ok(number)),
+            Ok(_) => self.answer_after(
+                RedisError::from((redis::ErrorKind::UnexpectedReturnType, "not an answer for each lock")).into(),
+            ),
             // The connection has just failed its test.
-            Err(failure) if failure.is_server_code("NOSCRIPT") => return vec![None; count],
-            Err(failure) => failure,
+            Err(failure) if failure.is_server_code("NOSCRIPT") => None,
+            Err(failure) => self.answer_after(failure),
         };
+        answers.resize(answers.len() + count, common);
+    }
+
+    /// The answer to each call of a batch that has failed as a whole.
+    fn answer_after(&self, failure: Failure) -> Answer {
         let kind = failure.kind();
         if !failure.is_refusal() || kind == ErrorKind::Unavailable {
-            return vec![Some(Err(failure)); count];
+            return Some(Err(failure.into()));
         }
         if kind != ErrorKind::Rejected && !self.are_refused.swap(true, Ordering::Relaxed) {
             // Without the server's words, which may contain a key.
@@ -118,7 +164,7 @@ impl Batches {
                 "a batch was refused; each lock now has its own request"
             );
         }
-        vec![None; count]
+        None
     }
 }
 
@@ -128,30 +174,30 @@ impl fmt::Debug for Batches {
     }
 }
 
-/// The KEYS and ARGV of `batch.lua` for calls with one shape.
-struct Layout<'a> {
-    calls: &'a [Call<'a>],
-    count: String,
-    signs: String,
+fn lacks_script(reply: &Reply) -> bool {
+    reply.as_ref().is_err_and(|failure| failure.is_server_code("NOSCRIPT"))
 }
 
-impl<'a> Layout<'a> {
-    fn of(calls: &'a [Call<'a>]) -> Self {
-        let sign = |(at, arg): (usize, &&str)| if calls.iter().all(|call| call.args[at] == *arg) { '=' } else { '+' };
-        Self { calls, count: calls.len().to_string(), signs: calls[0].args.iter().enumerate().map(sign).collect() }
+/// The command with the KEYS and ARGV of `batch.lua`, for calls with one shape.
+fn command(name: &str, script: &str, calls: &[Call<'_>]) -> Cmd {
+    let (first, (keys, args)) = (&calls[0], calls[0].shape());
+    let sign = |at: usize| if calls.iter().all(|call| call.args[at] == first.args[at]) { '=' } else { '+' };
+    let signs: String = (0..args).map(sign).collect();
+    let add_args = |command: &mut Cmd, call: &Call<'_>, wanted: u8| {
+        for (arg, _) in call.args.iter().zip(signs.bytes()).filter(|(_, sign)| *sign == wanted) {
+            command.arg(arg);
+        }
+    };
+    let bytes = calls.iter().map(Call::len).sum::<usize>() + script.len() + 32;
+    let mut command = Cmd::with_capacity(5 + calls.len() * (keys + args), bytes);
+    command.arg(name).arg(script).arg(calls.len() * keys);
+    for call in calls {
+        command.arg(call.keys);
     }
-
-    fn keys(&self) -> Vec<&str> {
-        Vec::from_iter(self.calls.iter().map(|call| call.keys)).concat()
+    command.arg(calls.len()).arg(&signs);
+    add_args(&mut command, first, b'=');
+    for call in calls {
+        add_args(&mut command, call, b'+');
     }
-
-    fn args(&self) -> Vec<&str> {
-        let with_sign = |call: &Call<'a>, wanted: u8| {
-            call.args.iter().zip(self.signs.bytes()).filter(move |(_, sign)| *sign == wanted).map(|(arg, _)| *arg)
-        };
-        let mut args = vec![&*self.count, &*self.signs];
-        args.extend(with_sign(&self.calls[0], b'='));
-        args.extend(self.calls.iter().flat_map(|call| with_sign(call, b'+')));
-        args
-    }
+    command
 }

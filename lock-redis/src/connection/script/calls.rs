@@ -1,12 +1,18 @@
 use super::Call;
 
 /// Copies of calls, in one text. An allocation for each word would be half of the client's work for a renewal.
-#[derive(Default)]
 pub(crate) struct Calls {
     text: String,
     /// That of each key and argument.
     lengths: Vec<usize>,
     shapes: Vec<(usize, usize)>,
+}
+
+/// Has room for a small batch, because other tasks wait while it grows.
+impl Default for Calls {
+    fn default() -> Self {
+        Self::with_capacity(16)
+    }
 }
 
 impl Calls {

@@ -97,7 +97,8 @@ impl Multiplexed {
             return Err(Failure::from(error).before_sending().at(&link.server));
         }
         let (mut connection, _in_flight) = link.session.for_request();
-        self.observe(link, bounded(self.limit(), self.options().request_limit, request.on(&mut connection))).await
+        let (limit, request) = (self.options().request_limit, pin!(request.on(&mut connection)));
+        self.observe(link, pin!(bounded_by(self.limit(), limit, limit, request))).await
     }
 
     /// Sends a pub/sub command. Connects only to subscribe: a lost connection has no subscriptions to end or to check.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_core::{Effect, Error, ErrorKind, Result};
 
 use super::{Token, permits};
-use crate::connection::{Channel, Connection, Script, Ttl};
+use crate::connection::{Channel, Connection, Ttl};
 use crate::strategy::entry::Entries;
 use crate::strategy::ledger::Ledger;
 use crate::strategy::replication::MinReplicas;
@@ -135,7 +135,7 @@ impl TokenOptions {
         }
         let sample = |name: &str| keys::channel_of(&format!("{}{name}", self.prefix));
         let channel = Channel::probe(&connection, &sample, name).await?;
-        let scripts = if self.fencing { Token::SCRIPTS } else { Token::UNFENCED_SCRIPTS }.map(Script::new);
+        let scripts = Token::scripts(self.fencing);
         let permits = Arc::new(permits::backend(&connection, &self, &channel, false));
         let ledger = Ledger::default();
         if connection.options().quick_start {
