@@ -86,7 +86,7 @@ impl<C, A> Batches<C, A> {
         {
             add(calls);
             (*count, *size) = (*count + 1, *size + bytes);
-            return Member { batch: Arc::clone(&batch), at: *count - 1 };
+            return Member { batch: Arc::clone(&batch), at: *count - 1, is_closed: false };
         }
         let mut calls = C::default();
         add(&mut calls);
@@ -94,7 +94,7 @@ impl<C, A> Batches<C, A> {
         let batch = Arc::new(Batch { state, closed: Notify::new() });
         open.retain(|(other, batch)| *other != runtime && batch.strong_count() > 0);
         open.push((runtime, Arc::downgrade(&batch)));
-        Member { batch, at: 0 }
+        Member { batch, at: 0, is_closed: false }
     }
 }
 
@@ -171,11 +171,12 @@ impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
         let (request, at) = {
             let mut turn = pin!(turn);
             loop {
-                let member = self.batches.join(runtime, bytes, &add);
+                let mut member = self.batches.join(runtime, bytes, &add);
                 yield_once().await;
                 tokio::select! {
                     biased;
                     request = member.batch.until_closed() => {
+                        member.is_closed = true;
                         let Some(request) = request else { continue };
                         break (request, member.at);
                     }
@@ -271,11 +272,16 @@ impl<C, A> Batch<C, A> {
 struct Member<C, A> {
     batch: Arc<Batch<C, A>>,
     at: usize,
+    /// Whether another member has closed the batch, and so wakes the others.
+    is_closed: bool,
 }
 
 /// A member ends when it has a request or goes alone, so this wakes the others in either case.
 impl<C, A> Drop for Member<C, A> {
     fn drop(&mut self) {
+        if self.is_closed {
+            return;
+        }
         let mut state = self.batch.state();
         if let State::Open { .. } = *state {
             *state = State::Dissolved;

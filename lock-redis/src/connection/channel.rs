@@ -144,7 +144,7 @@ impl Channel {
         name: impl Fn() -> String + Send + Sync,
         stop: &Stop,
         is_pinned: bool,
-        attempt: A,
+        attempt: &A,
     ) -> Result<Option<Grant>>
     where
         A: Fn() -> F + Send + Sync,
@@ -170,7 +170,7 @@ impl Channel {
                 })),
             }
         };
-        let Some(subscriber) = subscriber else {
+        let Some(subscriber) = &subscriber else {
             return Box::pin(wait::poll(stop, self.poll_interval, &attempt)).await;
         };
         if let Some(subscription) = subscriber.subscriptions.rejoin(&name) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use lock_core::backend::batch::CALLS;
+use lock_core::backend::batch::{CALLS, Outcome};
 use redis::{Cmd, FromRedisValue, Pipeline, RedisResult, Value};
 
 use self::batch::Batches;
@@ -93,7 +93,7 @@ impl Script {
     async fn reply(&self, connection: &Connection, call: &Call<'_>, is_idempotent: bool) -> Result<Value, Failure> {
         let running = self.batches(connection).map(|batches| (batches, batches.enter()));
         if let Some((batches, running)) = &running
-            && let Some(Some(answer)) = batches.with_others(running, call).await
+            && let Ok(Outcome::Answered(Some(answer))) = batches.with_others(running, call).await
         {
             return answer.map_err(|failure| *failure);
         }

@@ -63,7 +63,7 @@ impl Ttl {
 #[derive(Clone, Copy)]
 pub struct Digits {
     text: [u8; Self::MAX],
-    start: usize,
+    start: u8,
 }
 
 impl Digits {
@@ -72,14 +72,14 @@ impl Digits {
 
     fn of(duration: Duration) -> Self {
         let mut rest = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        let mut digits = Self { text: [b'0'; Self::MAX], start: Self::MAX - 1 };
+        let mut digits = Self { text: [b'0'; Self::MAX], start: Self::MAX as u8 - 1 };
         for (at, digit) in digits.text.iter_mut().enumerate().rev() {
             if rest == 0 {
                 break;
             }
             *digit += (rest % 10) as u8;
             rest /= 10;
-            digits.start = at;
+            digits.start = at as u8;
         }
         digits
     }
@@ -89,7 +89,7 @@ impl Deref for Digits {
     type Target = str;
 
     fn deref(&self) -> &str {
-        std::str::from_utf8(&self.text[self.start..]).expect("digits are ASCII")
+        std::str::from_utf8(&self.text[self.start.into()..]).expect("digits are ASCII")
     }
 }
 

@@ -53,7 +53,8 @@ pub(crate) fn channel_of(key: &str) -> String {
 }
 
 /// Joins the parts. The names of a lock are built for every request, and `format!` is slower.
-pub(crate) fn joined(parts: &[&str]) -> String {
+#[inline]
+pub(crate) fn joined<const N: usize>(parts: &[&str; N]) -> String {
     let mut text = String::with_capacity(parts.iter().map(|part| part.len()).sum());
     for part in parts {
         text.push_str(part);

@@ -163,7 +163,7 @@ impl Queue {
     /// Asks regularly, because no message can reach this client. The lock is kept for it when its turn comes.
     async fn poll(&self, claim: &Claim, texts: &Texts, stop: &Stop, ticket: &AtomicU64) -> Result<Option<Grant>> {
         let attempt = || self.attempt(claim, texts, Some(ticket));
-        self.channel.wait(&self.connection, String::new, stop, false, attempt).await
+        self.channel.wait(&self.connection, String::new, stop, false, &attempt).await
     }
 
     /// Asks for the lock until the server has looked at all dead waiters. One script looks at a limited number of them.

@@ -148,7 +148,7 @@ impl Backend for Reentrant {
         let names = Names::new(&claim.key, "acquire")?;
         let (channel, is_pinned) = (|| names.channel.clone(), self.options.min_replicas.is_some());
         let attempt = || self.attempt(claim, &ttl, &names);
-        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_pinned, attempt).await?))
+        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_pinned, &attempt).await?))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {

@@ -58,9 +58,9 @@ pub struct Token {
 impl Token {
     /// Step 1, once. A waiter repeats it whenever the lock may have become free.
     async fn attempt(&self, claim: &Claim, ttl: &Ttl, key: &str) -> Result<Attempt> {
-        let value = keys::of_claim(claim);
-        let attempt = match (self.entries.fence(key), &self.options.min_replicas) {
-            (Some(fence), _) => self.acquire_by_script(claim, ttl, &[key, &fence], &value).await,
+        let (value, fence) = (keys::of_claim(claim), self.entries.fence(key));
+        let attempt = match (&fence, &self.options.min_replicas) {
+            (Some(fence), _) => self.acquire_by_script(claim, ttl, &[key, fence], &value).await,
             (None, Some(_)) => self.acquire_by_script(claim, ttl, &[key], &value).await,
             // Boxed, so that the future of the usual attempt does not have its size.
             (None, None) => Box::pin(self.acquire_by_set(claim, ttl, key, &value)).await,
@@ -226,7 +226,7 @@ impl Backend for Token {
         let channel = || keys::channel_of(&key);
         let is_pinned = self.options.min_replicas.is_some();
         let attempt = || self.attempt(claim, &ttl, &key);
-        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_pinned, attempt).await?))
+        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_pinned, &attempt).await?))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {

@@ -19,12 +19,14 @@
 //! A full server lets a script continue once its first write has succeeded. So if a batch contains a repeated
 //! acquisition, a re-entry or a waiter of `Fair`, it may create its other locks although the server is full.
 
+use std::convert::Infallible;
 use std::fmt;
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::ErrorKind;
-use lock_core::backend::batch::{self, CALLS, Running};
+use lock_core::backend::batch::{self, CALLS, Outcome, Running};
 use redis::{Cmd, Pipeline, RedisError, Value};
 
 use super::{Call, Calls, PIPELINE, fitting};
@@ -72,12 +74,12 @@ impl Batches {
         self: &Arc<Self>,
         running: &Running<'_, Calls, Answer>,
         call: &Call<'_>,
-    ) -> impl Future<Output = Option<Answer>> + Send {
-        let send = move |calls: Calls| {
+    ) -> impl Future<Output = Result<Outcome<Answer, ()>, Infallible>> + Send {
+        let send = move |calls: Calls, ()| {
             let batches = Arc::clone(self);
             async move { batches.run(&calls.list(&mut Vec::new())).await }
         };
-        running.with_others(call.len(), move |calls| calls.push(call), send)
+        running.in_turn(call.len(), move |calls| calls.push(call), ready(Ok(())), send)
     }
 
     /// Step 2: sends the calls in as few batches and round trips as possible. The answers are in their order.
