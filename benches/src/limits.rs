@@ -7,7 +7,7 @@ use comfy_table::{Cell, Table};
 use lock_lab::named;
 use lock_workloads::peer::Peer;
 use lock_workloads::round;
-use lock_workloads::workload::Workload::{self, Handover, Herd, Leases, Sharing, Throughput, Uncontended};
+use lock_workloads::workload::Workload::{self, Contended, Handover, Herd, Leases, Sharing, Throughput, Uncontended};
 
 use self::Bound::{AtLeast, AtMost, PerCore};
 use self::Value::{Figure, Growth, RatioTo, RelativeTo};
@@ -60,10 +60,12 @@ const LIMITS: &[Limit] = &[
     limit(Uncontended, None, "zookeeper", RatioTo("raw-zookeeper-nodes"), AtMost(1.3)),
     limit(Uncontended, None, "postgres-lease", RatioTo("raw-postgres-rows"), AtMost(1.25)).with_goal(1.15),
     limit(Uncontended, None, "kubernetes", RatioTo("raw-kubernetes-leases"), AtMost(1.2)),
+    limit(Throughput, Some(1), "redis-token", Figure("peer_ratio"), AtLeast(0.7)).with_goal(0.8),
+    limit(Throughput, Some(16), "redis-token", Figure("peer_ratio"), AtLeast(0.65)).with_goal(0.9),
     limit(Throughput, Some(256), "redis-token", RatioTo("raw-token-scripts"), AtLeast(1.05)),
-    // Redis's one core is the bound: a pair is eight commands from Lua, and the raw pair is three. With fewer, a user
+    // Redis's one core is the bound: a pair is seven commands from Lua, and the raw pair is three. With fewer, a user
     // would need permission for MGET, or the script would overwrite the fence before it has read it.
-    limit(Throughput, Some(256), "redis-token", Figure("peer_ratio"), AtLeast(0.75)).with_goal(1.1),
+    limit(Throughput, Some(256), "redis-token", Figure("peer_ratio"), AtLeast(0.85)).with_goal(1.1),
     limit(Throughput, Some(256), "redis-token", Figure("server_cpu_ratio"), AtMost(2.3)).with_goal(1.6),
     limit(Throughput, Some(256), "redis-token", Figure("script_us"), AtMost(1_000.0)),
     limit(Throughput, Some(256), "redis-token", Figure("longest_script_us"), AtMost(5_000.0)).with_goal(1_000.0),
@@ -82,6 +84,12 @@ const LIMITS: &[Limit] = &[
     limit(Throughput, Some(256), "memory", RelativeTo("memory", Some(1)), PerCore(0.4)).with_goal(0.7),
     // The cost of a pair or of a lease does not grow with their number.
     limit(Throughput, Some(4_096), "redis-token", RelativeTo("redis-token", Some(256)), AtLeast(0.75)).with_goal(0.9),
+    // Two seconds, and a turn of each other client.
+    limit(Contended, Some(8), "local", Figure("distant_wait_ms"), AtMost(2_500.0)),
+    limit(Contended, Some(8), "redis-token", Figure("distant_wait_ms"), AtMost(2_500.0)),
+    limit(Contended, Some(8), "redis-reentrant", Figure("distant_wait_ms"), AtMost(2_500.0)),
+    limit(Contended, Some(8), "redlock", Figure("distant_wait_ms"), AtMost(2_500.0)),
+    limit(Contended, Some(8), "postgres-lease", Figure("distant_wait_ms"), AtMost(2_500.0)),
     // Not relative to a PING, because it depends on the machine how long each wake-up of a hand-over takes.
     limit(Handover, None, "redis-token", RatioTo("raw-pubsub"), AtMost(1.3)).with_goal(1.2),
     limit(Handover, None, "redis-reentrant", RatioTo("raw-pubsub"), AtMost(1.3)),

@@ -2,6 +2,7 @@
 
 mod outage;
 
+use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::iter;
 use std::sync::Arc;
@@ -19,6 +20,9 @@ use crate::failure::{Failure, NOT_OBTAINED};
 use crate::mode::ModeOptions;
 use crate::store::Store;
 use crate::{duration, enclosing, holder};
+
+/// The first holder of each key that a waiter has seen.
+type FirstSeen = HashMap<LockKey, Inspection>;
 
 /// A shorter wait is not worth a message.
 const SILENT: Duration = Duration::from_secs(1);
@@ -144,6 +148,7 @@ impl AcquireOptions {
             None => set.acquire().await,
         };
         let acquired = async { if limit.is_some() { acquire(limit).await } else { outage::outlast(acquire).await } };
+        let mut first_seen = FirstSeen::new();
         let error = tokio::select! {
             biased;
             acquired = acquired => match acquired {
@@ -153,14 +158,14 @@ impl AcquireOptions {
                 }
                 Err(error) => error,
             },
-            never = report_holder(backend, &set, &client.label) => match never {},
+            never = report_holder(backend, &set, &client.label, &mut first_seen) => match never {},
         };
         match error.key().filter(|_| error.kind() == ErrorKind::TimedOut) {
             Some(key) if enclosed.contains(&key) => {
                 let message = if waits { format!("`{key}` was not free in time") } else { nested(key) };
                 Err(Failure::new(NOT_OBTAINED, message))
             }
-            Some(key) => Err(self.not_obtained(backend, key, set.locks().len()).await),
+            Some(key) => Err(self.not_obtained(backend, key, set.locks().len(), &first_seen).await),
             None => Err(error.into()),
         }
     }
@@ -192,9 +197,19 @@ impl AcquireOptions {
         }
     }
 
-    async fn not_obtained(&self, backend: &Arc<dyn Backend>, key: &LockKey, count: usize) -> Failure {
+    async fn not_obtained(
+        &self,
+        backend: &Arc<dyn Backend>,
+        key: &LockKey,
+        count: usize,
+        first_seen: &FirstSeen,
+    ) -> Failure {
         // An unknown holder is not worth another error.
-        let holder = backend.inspect(key).await.ok().filter(|found| found.held).map(|found| holder::name(&found));
+        let found = backend.inspect(key).await.ok();
+        // The members of a group change without an end of its turn.
+        let first = first_seen.get(key).filter(|first| first.holders.is_none());
+        let has_changed_hands = first.zip(found.as_ref()).is_some_and(|(first, found)| !found.has_grant_of(first));
+        let holder = found.filter(|found| found.held).map(|found| holder::name(&found));
         let is_known = holder.is_some();
         let holder = holder.unwrap_or_else(|| "another client".to_owned());
         let message = match self.wait.or(self.timeout).filter(|wait| !wait.is_zero()) {
@@ -202,6 +217,10 @@ impl AcquireOptions {
             Some(wait) if count > 1 && !is_known => {
                 format!("the {count} locks were not obtained within {}; use a longer --wait", format_duration(wait))
             }
+            Some(wait) if has_changed_hands => format!(
+                "`{key}` changed hands, but this command had no turn within {}; held by {holder}; use a longer --wait",
+                format_duration(wait)
+            ),
             Some(wait) => {
                 format!("`{key}` was not free within {}, held by {holder}; use a longer --wait", format_duration(wait))
             }
@@ -236,14 +255,19 @@ pub(crate) async fn shut_down(locks: &Locks) {
 }
 
 /// Says which client holds the lock: after a second, whenever it has changed, and once a minute.
-async fn report_holder(backend: &Arc<dyn Backend>, set: &LockSet, label: &str) -> std::convert::Infallible {
+async fn report_holder(
+    backend: &Arc<dyn Backend>,
+    set: &LockSet,
+    label: &str,
+    first_seen: &mut FirstSeen,
+) -> std::convert::Infallible {
     if !tracing::enabled!(Level::INFO) {
         return std::future::pending().await;
     }
     tokio::time::sleep(SILENT).await;
     let mut reported: Option<(String, tokio::time::Instant)> = None;
     loop {
-        if let Some(message) = describe_wait(backend, set, label).await
+        if let Some(message) = describe_wait(backend, set, label, first_seen).await
             && reported.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPEAT)
         {
             tracing::info!("{message}");
@@ -254,11 +278,19 @@ async fn report_holder(backend: &Arc<dyn Backend>, set: &LockSet, label: &str) -
 }
 
 /// Names the lock for which `set` waits. It holds those before it, with its own `label`, but not every store keeps one.
-async fn describe_wait(backend: &Arc<dyn Backend>, set: &LockSet, label: &str) -> Option<String> {
+async fn describe_wait(
+    backend: &Arc<dyn Backend>,
+    set: &LockSet,
+    label: &str,
+    first_seen: &mut FirstSeen,
+) -> Option<String> {
     let mut held = Vec::new();
     for key in set.locks().iter().map(Lock::key) {
         match backend.inspect(key).await {
-            Ok(found) if found.held => held.push((key, found)),
+            Ok(found) if found.held => {
+                first_seen.entry(key.clone()).or_insert_with(|| found.clone());
+                held.push((key, found));
+            }
             // A set acquires its locks in this order, so it does not wait for a later one.
             Ok(_) => break,
             Err(error) => return Some(format!("waiting for `{key}`: {error}")),

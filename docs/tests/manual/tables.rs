@@ -94,17 +94,13 @@ fn the_readme_repeats_the_measured_hand_overs() {
 fn the_table_of_other_libraries_follows_from_the_measured_figures() {
     for row in table("performance.md", "strategy") {
         let (ours, theirs) = (&row[0], &row[1]);
-        let speeds = [
-            median("uncontended", theirs) / median("uncontended", ours),
-            median("throughput", &format!("{ours}, 256")) / median("throughput", &format!("{theirs}, 256")),
-            median("handover", theirs) / median("handover", ours),
-        ];
-        let cells = speeds.map(|speed| match speed {
-            ..0.8 => format!("behind: {speed:.2}"),
-            0.8..=1.25 => format!("level: {speed:.2}"),
-            1.25..10.0 => format!("ahead: {speed:.2}"),
-            _ => format!("ahead: {speed:.0}"),
-        });
+        let with_tasks = |tasks: u32| {
+            let rows = table("figures.md", "throughput");
+            rows.into_iter().find(|row| row[0] == format!("{ours}, {tasks}")).unwrap().swap_remove(2)
+        };
+        let hand_over = median("handover", theirs) / median("handover", ours);
+        let hand_over = if hand_over < 10.0 { format!("{hand_over:.2}") } else { format!("{hand_over:.0}") };
+        let cells = [with_tasks(1), with_tasks(16), with_tasks(256), hand_over];
         assert_eq!(row[2..], cells, "{ours}");
     }
 }

@@ -82,6 +82,23 @@ fn a_held_lock_is_exit_code_75_and_names_the_holder() {
 }
 
 #[test]
+fn a_wait_that_times_out_says_if_the_lock_has_changed_hands() {
+    let server = RedisServer::start().unwrap();
+    let (stop, stopped) = std::sync::mpsc::channel::<()>();
+    let (server, pause) = (&server, std::time::Duration::from_millis(20));
+    let pass_on = move |holder: u32| server.command::<()>(&["SET", "hasp:k", &holder.to_string()]).unwrap();
+    pass_on(0);
+    std::thread::scope(|scope| {
+        let goes_on = move |_: &u32| stopped.recv_timeout(pause) == Err(std::sync::mpsc::RecvTimeoutError::Timeout);
+        scope.spawn(move || (1..).take_while(goes_on).for_each(pass_on));
+        let _stop = stop;
+        // On a slow machine, a short wait ends before it has seen two holders.
+        let mut waits = [2, 6, 20].into_iter().map(|seconds| run(&server.url(), &format!("hold k --wait {seconds}s")));
+        assert!(waits.any(|refused| refused.code == 75 && refused.messages.contains("`k` changed hands")));
+    });
+}
+
+#[test]
 fn a_waiter_says_who_holds_the_lock_and_gets_it_next() {
     let server = RedisServer::start().unwrap();
     let (holder, input) = Running::hold(&server.url(), "k");

@@ -288,8 +288,8 @@ where
         let woken = source.woken();
         let remaining = match attempt().await? {
             Attempt::Granted(grant) => {
-                if step_back.is_some() {
-                    stop.notes().unwanted_at = Some(Moment::now());
+                if let Some(step_back) = step_back {
+                    step_back.note_grant(stop, source.releases().saturating_sub(releases));
                 }
                 return Ok(Some(grant));
             }

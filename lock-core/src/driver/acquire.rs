@@ -156,10 +156,14 @@ impl<'a> Acquisition<'a> {
             self.driver.check_open("acquire")?;
             self.driver.supervisor().ensure_keeper_at(since);
             let error = match self.wait_once(call_limits).await {
-                Ok(grant) => match self.accept_grant(grant, Some(self.wanted_at(arrived_at, contest.as_deref()))) {
-                    Ok(held) => return Ok(held),
-                    Err(error) => error,
-                },
+                Ok(grant) => {
+                    let wanted_at =
+                        contest.as_ref().map_or(arrived_at, |contest| contest.wanted_at(arrived_at, &self.stop));
+                    match self.accept_grant(grant, Some(wanted_at)) {
+                        Ok(held) => return Ok(held),
+                        Err(error) => error,
+                    }
+                }
                 Err(error) => error,
             };
             self.has_waited |= self.stop.is_waiting();
@@ -206,12 +210,6 @@ impl<'a> Acquisition<'a> {
             stop.report_waiting();
         }
         Some(Box::new(contest))
-    }
-
-    /// Since when this client has wanted the lock, without leaving the others a gap.
-    fn wanted_at(&self, arrived_at: Moment, contest: Option<&Contest>) -> Moment {
-        let Some(contest) = contest else { return arrived_at };
-        self.stop.notes().unwanted_at.unwrap_or_else(|| contest.wanted_at(arrived_at, self.stop.is_waiting()))
     }
 
     /// Runs one waiting call of the backend, within the limits.

@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::backend::wait::StepBack;
-use crate::backend::{Fencing, Grant, Guarantees, Waiters, WakeUp};
+use crate::backend::{Fencing, Grant, Guarantees, Stop, Waiters, WakeUp};
 use crate::{LockKey, Moment};
 
 /// Long enough that a distant client's turn and a gap take a tenth of it. Clients of all releases must agree on it.
@@ -147,16 +147,21 @@ impl Contest {
         Some(StepBack {
             turns: self.waiters.count.into(),
             // With a fixed gap, the attempt could always meet the release of a turn of that length.
-            gap: self.gap().mul_f64(1.0 + fastrand::f64() / 16.0),
+            gap: self.gap().mul_f64(1.0 + fastrand::f64() / 8.0),
             released_at: self.released_at,
             ends_at: Moment::now().saturating_add(longest),
         })
     }
 
-    /// Returns since when an acquisition has wanted the lock. The time since the last release counts too, unless the
-    /// waiters had their chance in it: it was longer than a gap, and the lock was free afterwards.
-    pub(super) fn wanted_at(&self, arrived_at: Moment, has_waited: bool) -> Moment {
-        if has_waited || arrived_at < self.released_at.saturating_add(self.gap()) {
+    /// Returns since when a granted call has wanted the lock, without leaving the waiters a gap.
+    pub(super) fn wanted_at(&self, arrived_at: Moment, stop: &Stop) -> Moment {
+        let notes = stop.notes();
+        if let Some(end_of_gap) = notes.unwanted_at {
+            end_of_gap
+        } else if notes.has_overtaken {
+            // So the client steps back once more.
+            self.period_began_at.saturating_sub(SKEW)
+        } else if stop.is_waiting() || arrived_at < self.released_at.saturating_add(self.gap()) {
             self.released_at
         } else {
             arrived_at

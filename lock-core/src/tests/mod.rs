@@ -8,6 +8,7 @@ mod blocking;
 mod cancel;
 mod delayed_release;
 mod election;
+mod fairness;
 mod follower;
 mod grace;
 mod granted_ttl;

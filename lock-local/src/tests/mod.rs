@@ -5,6 +5,7 @@ mod clock;
 mod damage;
 mod format;
 mod interleaving;
+mod mark;
 mod rights;
 
 use std::cell::{Cell, RefCell};

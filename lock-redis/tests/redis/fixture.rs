@@ -223,7 +223,11 @@ pub(crate) fn requests(backend: &dyn Backend) -> Scripts<Request> {
     let texts = match backend.name() {
         "redis-reentrant" => lab::REENTRANT_SCRIPTS,
         "redis-fair" => lab::FAIR_SCRIPTS,
-        _ => lab::TOKEN_SCRIPTS,
+        _ => {
+            let Scripts { acquire, release, .. } = lab::TOKEN_SCRIPTS;
+            let (acquire, release) = (lab::ACQUIRE_SHORTCUT.alone(acquire), lab::RELEASE_SHORTCUT.alone(release));
+            return Scripts { acquire: script(&acquire), release: script(&release), ..lab::TOKEN_SCRIPTS.map(script) };
+        }
     };
     texts.map(script)
 }

@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use lock_core::backend::wait::{FLOOR, WakeSource};
 use lock_core::backend::{Backend, Stop, WakeUp};
 use lock_core::{Moment, Release};
-use lock_redis::{Connection, Token, TokenOptions, lab};
+use lock_redis::{Channel, Connection, Token, TokenOptions, lab};
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Request;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, fixed_claim, soon};
@@ -228,4 +228,16 @@ async fn until_faster_than_the_floor(wait: impl AsyncFn(&str)) {
         is_early
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_release_counts_its_own_client_only_while_that_has_a_waiter() {
+    let server = RedisServer::start().unwrap();
+    let connection = open(&server.url(), TEST_LIMIT).await;
+    let waiters = || [0, 1, 2, 3, 7].map(|answer| Channel::waiters(&connection, "a", answer));
+    let listener = connection.subscribe("a").unwrap();
+    eventually("the client is subscribed", async || listener.proven_until().is_some()).await;
+    assert_eq!(waiters(), [0, 0, 0, 1, 5]);
+    drop(listener);
+    assert_eq!(waiters(), [0, 0, 0, 0, 4]);
 }

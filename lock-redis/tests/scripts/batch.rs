@@ -1,20 +1,20 @@
 //! The loop that runs a script for many locks. Its model is the same requests, one after another.
 
-use lock_redis::lab::TOKEN_SCRIPTS;
+use lock_redis::lab::{Shortcut, TOKEN_SCRIPTS};
 
 use crate::data::{Data, FENCE, LOCK, Value};
 use crate::server::{Request, Server, play};
 
-const BATCH: &str = include_str!("../../src/connection/script/batch.lua");
-
 fn batch_of(requests: &[Request]) -> Request {
+    with_shortcut(Shortcut::default(), requests)
+}
+
+pub(crate) fn with_shortcut(shortcut: Shortcut, requests: &[Request]) -> Request {
     let first = &requests[0];
     let is_common = |at: &usize| requests.iter().all(|request| request.args[*at] == first.args[*at]);
     let signs: String = (0..first.args.len()).map(|at| if is_common(&at) { '=' } else { '+' }).collect();
     let (common, differing): (Vec<_>, Vec<_>) = (0..first.args.len()).partition(is_common);
-    let (once, each) = first.script.split_once("\n-- For each lock:\n").unwrap_or(("", first.script));
-    let script = BATCH.replace("--[[each]]", each).replace("--[[once]]", once);
-    let mut batch = Request::new(script.leak(), &[], &[&requests.len(), &signs]);
+    let mut batch = Request::new(shortcut.batch(first.script).leak(), &[], &[&requests.len(), &signs]);
     batch.args.extend(common.iter().map(|&at| first.args[at].clone()));
     for request in requests {
         batch.keys.extend_from_slice(&request.keys);

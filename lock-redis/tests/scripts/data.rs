@@ -109,6 +109,9 @@ impl Value {
     }
 }
 
+/// The channel on which the tests have one subscriber, by SUBSCRIBE.
+pub(crate) const CHANNEL: &str = "released";
+
 /// How a release wakes the waiters of a lock without a queue.
 pub(crate) struct WakeUp {
     pub(crate) channel: &'static str,
@@ -119,7 +122,7 @@ pub(crate) struct WakeUp {
 impl WakeUp {
     pub(crate) fn random(rng: &mut Rng) -> Self {
         Self {
-            channel: if rng.u8(..4) == 0 { "" } else { "released" },
+            channel: if rng.u8(..4) == 0 { "" } else { CHANNEL },
             command: if rng.bool() { "PUBLISH" } else { "SPUBLISH" },
             refused: if rng.u8(..3) == 0 { &["PUBLISH", "SPUBLISH"] } else { &[] },
         }
@@ -127,6 +130,12 @@ impl WakeUp {
 
     /// Frees the lock, and returns the answer of the release.
     pub(crate) fn release(&self, data: &mut Data) -> String {
+        let answer = self.free(data);
+        if (&*answer, self.command, self.channel) == ("1", "PUBLISH", CHANNEL) { "3".into() } else { answer }
+    }
+
+    /// The same for a forced release, which does not count the receivers.
+    pub(crate) fn free(&self, data: &mut Data) -> String {
         data.delete(LOCK);
         match (self.channel, self.refused) {
             ("", _) => {}
@@ -139,7 +148,7 @@ impl WakeUp {
     /// The forced release of a lock whose value is a text. `seen` is the value that it may end.
     pub(crate) fn force_release(&self, data: &mut Data, seen: Option<&str>) -> String {
         match data.text(LOCK) {
-            held @ Some(_) if held == seen => self.release(data),
+            held @ Some(_) if held == seen => self.free(data),
             None if data.has(LOCK) => "WRONGTYPE".into(),
             _ => "0".into(),
         }

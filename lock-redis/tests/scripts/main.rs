@@ -9,4 +9,5 @@ mod fair;
 mod hashes;
 mod reentrant;
 mod server;
+mod shortcut;
 mod token;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use lock_redis::lab::REENTRANT_SCRIPTS as SCRIPTS;
 
 use crate::batch;
-use crate::data::{Data, FENCE, LOCK, NO_END, Value, WakeUp};
+use crate::data::{CHANNEL, Data, FENCE, LOCK, NO_END, Value, WakeUp};
 use crate::hashes::{DATA, LOCKS};
 use crate::server::{Request, Server, play};
 use crate::token::{busy, last_token, mint, random_token};
@@ -68,7 +68,7 @@ fn force_release(data: &mut Data, (owner, _): Hold, wake_up: &WakeUp) -> String 
     if data.text(LOCK).is_some() || fields(data).contains_key("other") {
         return "WRONGTYPE".into();
     }
-    if fields(data).contains_key(owner) { wake_up.release(data) } else { "0".into() }
+    if fields(data).contains_key(owner) { wake_up.free(data) } else { "0".into() }
 }
 
 fn acquisition((owner, claim): Hold, ttl: i64) -> Request {
@@ -78,6 +78,7 @@ fn acquisition((owner, claim): Hold, ttl: i64) -> Request {
 #[test]
 fn requests_in_any_order_do_what_the_model_does() {
     let mut server = Server::start();
+    server.subscribe("SUBSCRIBE", CHANNEL);
     let redisson = ("c-c-c-c-c:7", "2");
     let foreign = [Value::Text("other".into()), Value::hash(&[redisson]), Value::hash(&[redisson, ("other", "1")])];
     play(24, |data, rng, _| {

@@ -4,7 +4,7 @@ use fastrand::Rng;
 use lock_redis::lab::TOKEN_SCRIPTS as SCRIPTS;
 
 use crate::batch;
-use crate::data::{Data, FENCE, LOCK, NO_END, Value, WakeUp};
+use crate::data::{CHANNEL, Data, FENCE, LOCK, NO_END, Value, WakeUp};
 use crate::server::{Request, Server, play};
 
 const ACQUIRE_UNFENCED: &str = include_str!("../../src/strategy/token/acquire_unfenced.lua");
@@ -66,6 +66,7 @@ fn acquisition() -> Request {
 #[test]
 fn requests_in_any_order_do_what_the_model_does() {
     let mut server = Server::start();
+    server.subscribe("SUBSCRIBE", CHANNEL);
     let foreign = [Value::Text("other".into()), Value::hash(&[("other", "1")])];
     play(24, |data, rng, _| {
         let (claim, ttl, wake_up) = (["a", "a", "b:label"][rng.usize(..3)], 10 * rng.i64(1..5), WakeUp::random(rng));

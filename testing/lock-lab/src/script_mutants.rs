@@ -32,7 +32,13 @@ const CRATES: [Crate; 3] = [
     Crate {
         name: "lock-redis",
         program: "scripts",
-        modules: &[("token/", "token::"), ("reentrant/", "reentrant::"), ("queue/", "fair::"), ("batch", "batch::")],
+        modules: &[
+            ("shortcut/", "shortcut::"),
+            ("token/", "token::"),
+            ("reentrant/", "reentrant::"),
+            ("queue/", "fair::"),
+            ("batch", "batch"),
+        ],
     },
     Crate { name: "lock-redlock", program: "scripts", modules: &[] },
     Crate {

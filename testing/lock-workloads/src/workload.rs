@@ -129,7 +129,9 @@ impl Workload {
         Ok(match self {
             Self::Uncontended | Self::Throughput => vec![pairs::round(run, at).await?],
             Self::Contended => {
-                vec![crowd::round(run, Crowd { tasks: at, clients: at, hold: Duration::ZERO }).await?]
+                let mut round = crowd::round(run, Crowd { tasks: at, clients: at, hold: Duration::ZERO }).await?;
+                crowd::add_distant_waits(run, at, &mut round).await?;
+                vec![round]
             }
             Self::Handover => vec![handover::round(run).await?],
             Self::Herd => vec![crowd::round(run, herd).await?],

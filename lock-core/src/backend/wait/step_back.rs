@@ -49,6 +49,13 @@ impl StepBack {
         }
     }
 
+    /// Notes that an attempt has succeeded, during which this many `releases` were announced.
+    pub(super) fn note_grant(&self, stop: &Stop, releases: u64) {
+        let mut notes = stop.notes();
+        notes.unwanted_at = (releases == 0).then(Moment::now);
+        notes.has_overtaken = 0 < releases && releases < self.turns;
+    }
+
     /// Steps back on a store that does not tell each waiter of each release. Looks miss short turns, so this takes at
     /// least a gap.
     pub(crate) async fn look(mut self, backend: &dyn Backend, key: &LockKey, stop: &Stop) {

@@ -1,5 +1,5 @@
-//! Sets, elections, single runs, blocking locks, shared locks and semaphores on real servers. Each worker process is
-//! this program, started with a role.
+//! Sets, elections, single runs, fairness, blocking locks, shared locks and semaphores on real servers. Each worker
+//! process is this program, started with a role.
 //!
 //! The servers do not fail in these tests, except for the restarts and clock steps in `modes/upsets.rs`. For a longer
 //! run, set `HASP_TRANSFERS` or `HASP_ROUNDS`, as in `HASP_TRANSFERS=10000 cargo test -p lock-lab --test fleet`.
@@ -7,6 +7,7 @@
 mod blocking;
 mod cron;
 mod election;
+mod fairness;
 mod modes;
 mod pace;
 mod records;
@@ -32,6 +33,8 @@ const THREE: &[Kind] = &[Kind::Etcd, Kind::PostgresLease, Kind::Token];
 const WITH_RECORDS: &[Kind] =
     &[Kind::Etcd, Kind::PostgresLease, Kind::Token, Kind::Reentrant, Kind::Fair, Kind::Redlock, Kind::Local];
 const WITHOUT_RECORDS: &[Kind] = &[Kind::ZooKeeper, Kind::PostgresAdvisory];
+/// The strategies whose waiters race for a released lock.
+const RACING: &[Kind] = &[Kind::PostgresLease, Kind::Token, Kind::Reentrant, Kind::Redlock, Kind::Local];
 
 fn main() {
     let arguments: Vec<_> = env::args().collect();
@@ -53,12 +56,13 @@ fn main() {
 /// The longest come first, so that the others can run beside them.
 fn trials() -> Vec<Trial> {
     let all = &[WITHOUT_RECORDS, WITH_RECORDS].concat();
-    let tests: [(&str, &[Kind], Test); 12] = [
+    let tests: [(&str, &[Kind], Test); 13] = [
         ("five_candidates_replace_each_leader_in_time_and_never_lead_together", THREE, election::test),
         ("at_least_once_misses_no_run_although_workers_die", THREE, |at| cron::test(at, Method::AtLeastOnce)),
         ("transfers_with_keys_in_any_order_lose_nothing_and_never_stall", THREE, transfers::test),
         ("at_most_once_repeats_no_run_although_workers_die", THREE, |at| cron::test(at, Method::AtMostOnce)),
         ("locks_survive_a_blocked_worker_and_the_end_of_another_runtime", all, runtimes::test),
+        ("a_distant_waiter_gets_its_turn_or_is_told_that_others_had_theirs", RACING, fairness::test),
         ("a_large_set_is_acquired_and_released", all, sets::large),
         ("a_set_beyond_the_connections_fails_and_holds_nothing", &[Kind::PostgresAdvisory], sets::too_large),
         ("a_free_set_costs_one_request_for_each_key", &[Kind::Token, Kind::Reentrant, Kind::Fair], sets::requests),
@@ -75,7 +79,7 @@ fn trials() -> Vec<Trial> {
     let on_kubernetes = cfg!(feature = "kubernetes").then(|| {
         Trial::test("on_kubernetes::five_candidates_never_lead_together_and_a_job_runs_once", || {
             let servers = Servers::start(Kind::Kubernetes)?;
-            Ok([election::test, records::race, sets::large, runtimes::test]
+            Ok([election::test, records::race, sets::large, runtimes::test, fairness::test]
                 .iter()
                 .try_for_each(|test| test(&servers))?)
         })

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use lock_core::backend::async_trait;
-use lock_redis::lab::TOKEN_SCRIPTS;
+use lock_redis::lab::{ACQUIRE_SHORTCUT, RELEASE_SHORTCUT, TOKEN_SCRIPTS};
 use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 use redis::{Client, Cmd, IntoConnectionInfo, Pipeline, ProtocolVersion, Script, cmd, pipe};
 
@@ -31,8 +31,11 @@ static COMPARE_AND_RENEW: LazyLock<Script> = LazyLock::new(|| {
 });
 
 /// The scripts of `lock_redis::Token`: acquire and release.
-static TOKEN: LazyLock<(Script, Script)> =
-    LazyLock::new(|| (Script::new(TOKEN_SCRIPTS.acquire), Script::new(TOKEN_SCRIPTS.release)));
+static TOKEN: LazyLock<(Script, Script)> = LazyLock::new(|| {
+    let (acquire, release) =
+        (ACQUIRE_SHORTCUT.alone(TOKEN_SCRIPTS.acquire), RELEASE_SHORTCUT.alone(TOKEN_SCRIPTS.release));
+    (Script::new(&acquire), Script::new(&release))
+});
 
 /// Connects a floor whose pairs use the scripts of `lock_redis::Token`.
 pub fn with_token_scripts(at: &Endpoint) -> BoxFuture<'_, Result<Arc<dyn Floor>, Failure>> {
@@ -148,7 +151,8 @@ pub(super) fn released_channel(name: &str) -> String {
 }
 
 fn released(answer: i64) -> Result<(), Failure> {
-    if answer == 1 { Ok(()) } else { Err(format!("a raw release was answered {answer}, not 1").into()) }
+    // Above 2, the script of `Token` counts the receivers of its message.
+    if matches!(answer, 1 | 3..) { Ok(()) } else { Err(format!("a raw release was answered {answer}").into()) }
 }
 
 /// The owner of the keys that are renewed.

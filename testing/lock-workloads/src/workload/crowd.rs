@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use lock_core::{Effect, Lock};
+use lock_core::{Effect, Lock, Locks};
 use lock_lab::failure::Failure;
 use lock_lab::strategy::Strategy;
 use lock_memory::Memory;
@@ -17,6 +17,7 @@ use super::run::{Effort, Round, Run, shuffled};
 use super::subject::{NO_PEERS, Subject, on_a_worker};
 use crate::floor::{FloorKey, FloorKind};
 use crate::measure::{Figures, Samples, Stopwatch, ratio};
+use crate::stores::Proxied;
 
 /// The tasks that compete, and how long each holds the lock.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +44,39 @@ pub(super) async fn round(run: &Run<'_>, crowd: Crowd) -> Result<Round, Failure>
     Ok(round)
 }
 
+/// Lets one distant client compete with near ones, and adds its longest wait to the round. That takes seconds, which the
+/// clients mostly spend waiting. So all strategies run at the same time, but only with a few clients each.
+pub(super) async fn add_distant_waits(run: &Run<'_>, near: u32, round: &mut Round) -> Result<(), Failure> {
+    const FEW: u32 = 8;
+
+    let strategies =
+        run.subjects.iter().zip(round).filter_map(|(subject, figures)| Some((subject.strategy()?, figures)));
+    let waits = strategies.filter(|_| near <= FEW).map(|(strategy, figures)| async move {
+        figures.insert("distant_wait_ms", distant_wait(run, strategy, near).await?.as_secs_f64() * 1e3);
+        Ok(())
+    });
+    try_join_all(waits).await.map(drop)
+}
+
+async fn distant_wait(run: &Run<'_>, strategy: &Strategy, near: u32) -> Result<Duration, Failure> {
+    const DISTANCE: Duration = Duration::from_millis(50);
+    const HOLD: Duration = Duration::from_millis(30);
+    const LENGTH: Duration = Duration::from_secs(4);
+
+    let (store, memory) = (strategy.kind().store(), Memory::new());
+    let (direct, through) = (run.stores.endpoint(store, &memory)?, run.stores.proxied(store, &memory)?);
+    let endpoints = (0..near).map(|_| &direct).chain([&through.endpoint]);
+    let clients = try_join_all(endpoints.map(|endpoint| strategy.connect(endpoint))).await?;
+    through.delay(Proxied::ALL, DISTANCE);
+    let key = run.stores.key(&format!("distant/{}", strategy.name()));
+    let competition = Arc::new(Competition::new(usize::MAX, HOLD));
+    let length = if run.size.is_tiny { HOLD } else { LENGTH };
+    let waits = competition.play(&clients, near + 1, &key, length).await?;
+    // A waiter must leave its queue while its proxy exists.
+    try_join_all(clients.iter().map(Locks::shutdown)).await?;
+    Ok(waits.last().map(Waits::longest).unwrap_or_default())
+}
+
 async fn alone(run: &Run<'_>, kind: FloorKind, hold: Duration) -> Result<Figures, Failure> {
     let floor = kind.connect(&run.stores.endpoint(kind.store(), &Memory::new())?).await?;
     let (key, grants) = (FloorKey::new(&floor, &run.stores.key("alone")), run.size.work);
@@ -65,18 +99,7 @@ async fn compete(run: &Run<'_>, strategy: &Strategy, crowd: Crowd) -> Result<Fig
     let (key, endpoint) = (run.stores.key("crowd"), run.stores.endpoint(store, &Memory::new())?);
     let clients = try_join_all((0..crowd.clients).map(|_| strategy.connect(&endpoint))).await?;
     let competition = Arc::new(Competition::new(run.size.work as usize, crowd.hold));
-    let mut tasks = Vec::new();
-    for (number, client) in (0..crowd.tasks).zip(clients.iter().cycle()) {
-        let (lock, competition) = (client.lock(&key)?, Arc::clone(&competition));
-        let actor = competition.history.actor(format!("task {number}"));
-        tasks.push(on_a_worker(async move { competition.take_part(&lock, &actor).await }));
-    }
-    let work = async {
-        tokio::select! {
-            waits = try_join_all(tasks) => waits,
-            () = competition.end_after(LIMIT) => unreachable!("it waits for ever"),
-        }
-    };
+    let work = competition.play(&clients, crowd.tasks, &key, LIMIT);
     let (waits, mut effort) = Effort::of(run.stores, store, work).await?;
     effort.wall = competition.wall.borrow().ok_or("a competition has no end")?;
     Ok(competition.figures(waits, effort))
@@ -100,11 +123,37 @@ struct Waits {
     last: Duration,
 }
 
+impl Waits {
+    fn longest(&self) -> Duration {
+        self.granted.longest().max(self.last)
+    }
+}
+
 impl Competition {
     fn new(wanted: usize, hold: Duration) -> Self {
         let (history, counter) = (History::new(), GuardedCounter::new("counter"));
         let (grants, start, wall) = (AtomicUsize::new(0), Stopwatch::start(), watch::Sender::new(None));
         Self { hold, history, counter, grants, wanted, start, wall }
+    }
+
+    /// Runs this many tasks of the clients, at most for `limit`. Returns the waits of each.
+    async fn play(
+        self: &Arc<Self>,
+        clients: &[Locks],
+        count: u32,
+        key: &str,
+        limit: Duration,
+    ) -> Result<Vec<Waits>, Failure> {
+        let mut tasks = Vec::new();
+        for (number, client) in (0..count).zip(clients.iter().cycle()) {
+            let (lock, competition) = (client.lock(key)?, Arc::clone(self));
+            let actor = self.history.actor(format!("task {number}"));
+            tasks.push(on_a_worker(async move { competition.take_part(&lock, &actor).await }));
+        }
+        tokio::select! {
+            waits = try_join_all(tasks) => waits,
+            () = self.end_after(limit) => unreachable!("it waits for ever"),
+        }
     }
 
     /// Acquires, increments the counter, holds and releases in a loop.
@@ -143,7 +192,7 @@ impl Competition {
     fn figures(&self, waits: Vec<Waits>, effort: Effort) -> Figures {
         let grants: Vec<_> = waits.iter().map(|waits| waits.granted.len() as f64).collect();
         let (sum, squares) = (grants.iter().sum::<f64>(), grants.iter().map(|grants| grants * grants).sum::<f64>());
-        let longest = waits.iter().map(|waits| waits.granted.longest().max(waits.last)).max().unwrap_or_default();
+        let longest = waits.iter().map(Waits::longest).max().unwrap_or_default();
         let mut all = Samples::default();
         for waits in waits {
             all.append(waits.granted);

@@ -70,12 +70,12 @@ impl Texts {
                 parameter: Some("tasks"),
                 figures: &[
                     OPS_PER_S,
+                    ("peer_ratio", "the pairs per second, divided by those of the other library on this store", ""),
                     P50,
-                    P95,
                     P99,
                     READS,
+                    P95,
                     OPS,
-                    ("peer_ratio", "the pairs per second, divided by those of the other library on this store", ""),
                     ("server_cpu_us", "the processor time of a private Redis for each pair", "us"),
                     ("server_cpu_ratio", "that time, divided by the one for the raw commands", ""),
                     ("script_us", "the median time of a script in that Redis", "us"),
@@ -86,12 +86,14 @@ impl Texts {
                 title: "Many clients, one lock",
                 method: "Each client acquires the lock, increments a counter that the lock guards, and releases it, in \
                          a loop. The latencies are those of the waits. The floor is a single client with raw \
-                         commands, which never waits.",
+                         commands, which never waits. Afterwards up to 8 clients hold the lock for 30 ms at a time, \
+                         and one more joins them whose round trips to a server take 50 ms longer. That lasts 4 s.",
                 parameter: Some("clients"),
                 figures: &[
                     OPS_PER_S,
                     FAIRNESS,
                     LONGEST_WAIT,
+                    ("distant_wait_ms", "the longest wait of the distant client; 4 s if it never had a turn", "ms"),
                     READS,
                     P50,
                     P95,

@@ -1,0 +1,170 @@
+//! Busy clients step back for distant waiters, and pay little for it.
+
+mod race;
+
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use self::race::Race;
+use super::{ms, pass, since};
+use crate::backend::WakeUp::{Push, Queue};
+use crate::{ErrorKind, Lock, Moment, Owner};
+
+/// Starts a task that takes the lock again as soon as it has released it.
+fn keep_busy(tasks: &mut JoinSet<()>, lock: Lock, turn: Duration) {
+    tasks.spawn(async move {
+        loop {
+            lock.run(async |_| pass(turn).await).await.unwrap();
+        }
+    });
+}
+
+/// Takes a turn that spans the beginning of a period. So the next acquisition steps back.
+async fn until_due(race: &Race, lock: &Lock) {
+    race.state().stopped = 1;
+    lock.run(async |_| pass(ms(2_000)).await).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_waiter_needs_two_seconds_and_a_turn_of_each_other_client() {
+    // A client that only looks at the lock relies on the store's queue if the turns are long.
+    for (wake_up, turns) in [(Push, &[20, 45, 80, 200, 700, 5_000][..]), (Queue, &[20, 45, 80, 150])] {
+        for (clients, backlog) in [(1, 1), (1, 4), (2, 1), (3, 2), (5, 1)] {
+            for (&turn, further) in turns.iter().flat_map(|turn| [(turn, 1), (turn, 25)]) {
+                fastrand::seed(turn);
+                let (race, mut busy) = (Race::new(wake_up), JoinSet::new());
+                for _ in 0..clients {
+                    let lock = race.lock(0);
+                    (0..backlog).for_each(|_| keep_busy(&mut busy, lock.clone(), ms(turn)));
+                    pass(ms(130)).await;
+                }
+                let distant = race.lock(further);
+                for pause in [330, 0, 1_100] {
+                    pass(ms(pause)).await;
+                    let turn_ends = distant.run_within(ms(2_200 + clients * (turn + 4)), async |_| ()).await;
+                    let case = (wake_up, clients, backlog, turn, further, pause);
+                    assert!(turn_ends.is_ok(), "{case:?}: {turn_ends:?}");
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_with_an_owner_or_with_dropped_guards_steps_back_too() {
+    for owner in [None, Some(Owner::random())] {
+        let (race, mut busy) = (Race::new(Push), JoinSet::new());
+        let lock = race.lock(0);
+        match owner {
+            Some(owner) => keep_busy(&mut busy, lock.with_owner(&owner), ms(100)),
+            None => drop(busy.spawn(async move {
+                while let Ok(_guard) = lock.acquire().await {
+                    pass(ms(100)).await;
+                }
+            })),
+        }
+        race.lock(25).run_within(ms(2_200), async |_| ()).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stopped_waiter_or_a_distant_client_costs_busy_ones_at_most_a_tenth() {
+    for (wake_up, clients, turn) in [(Push, 1, 5), (Push, 4, 5), (Push, 3, 200), (Queue, 1, 5), (Queue, 3, 20)] {
+        for (stopped, has_distant, is_clock_behind) in [(3, false, false), (0, true, false), (1, false, true)] {
+            // With shorter turns, a distant client often finds the lock free by chance, which costs as much.
+            let turn = if has_distant { turn.max(100) } else { turn };
+            fastrand::seed(turn);
+            let (race, mut busy) = (Race::new(wake_up), JoinSet::new());
+            race.state().stopped = stopped;
+            race.state().is_clock_behind = is_clock_behind;
+            for further in (0..clients).map(|_| 0).chain(has_distant.then_some(25)) {
+                keep_busy(&mut busy, race.lock(further), ms(turn));
+            }
+            pass(ms(10_000)).await;
+            let (grants, possible) = (race.state().grants, 10_000 / (turn + 4));
+            assert!(grants >= possible * 9 / 10, "{grants} of {possible}: {:?}", (wake_up, clients, turn, stopped));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_without_waiters_pays_nothing() {
+    let race = Race::new(Push);
+    let locks = race.client(0);
+    let (lock, began) = (locks.lock("hot").unwrap(), Moment::now());
+    for _ in 0..100 {
+        lock.run(async |_| pass(ms(96)).await).await.unwrap();
+    }
+    assert_eq!((since(began), race.state().requests, locks.handle.driver.contests()), (ms(10_000), 200, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_with_breaks_between_short_turns_never_steps_back() {
+    let race = Race::new(Push);
+    race.state().stopped = 1;
+    let locks = race.client(0);
+    let (lock, began) = (locks.lock("hot").unwrap(), Moment::now());
+    for _ in 0..100 {
+        for _ in 0..2 {
+            lock.run(async |_| pass(ms(10)).await).await.unwrap();
+        }
+        pass(ms(102)).await;
+    }
+    assert_eq!(since(began), ms(13_000));
+    pass(ms(4_000)).await;
+    let _guard = lock.acquire().await.unwrap();
+    assert_eq!(locks.handle.driver.contests(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_attempt_or_a_short_limit_gets_a_free_lock_all_the_same() {
+    for (wake_up, further) in [(Push, 0), (Push, 25), (Queue, 0), (Queue, 25)] {
+        let race = Race::new(wake_up);
+        let lock = race.lock(further);
+        for limit in [0, 60, 80, 120, 500] {
+            until_due(&race, &lock).await;
+            lock.run_within(ms(limit), async |_| ()).await.unwrap();
+        }
+        until_due(&race, &lock).await;
+        tokio::select! {
+            biased;
+            _ = lock.acquire() => panic!("the waiting call has not stepped back"),
+            tried = lock.try_acquire() => assert!(tried.unwrap().is_some()),
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_is_cancelled_while_it_steps_back_takes_no_lock() {
+    for wake_up in [Push, Queue] {
+        let race = Race::new(wake_up);
+        let locks = race.client(0);
+        let lock = locks.lock("hot").unwrap();
+        until_due(&race, &lock).await;
+        assert!(tokio::time::timeout(ms(30), lock.acquire()).await.is_err());
+        pass(ms(5)).await;
+        assert!(locks.handle.driver.is_idle());
+        assert_eq!(race.state().grants, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_says_whether_the_lock_has_changed_hands() {
+    for (turn, has_changed) in [(100, true), (5_000, false)] {
+        let (race, mut busy) = (Race::new(Push), JoinSet::new());
+        let (near, distant) = (race.lock(0), race.lock(25));
+        (0..20).for_each(|_| keep_busy(&mut busy, near.clone(), ms(turn)));
+        pass(ms(10)).await;
+        // At the store, behind a task that waits there, and behind the holders of one's own process.
+        let (first, second, own) = tokio::join!(
+            distant.acquire_within(ms(900)),
+            distant.acquire_within(ms(800)),
+            near.acquire_within(ms(700))
+        );
+        for error in [first, second, own].map(Result::unwrap_err) {
+            assert_eq!(error.kind(), ErrorKind::TimedOut);
+            assert_eq!(error.to_string().contains("changed hands"), has_changed, "{error}");
+        }
+    }
+}

@@ -1,0 +1,19 @@
+use lock_core::LockKey;
+
+use super::Store;
+use crate::mark::Mark;
+
+#[test]
+fn a_key_is_marked_while_one_of_its_waiters_is_and_works_as_before() {
+    let store = Store::new();
+    let [held, other] = ["a", "b"].map(|name| store.hold(name));
+    let is_marked = |key: &LockKey| Mark::exists(&store.folder, key);
+    let key = &held.claim.key;
+    let (first, second) = (Mark::set(&store.folder, key).unwrap(), Mark::set(&store.folder, key).unwrap());
+    drop(first);
+    store.release(&held);
+    assert!(store.acquire("a").unwrap().is_some());
+    assert!(is_marked(key) && !is_marked(&other.claim.key));
+    drop(second);
+    assert!(!is_marked(key));
+}

@@ -1,0 +1,76 @@
+//! A distant waiter and busy clients. The tests of `lock-core` check in virtual time how long it waits.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::{try_join, try_join_all};
+use lock_core::{ErrorKind, Lock, Result};
+use lock_stores::Failure;
+use lock_testkit::fault::Direction;
+use lock_testkit::support::{TEST_LIMIT, soon};
+use tokio::time::sleep;
+
+use crate::block_on;
+use crate::store::{Client, Servers, fresh_key, patient};
+
+/// Long enough that the waiter hardly ever finds the lock free by chance.
+const TURN: Duration = Duration::from_millis(250);
+
+/// What a round trip of the waiter takes in addition.
+const DISTANCE: Duration = Duration::from_millis(30);
+
+pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
+    let (key, proxies) = (fresh_key(), servers.deployment.proxies()?);
+    let clients = [
+        servers.client(),
+        servers.client(),
+        Client { urls: servers.deployment.urls_through(&proxies), ..servers.client() },
+    ];
+    block_on(async {
+        let locks =
+            try_join_all(clients.iter().map(async |client| client.connect(patient()).await?.lock(&key))).await?;
+        let (first, second, distant) = (&locks[0], &locks[1], &locks[2]);
+        proxies.iter().for_each(|proxy| proxy.set_delay(Direction::ToServer, DISTANCE));
+        tokio::select! {
+            failed = keep_trying(first) => match failed? {},
+            told = soon(until_told_of_other_turns(distant)) => told?,
+        }
+        let wait = async {
+            sleep(TURN).await;
+            distant.run_within(TEST_LIMIT, async |_| ()).await
+        };
+        tokio::select! {
+            failed = try_join(keep_waiting(first), keep_waiting(second)) => match failed? {},
+            served = wait => Ok(served?),
+        }
+    })
+}
+
+/// A client that only tries never steps back.
+async fn keep_trying(lock: &Lock) -> Result<Infallible> {
+    loop {
+        let guard = lock.try_acquire().await?;
+        sleep(TURN).await;
+        if let Some(guard) = guard {
+            guard.release().await?;
+        }
+    }
+}
+
+async fn keep_waiting(lock: &Lock) -> Result<Infallible> {
+    loop {
+        lock.run(async |_| sleep(TURN).await).await?;
+    }
+}
+
+/// On a busy machine, a wait may get the lock by chance, or end before it has seen two turns.
+async fn until_told_of_other_turns(lock: &Lock) -> Result<()> {
+    loop {
+        sleep(TURN).await;
+        match lock.run_within(TURN * fastrand::u32(2..8), async |_| ()).await {
+            Err(error) if error.to_string().contains("changed hands") => return Ok(()),
+            Err(error) if !matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::Unavailable) => return Err(error),
+            _ => {}
+        }
+    }
+}
