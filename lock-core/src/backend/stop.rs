@@ -27,8 +27,6 @@ pub(crate) struct Notes {
     pub(crate) step_back: Option<Box<StepBack>>,
     /// When the call has stepped back for a whole gap, and no other client has taken the lock.
     pub(crate) unwanted_at: Option<Moment>,
-    /// Whether the attempt after a gap has met a new release instead, and so has overtaken the others.
-    pub(crate) has_overtaken: bool,
 }
 
 impl Stop {

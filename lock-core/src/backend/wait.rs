@@ -269,30 +269,21 @@ where
     A: FnMut() -> F + Send,
     F: Future<Output = Result<Attempt>> + Send,
 {
-    let mut pace = Pace::new();
-    let mut step_back = stop.notes().step_back.take();
     let mut releases = source.releases();
-    loop {
-        let known_releases = releases;
-        if let Some(step_back) = &mut step_back {
-            tokio::select! {
-                biased;
-                () = stop.fired() => return Ok(None),
-                () = step_back.listen(source, &mut releases) => {}
-            }
-        } else {
-            releases = source.releases();
+    let step_back = stop.notes().step_back.take();
+    if let Some(step_back) = step_back {
+        Box::pin(step_back.listen(source, stop)).await;
+        if stop.is_fired() {
+            return Ok(None);
         }
-        step_back.take_if(|step_back| step_back.is_over());
+    }
+    let mut pace = Pace::new();
+    loop {
         // Called before the attempt, so that a release between the attempt and the sleep is not missed.
         let woken = source.woken();
+        let known_releases = std::mem::replace(&mut releases, source.releases());
         let remaining = match attempt().await? {
-            Attempt::Granted(grant) => {
-                if let Some(step_back) = step_back {
-                    step_back.note_grant(stop, source.releases().saturating_sub(releases));
-                }
-                return Ok(Some(grant));
-            }
+            Attempt::Granted(grant) => return Ok(Some(grant)),
             Attempt::Busy { remaining } => remaining,
         };
         stop.report_waiting();

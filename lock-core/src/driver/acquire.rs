@@ -202,7 +202,7 @@ impl<'a> Acquisition<'a> {
         let gives_up_at = limits.own.map_or(Moment::NEVER, |(end, _)| end);
         let is_re_entry =
             || driver.queue.holders(&claim.key, 1).iter().any(|held| held.grant.claim.owner == claim.owner);
-        if let Some(step_back) = contest.step_back(gives_up_at, driver.granted_guarantees())
+        if let Some(step_back) = contest.step_back(&driver.backend, &claim.key, gives_up_at)
             && !is_re_entry()
         {
             stop.notes().step_back = Some(Box::new(step_back));
@@ -215,11 +215,11 @@ impl<'a> Acquisition<'a> {
     /// Runs one waiting call of the backend, within the limits.
     async fn wait_once(&mut self, limits: Limits) -> Result<Grant> {
         let (backend, claim, stop) = (Arc::clone(&self.driver.backend), self.claim.clone(), self.stop.clone());
-        let must_look = stop.should_step_back() && self.driver.guarantees().wake_up != WakeUp::Push;
+        let must_look = stop.should_step_back() && backend.guarantees().wake_up != WakeUp::Push;
         let step_back = if must_look { stop.notes().step_back.take() } else { None };
         self.call = Some(Call::new(async move {
             if let Some(step_back) = step_back {
-                Box::pin(step_back.look(&*backend, &claim.key, &stop)).await;
+                Box::pin(step_back.look(&stop)).await;
                 if stop.is_fired() {
                     return Ok(None);
                 }

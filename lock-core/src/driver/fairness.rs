@@ -12,11 +12,11 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::backend::wait::StepBack;
-use crate::backend::{Fencing, Grant, Guarantees, Stop, Waiters, WakeUp};
+use crate::backend::{Backend, Fencing, Grant, Stop, Waiters, WakeUp};
 use crate::{LockKey, Moment};
 
 /// Long enough that a distant client's turn and a gap take a tenth of it. Clients of all releases must agree on it.
@@ -132,7 +132,7 @@ impl Fairness {
 impl Contest {
     /// Returns how an acquisition steps back, if it does. It uses at most half of the time until the caller `gives_up_at`,
     /// so that the caller still gets a lock that nobody else takes.
-    pub(super) fn step_back(&self, gives_up_at: Moment, guarantees: &Guarantees) -> Option<StepBack> {
+    pub(super) fn step_back(&self, backend: &Arc<dyn Backend>, key: &LockKey, gives_up_at: Moment) -> Option<StepBack> {
         /// The requests that must fit into the other half.
         const REQUESTS: u32 = 4;
 
@@ -140,14 +140,15 @@ impl Contest {
         if !self.should_step_back || longest < self.round_trip.saturating_mul(REQUESTS).saturating_add(SLACK) {
             return None;
         }
-        if guarantees.wake_up != WakeUp::Push {
+        if backend.guarantees().wake_up != WakeUp::Push {
             // A client that only looks at the lock sends many requests, and no release counts it as a waiter.
             longest = longest.min(PERIOD / 2);
         }
         Some(StepBack {
+            backend: Arc::clone(backend),
+            key: key.clone(),
             turns: self.waiters.count.into(),
-            // With a fixed gap, the attempt could always meet the release of a turn of that length.
-            gap: self.gap().mul_f64(1.0 + fastrand::f64() / 8.0),
+            gap: self.gap(),
             released_at: self.released_at,
             ends_at: Moment::now().saturating_add(longest),
         })
@@ -155,17 +156,8 @@ impl Contest {
 
     /// Returns since when a granted call has wanted the lock, without leaving the waiters a gap.
     pub(super) fn wanted_at(&self, arrived_at: Moment, stop: &Stop) -> Moment {
-        let notes = stop.notes();
-        if let Some(end_of_gap) = notes.unwanted_at {
-            end_of_gap
-        } else if notes.has_overtaken {
-            // So the client steps back once more.
-            self.period_began_at.saturating_sub(SKEW)
-        } else if stop.is_waiting() || arrived_at < self.released_at.saturating_add(self.gap()) {
-            self.released_at
-        } else {
-            arrived_at
-        }
+        let is_without_break = stop.is_waiting() || arrived_at < self.released_at.saturating_add(self.gap());
+        stop.notes().unwanted_at.unwrap_or(if is_without_break { self.released_at } else { arrived_at })
     }
 
     fn gap(&self) -> Duration {

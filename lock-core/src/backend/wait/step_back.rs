@@ -1,8 +1,9 @@
 //! How a client lets other waiters go first. `driver/fairness.rs` decides when it does.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::WakeSource;
+use super::{Pace, WakeSource};
 use crate::backend::{Backend, Inspection, Stop};
 use crate::clock::sleep_until;
 use crate::{LockKey, Moment};
@@ -14,6 +15,8 @@ const LOOKS: u32 = 4;
 /// the lock has been free for a whole gap, because then none of them wants it.
 #[derive(Debug)]
 pub(crate) struct StepBack {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) key: LockKey,
     /// How many turns the others may still have.
     pub(crate) turns: u64,
     pub(crate) gap: Duration,
@@ -24,47 +27,48 @@ pub(crate) struct StepBack {
 }
 
 impl StepBack {
-    pub(super) fn is_over(&self) -> bool {
-        self.turns == 0 || self.ends_at <= Moment::now()
-    }
-
-    /// Waits until the client may try once. `counted` is the number of releases of `source` that it has seen.
-    pub(super) async fn listen(&mut self, source: &impl WakeSource, counted: &mut u64) {
+    /// Counts the turns by the messages of `source`. After a gap without one, it looks whether the lock is free. An
+    /// attempt instead could meet the next release, and overtake the others.
+    pub(super) async fn listen(mut self, source: &impl WakeSource, stop: &Stop) {
+        let (mut counted, mut pace) = (source.releases(), Pace::new());
         loop {
             let woken = source.woken();
-            let releases = source.releases();
-            if releases > *counted {
-                self.turns = self.turns.saturating_sub(releases - *counted);
-                (self.released_at, *counted) = (Moment::now(), releases);
+            let (releases, now) = (source.releases(), Moment::now());
+            if releases > counted {
+                self.turns = self.turns.saturating_sub(releases - counted);
+                (self.released_at, counted) = (now, releases);
+                stop.notes().changed_hands_at = Some(now);
             }
-            let gap_ends_at = self.released_at.saturating_add(self.gap);
-            if self.is_over() || gap_ends_at <= Moment::now() {
+            if self.turns == 0 || self.ends_at <= now {
                 return;
+            }
+            let mut pause = Some(self.released_at.saturating_add(self.gap).remaining());
+            if pause == Some(Duration::ZERO) {
+                let Some(seen) = self.inspect().await else { return };
+                if !seen.held && source.releases() == counted {
+                    stop.notes().unwanted_at = Some(now);
+                    return;
+                }
+                pause = seen.remaining;
             }
             tokio::select! {
                 biased;
+                () = stop.fired() => return,
                 () = woken => {}
-                () = sleep_until(gap_ends_at.min(self.ends_at)) => {}
+                () = pace.sleep(source, pause) => {}
+                () = sleep_until(self.ends_at) => {}
             }
         }
     }
 
-    /// Notes that an attempt has succeeded, during which this many `releases` were announced.
-    pub(super) fn note_grant(&self, stop: &Stop, releases: u64) {
-        let mut notes = stop.notes();
-        notes.unwanted_at = (releases == 0).then(Moment::now);
-        notes.has_overtaken = 0 < releases && releases < self.turns;
-    }
-
     /// Steps back on a store that does not tell each waiter of each release. Looks miss short turns, so this takes at
     /// least a gap.
-    pub(crate) async fn look(mut self, backend: &dyn Backend, key: &LockKey, stop: &Stop) {
+    pub(crate) async fn look(mut self, stop: &Stop) {
         let earliest_end = self.released_at.saturating_add(self.gap);
         let mut last = Inspection::default();
         while self.ends_at > Moment::now() {
             let looked_at = Moment::now();
-            // The acquisition that follows meets the same failure, and reports it.
-            let Ok(seen) = backend.inspect(key).await else { return };
+            let Some(seen) = self.inspect().await else { return };
             if seen.held && !seen.has_grant_of(&last) {
                 self.turns = self.turns.saturating_sub(1);
             }
@@ -86,5 +90,10 @@ impl StepBack {
                 () = sleep_until(now.saturating_add(self.gap / LOOKS).min(gap_ends_at).min(self.ends_at)) => {}
             }
         }
+    }
+
+    /// A failure ends the step back. If it matters, the attempt that follows reports it.
+    async fn inspect(&self) -> Option<Inspection> {
+        self.backend.inspect(&self.key).await.ok()
     }
 }
