@@ -5,6 +5,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use lock_core::backend::RequestLimit;
@@ -35,6 +36,8 @@ pub(crate) struct Folder {
     pub(crate) options: Options,
     pub(crate) clock: Clock,
     pub(crate) limit: RequestLimit,
+    /// Each mark of a waiter has a clone.
+    pub(crate) marks: Arc<()>,
     /// Whether it must belong to this user alone.
     is_private: bool,
     /// How many names the last clean-up of a shard has found. All shards have about the same size.
@@ -48,7 +51,7 @@ impl Folder {
         let path = std::path::absolute(path).map_err(|error| Failure::io("find the folder", path, error))?;
         system::prepare(&path, is_private)?;
         let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
-        Ok(Self { path, options, clock, limit, is_private, shard_size: AtomicUsize::new(0) })
+        Ok(Self { path, options, clock, limit, marks: Arc::default(), is_private, shard_size: AtomicUsize::new(0) })
     }
 
     pub(crate) fn entry(&self, prefix: &str, key: &str) -> Entry {

@@ -201,10 +201,13 @@ impl Backend for Local {
                 Ok(grant) => return Ok(Attempt::Granted(grant)),
                 Err(holder) => holder,
             };
-            // A mark keeps a file open, so only a waiter that has been overtaken sets one.
-            if stop.report_holder(holder) && mark.get().is_none() {
+            stop.report_waiting();
+            let is_overtaken = stop.report_holder(holder);
+            if mark.get().is_none() && Mark::is_allowed(&self.0, is_overtaken) {
                 let key = claim.key.clone();
-                if let Ok(Some(new)) = self.request("acquire", move |folder| Ok(Mark::set(folder, &key))).await {
+                if let Ok(Some(new)) =
+                    self.request("acquire", move |folder| Ok(Mark::set(folder, &key, is_overtaken))).await
+                {
                     mark.get_or_init(|| new);
                 }
             }

@@ -1,9 +1,10 @@
-//! How a waiter that others overtake shows itself to them: by a shared `flock` on the folder of its key.
+//! How a waiter shows itself to the holder: by a shared `flock` on the folder of its key.
 //!
 //! A mark stores nothing, and ends with its process. Nobody waits for it. It is only a hint, so a failure counts as no
-//! mark. All functions here block their thread.
+//! mark. To set one or to look for one blocks the thread.
 
 use std::fs::File;
+use std::sync::Arc;
 
 use lock_core::LockKey;
 
@@ -11,15 +12,28 @@ use crate::folder::Folder;
 use crate::protocol::entry_of;
 use crate::system;
 
+/// A mark keeps a file open. With this many in one store, only a waiter that has been overtaken sets another.
+const MANY: usize = 32;
+
 /// The mark of one waiter. It ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Mark {
     _locked: File,
+    _counted: Arc<()>,
 }
 
 impl Mark {
-    pub(crate) fn set(folder: &Folder, key: &LockKey) -> Option<Self> {
-        open(folder, key).filter(system::try_lock_shared).map(|file| Self { _locked: file })
+    pub(crate) fn set(folder: &Folder, key: &LockKey, is_overtaken: bool) -> Option<Self> {
+        if !Self::is_allowed(folder, is_overtaken) {
+            return None;
+        }
+        open(folder, key)
+            .filter(system::try_lock_shared)
+            .map(|file| Self { _locked: file, _counted: Arc::clone(&folder.marks) })
+    }
+
+    pub(crate) fn is_allowed(folder: &Folder, is_overtaken: bool) -> bool {
+        is_overtaken || Arc::strong_count(&folder.marks) <= MANY
     }
 
     pub(crate) fn exists(folder: &Folder, key: &LockKey) -> bool {

@@ -1,6 +1,7 @@
 //! `hasp hold`, with real processes and a real Redis.
 
 use std::process::Stdio;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use crate::program::{HASP, Running, hasp, program, run, status};
@@ -84,12 +85,12 @@ fn a_held_lock_is_exit_code_75_and_names_the_holder() {
 #[test]
 fn a_wait_that_times_out_says_if_the_lock_has_changed_hands() {
     let server = RedisServer::start().unwrap();
-    let (stop, stopped) = std::sync::mpsc::channel::<()>();
-    let (server, pause) = (&server, std::time::Duration::from_millis(20));
+    let (stop, stopped) = mpsc::channel::<()>();
+    let (server, pause) = (&server, Duration::from_millis(20));
     let pass_on = move |holder: u32| server.command::<()>(&["SET", "hasp:k", &holder.to_string()]).unwrap();
     pass_on(0);
     std::thread::scope(|scope| {
-        let goes_on = move |_: &u32| stopped.recv_timeout(pause) == Err(std::sync::mpsc::RecvTimeoutError::Timeout);
+        let goes_on = move |_: &u32| stopped.recv_timeout(pause) == Err(mpsc::RecvTimeoutError::Timeout);
         scope.spawn(move || (1..).take_while(goes_on).for_each(pass_on));
         let _stop = stop;
         // On a slow machine, a short wait ends before it has seen two holders.

@@ -92,7 +92,7 @@ impl Stop {
     /// [`wait::notified`](super::wait::notified) does that by itself.
     #[must_use]
     pub fn should_step_back(&self) -> bool {
-        self.is_waiting() && self.notes().step_back.is_some()
+        self.notes().step_back.is_some()
     }
 
     pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {

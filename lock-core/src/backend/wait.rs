@@ -240,12 +240,12 @@ where
     G: Future<Output = Result<W>> + Send,
     W: WakeSource,
 {
-    if !stop.should_step_back()
-        && let Attempt::Granted(grant) = attempt().await?
-    {
-        return Ok(Some(grant));
+    if !stop.should_step_back() {
+        if let Attempt::Granted(grant) = attempt().await? {
+            return Ok(Some(grant));
+        }
+        stop.report_waiting();
     }
-    stop.report_waiting();
     if stop.is_fired() {
         return Ok(None);
     }
@@ -272,9 +272,9 @@ where
     let mut releases = source.releases();
     let step_back = stop.notes().step_back.take();
     if let Some(step_back) = step_back {
-        Box::pin(step_back.listen(source, stop)).await;
-        if stop.is_fired() {
-            return Ok(None);
+        let grant = Box::pin(step_back.listen(source, stop, &mut attempt)).await?;
+        if grant.is_some() || stop.is_fired() {
+            return Ok(grant);
         }
     }
     let mut pace = Pace::new();

@@ -202,12 +202,14 @@ impl<'a> Acquisition<'a> {
         let gives_up_at = limits.own.map_or(Moment::NEVER, |(end, _)| end);
         let is_re_entry =
             || driver.queue.holders(&claim.key, 1).iter().any(|held| held.grant.claim.owner == claim.owner);
-        if let Some(step_back) = contest.step_back(&driver.backend, &claim.key, gives_up_at)
+        if let Some(step_back) = contest.step_back(&driver.backend, &claim.key, self.owner.is_some(), gives_up_at)
             && !is_re_entry()
         {
+            // The store has just answered. So a task that reaches its limit during the gap has met contention.
+            if now < step_back.released_at.saturating_add(step_back.gap) {
+                stop.report_waiting();
+            }
             stop.notes().step_back = Some(Box::new(step_back));
-            // A task that reaches its limit meanwhile has met contention, and no silent store.
-            stop.report_waiting();
         }
         Some(Box::new(contest))
     }

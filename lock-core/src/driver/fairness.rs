@@ -132,7 +132,13 @@ impl Fairness {
 impl Contest {
     /// Returns how an acquisition steps back, if it does. It uses at most half of the time until the caller `gives_up_at`,
     /// so that the caller still gets a lock that nobody else takes.
-    pub(super) fn step_back(&self, backend: &Arc<dyn Backend>, key: &LockKey, gives_up_at: Moment) -> Option<StepBack> {
+    pub(super) fn step_back(
+        &self,
+        backend: &Arc<dyn Backend>,
+        key: &LockKey,
+        may_re_enter: bool,
+        gives_up_at: Moment,
+    ) -> Option<StepBack> {
         /// The requests that must fit into the other half.
         const REQUESTS: u32 = 4;
 
@@ -147,6 +153,7 @@ impl Contest {
         Some(StepBack {
             backend: Arc::clone(backend),
             key: key.clone(),
+            may_re_enter,
             turns: self.waiters.count.into(),
             gap: self.gap(),
             released_at: self.released_at,

@@ -137,7 +137,9 @@ pub(super) async fn send_release(driver: &Arc<Driver>, held: &HeldLease) -> Resu
     held.begin_release();
     let answer = driver.backend.release(&held.grant).await;
     held.end_release(&answer);
-    driver.fairness.note_release(&held.grant, held.wanted_at, held.granted_at, driver.granted_guarantees().fencing);
+    if answer.is_ok() {
+        driver.fairness.note_release(&held.grant, held.wanted_at, held.granted_at, driver.granted_guarantees().fencing);
+    }
     answer
 }
 

@@ -8,6 +8,7 @@ use tokio::task::JoinSet;
 
 use self::race::Race;
 use super::{ms, pass, since};
+use crate::backend::Inspection;
 use crate::backend::WakeUp::{Push, Queue};
 use crate::{ErrorKind, Lock, Moment, Owner};
 
@@ -146,6 +147,21 @@ async fn a_call_that_is_cancelled_while_it_steps_back_takes_no_lock() {
         pass(ms(5)).await;
         assert!(locks.handle.driver.is_idle());
         assert_eq!(race.state().grants, 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lock_that_looks_held_is_tried_if_its_holder_may_have_crashed_or_be_the_same_owner() {
+    let long = Some(ms(30_000));
+    for (remaining, has_owner, limit) in
+        [(None, false, 100), (Some(ms(0)), false, 100), (long, true, 100), (long, false, 17_000)]
+    {
+        let race = Race::new(Push);
+        let lock = if has_owner { race.lock(0).with_owner(&Owner::random()) } else { race.lock(0) };
+        until_due(&race, &lock).await;
+        race.state().shown = Some(Inspection { held: true, remaining, ..Inspection::default() });
+        tokio::time::timeout(ms(limit), lock.run(async |_| ())).await.unwrap().unwrap();
+        assert!(race.state().requests <= 12);
     }
 }
 

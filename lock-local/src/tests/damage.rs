@@ -86,7 +86,7 @@ fn after_the_folder_is_deleted_the_holder_has_lost_and_all_clients_agree_again()
     assert!(store.hold("key").token > first.token);
     assert!(!store.renew(&first, TTL));
     let new_client = Folder::open(&store.folder.path, false, Options::new()).unwrap();
-    assert_eq!(protocol::acquire(&new_client, &first.claim, TTL).unwrap(), Err(first.token));
+    assert_eq!(protocol::acquire(&new_client, &first.claim, TTL).unwrap().ok(), None);
 }
 
 #[test]

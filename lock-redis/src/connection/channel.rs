@@ -110,8 +110,9 @@ impl Channel {
         if answer <= REFUSED {
             return 0;
         }
-        let is_receiver = connection.subscriber().is_some_and(|subscriber| subscriber.subscriptions.is_idle(name));
-        answer.abs_diff(REFUSED) - u64::from(is_receiver)
+        let own = connection.subscriber().and_then(|subscriber| subscriber.subscriptions.waiters(name));
+        let receivers = answer.abs_diff(REFUSED);
+        own.map_or(receivers, |own| receivers - 1 + own as u64)
     }
 
     /// Returns the command that publishes: `PUBLISH`, or `SPUBLISH` in a cluster with sharded channels.

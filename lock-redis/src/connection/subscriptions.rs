@@ -79,9 +79,13 @@ impl Subscriptions {
         Some(Subscription { channel: name, signal, subscriptions: Arc::clone(self) })
     }
 
-    /// Whether the server still counts this client as a receiver on the channel, although its last waiter has left.
-    pub(crate) fn is_idle(&self, name: &str) -> bool {
-        self.state().channels.get(name).is_some_and(|channel| channel.waiters == 0 && channel.subscribed.is_confirmed())
+    /// How many waiters share the subscription to a channel, if there is one. The server counts it as one receiver.
+    pub(crate) fn waiters(&self, name: &str) -> Option<usize> {
+        self.state()
+            .channels
+            .get(name)
+            .filter(|channel| channel.subscribed.is_confirmed())
+            .map(|channel| channel.waiters)
     }
 
     /// Adds a waiter to a channel. Its signal is proven, and then woken, when the server has confirmed the subscription.

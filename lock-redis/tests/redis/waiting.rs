@@ -231,13 +231,15 @@ async fn until_faster_than_the_floor(wait: impl AsyncFn(&str)) {
 }
 
 #[tokio::test]
-async fn a_release_counts_its_own_client_only_while_that_has_a_waiter() {
+async fn a_release_counts_each_waiter_on_its_own_connection_and_no_unused_subscription() {
     let server = RedisServer::start().unwrap();
     let connection = open(&server.url(), TEST_LIMIT).await;
     let waiters = || [0, 1, 2, 3, 7].map(|answer| Channel::waiters(&connection, "a", answer));
     let listener = connection.subscribe("a").unwrap();
     eventually("the client is subscribed", async || listener.proven_until().is_some()).await;
     assert_eq!(waiters(), [0, 0, 0, 1, 5]);
-    drop(listener);
+    let second = connection.subscribe("a");
+    assert_eq!(waiters(), [0, 0, 0, 2, 6]);
+    drop((listener, second));
     assert_eq!(waiters(), [0, 0, 0, 0, 4]);
 }

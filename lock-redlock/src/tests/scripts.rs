@@ -175,7 +175,7 @@ async fn a_node_without_memory_releases_and_renews_but_does_not_vote() {
     fixture.node.acquire(&ballot(&ours, 1, &fixture.ttl)).await.unwrap().unwrap();
     fixture.server.command::<()>(&["CONFIG", "SET", "maxmemory", "1"]).unwrap();
     assert!(matches!(*fixture.node.renew(&[vote_renewal(ours.clone(), 1, fixture.ttl.clone())]).await, [Ok(Some(1))]));
-    assert_eq!(fixture.node.release(&ours, None, "release").await.unwrap(), Some(()));
+    assert_eq!(fixture.node.release(&ours, None, "release").await.unwrap(), Some(0));
     let error = fixture.node.acquire(&ballot(&other, 2, &fixture.ttl)).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None));
 }

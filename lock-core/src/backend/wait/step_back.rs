@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Pace, WakeSource};
-use crate::backend::{Backend, Inspection, Stop};
+use super::{Attempt, MAX_FLOOR, Pace, WakeSource};
+use crate::backend::{Backend, Grant, Inspection, Stop};
 use crate::clock::sleep_until;
-use crate::{LockKey, Moment};
+use crate::{LockKey, Moment, Result};
 
 /// How often a client without messages looks at the lock during a gap.
 const LOOKS: u32 = 4;
@@ -17,6 +17,8 @@ const LOOKS: u32 = 4;
 pub(crate) struct StepBack {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) key: LockKey,
+    /// Whether the caller has passed an owner, which may be the holder.
+    pub(crate) may_re_enter: bool,
     /// How many turns the others may still have.
     pub(crate) turns: u64,
     pub(crate) gap: Duration,
@@ -28,8 +30,14 @@ pub(crate) struct StepBack {
 
 impl StepBack {
     /// Counts the turns by the messages of `source`. After a gap without one, it looks whether the lock is free. An
-    /// attempt instead could meet the next release, and overtake the others.
-    pub(super) async fn listen(mut self, source: &impl WakeSource, stop: &Stop) {
+    /// attempt instead could meet the next release, and overtake the others. So it makes one only if that may get a lock
+    /// which looks held, and returns its grant.
+    pub(super) async fn listen<F: Future<Output = Result<Attempt>> + Send>(
+        mut self,
+        source: &impl WakeSource,
+        stop: &Stop,
+        mut attempt: impl FnMut() -> F + Send,
+    ) -> Result<Option<Grant>> {
         let (mut counted, mut pace) = (source.releases(), Pace::new());
         loop {
             let woken = source.woken();
@@ -38,22 +46,34 @@ impl StepBack {
                 self.turns = self.turns.saturating_sub(releases - counted);
                 (self.released_at, counted) = (now, releases);
                 stop.notes().changed_hands_at = Some(now);
+                stop.report_waiting();
             }
             if self.turns == 0 || self.ends_at <= now {
-                return;
+                return Ok(None);
             }
-            let mut pause = Some(self.released_at.saturating_add(self.gap).remaining());
-            if pause == Some(Duration::ZERO) {
-                let Some(seen) = self.inspect().await else { return };
-                if !seen.held && source.releases() == counted {
-                    stop.notes().unwanted_at = Some(now);
-                    return;
+            let silence = now.saturating_duration_since(self.released_at);
+            let mut pause = self.gap.checked_sub(silence);
+            if pause.is_none() {
+                let Some(seen) = self.inspect(stop).await else { return Ok(None) };
+                if source.releases() > counted {
+                    continue;
                 }
-                pause = seen.remaining;
+                if !seen.held {
+                    stop.notes().unwanted_at = Some(now);
+                    return Ok(None);
+                }
+                pause = seen.remaining.filter(|remaining| !remaining.is_zero());
+                // On Kubernetes, only an attempt may find that the holder has crashed.
+                if self.may_re_enter || pause.is_none() || silence > MAX_FLOOR {
+                    match attempt().await? {
+                        Attempt::Granted(grant) => return Ok(Some(grant)),
+                        Attempt::Busy { remaining } => pause = remaining,
+                    }
+                }
             }
             tokio::select! {
                 biased;
-                () = stop.fired() => return,
+                () = stop.fired() => return Ok(None),
                 () = woken => {}
                 () = pace.sleep(source, pause) => {}
                 () = sleep_until(self.ends_at) => {}
@@ -68,7 +88,7 @@ impl StepBack {
         let mut last = Inspection::default();
         while self.ends_at > Moment::now() {
             let looked_at = Moment::now();
-            let Some(seen) = self.inspect().await else { return };
+            let Some(seen) = self.inspect(stop).await else { return };
             if seen.held && !seen.has_grant_of(&last) {
                 self.turns = self.turns.saturating_sub(1);
             }
@@ -93,7 +113,11 @@ impl StepBack {
     }
 
     /// A failure ends the step back. If it matters, the attempt that follows reports it.
-    async fn inspect(&self) -> Option<Inspection> {
-        self.backend.inspect(&self.key).await.ok()
+    async fn inspect(&self, stop: &Stop) -> Option<Inspection> {
+        let seen = self.backend.inspect(&self.key).await.ok()?;
+        if seen.held {
+            stop.report_waiting();
+        }
+        Some(seen)
     }
 }

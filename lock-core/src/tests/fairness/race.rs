@@ -28,6 +28,8 @@ pub(super) struct State {
     pub(super) stopped: u64,
     /// Whether the tokens only count up, as they do after the store's clock was set back.
     pub(super) is_clock_behind: bool,
+    /// What inspections show instead of the truth.
+    pub(super) shown: Option<Inspection>,
     pub(super) grants: u64,
     pub(super) requests: u64,
 }
@@ -119,7 +121,8 @@ impl Backend for Race {
 
     async fn inspect(&self, _: &LockKey) -> Result<Inspection> {
         let fencing_token = self.request(|state| state.holder).await;
-        Ok(Inspection { held: fencing_token.is_some(), fencing_token, ..Inspection::default() })
+        let (held, remaining) = (fencing_token.is_some(), Some(ms(30_000)));
+        Ok(self.state().shown.clone().unwrap_or(Inspection { held, fencing_token, remaining, ..Inspection::default() }))
     }
 
     async fn list(&self, _: &str) -> Result<Vec<LockKey>> {
