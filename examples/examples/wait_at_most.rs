@@ -2,7 +2,7 @@
 //!
 //! `run_within` waits for the lock for at most the given time. If it fails, the error's kind says why:
 //!
-//! - `TimedOut`: another client held the lock for the whole time. Try again later.
+//! - `TimedOut`: other clients had the lock until the timeout. Try again later.
 //! - `Unavailable`: the store did not answer. An operator may have to act.
 //!
 //! `try_run` does not wait. If the lock is held, it skips the work and returns `None`, which is not an error.
