@@ -59,7 +59,7 @@ impl Ttl {
     }
 }
 
-/// The milliseconds of a duration as a text that needs no allocation.
+/// A number, such as the milliseconds of a duration, as a text that needs no allocation.
 #[derive(Clone, Copy)]
 pub struct Digits {
     text: [u8; Self::MAX],
@@ -70,8 +70,14 @@ impl Digits {
     /// The most digits that a number has.
     const MAX: usize = 20;
 
+    /// An empty text.
+    pub(crate) const NONE: Self = Self { text: [b'0'; Self::MAX], start: Self::MAX as u8 };
+
     fn of(duration: Duration) -> Self {
-        let mut rest = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        Self::of_number(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+    }
+
+    pub(crate) fn of_number(mut rest: u64) -> Self {
         let mut digits = Self { text: [b'0'; Self::MAX], start: Self::MAX as u8 - 1 };
         for (at, digit) in digits.text.iter_mut().enumerate().rev() {
             if rest == 0 {

@@ -2,13 +2,13 @@
 
 use lock_core::FencingToken;
 
-use crate::connection::{Call, Connection, Script};
+use crate::connection::{Call, Connection, Digits, Script};
 use crate::error::Failure;
 use crate::strategy::keys;
 
 /// The argument for a token. Without one, a request is for every grant of its claim.
-pub(crate) fn argument(token: Option<FencingToken>) -> String {
-    token.map(|token| token.value().to_string()).unwrap_or_default()
+pub(crate) fn argument(token: Option<FencingToken>) -> Digits {
+    token.map_or(Digits::NONE, |token| Digits::of_number(token.value()))
 }
 
 /// Runs a release script for the lock `key`. The last of `args` is the [`argument`] for the token.

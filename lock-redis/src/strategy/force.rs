@@ -38,7 +38,7 @@ impl Target {
             // A claim that does not exist.
             return Ok(Self { fence: None, holds: None, args: vec![format!("{:032x}", Owner::random().bits())] });
         };
-        let args = vec![escaped(&value), fence::argument(last)];
+        let args = vec![escaped(&value), fence::argument(last).to_string()];
         let mut target = Self { fence: last.map(|_| keys::sibling(keys::FENCE, &lock)), holds: None, args };
         let is_handed_over = found.holders.is_some();
         if is_handed_over || is_group(&found) {
