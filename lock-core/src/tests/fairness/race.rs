@@ -84,8 +84,8 @@ impl Backend for Race {
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        let busy = Attempt::Busy { remaining: None };
-        let attempt = || async { Ok(self.try_acquire(claim).await?.map_or(busy.clone(), Attempt::Granted)) };
+        let busy = || Attempt::Busy { remaining: None };
+        let attempt = || async { Ok(self.try_acquire(claim).await?.map_or_else(busy, Attempt::Granted)) };
         let subscribe = || async {
             let signal = Arc::new(Signal::new());
             self.request(|state| state.waiters.push((Arc::downgrade(&signal), self.distance))).await;
@@ -122,7 +122,8 @@ impl Backend for Race {
     async fn inspect(&self, _: &LockKey) -> Result<Inspection> {
         let fencing_token = self.request(|state| state.holder).await;
         let (held, remaining) = (fencing_token.is_some(), Some(ms(30_000)));
-        Ok(self.state().shown.clone().unwrap_or(Inspection { held, fencing_token, remaining, ..Inspection::default() }))
+        let truth = Inspection { held, fencing_token, remaining, ..Inspection::default() };
+        Ok(self.state().shown.clone().unwrap_or(truth))
     }
 
     async fn list(&self, _: &str) -> Result<Vec<LockKey>> {

@@ -1,14 +1,15 @@
 //! A distant waiter and busy clients. The tests of `lock-core` check in virtual time how long it waits.
 
 use std::convert::Infallible;
-use std::time::Duration;
+use std::pin::pin;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{try_join, try_join_all};
 use lock_core::{ErrorKind, Lock, Result};
 use lock_stores::Failure;
 use lock_testkit::fault::Direction;
 use lock_testkit::support::{TEST_LIMIT, soon};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::block_on;
 use crate::store::{Client, Servers, fresh_key, patient};
@@ -35,6 +36,7 @@ pub(crate) fn test(servers: &Servers) -> Result<(), Failure> {
             failed = keep_trying(first) => match failed? {},
             told = soon(until_told_of_other_turns(distant)) => told?,
         }
+        soon(until_stepping_back(first, distant)).await?;
         let wait = async {
             sleep(TURN).await;
             distant.run_within(TEST_LIMIT, async |_| ()).await
@@ -60,6 +62,26 @@ async fn keep_trying(lock: &Lock) -> Result<Infallible> {
 async fn keep_waiting(lock: &Lock) -> Result<Infallible> {
     loop {
         lock.run(async |_| sleep(TURN).await).await?;
+    }
+}
+
+/// After a turn that is longer than a period, the lock stays free for a waiter that has stopped. On a busy machine, that
+/// waiter may not have shown itself in time.
+async fn until_stepping_back(busy: &Lock, stopped: &Lock) -> Result<()> {
+    const LONG_TURN: Duration = Duration::from_millis(1_900);
+    const GAP: Duration = Duration::from_millis(80);
+
+    loop {
+        let guard = busy.acquire().await?;
+        let mut waiting = pin!(stopped.acquire());
+        assert!(timeout(LONG_TURN, &mut waiting).await.is_err());
+        let released_at = Instant::now();
+        guard.release().await?;
+        // A request of the waiter may have been on its way, and have taken the lock.
+        drop(timeout(LONG_TURN, busy.acquire()).await);
+        if released_at.elapsed() >= GAP {
+            return Ok(());
+        }
     }
 }
 
