@@ -303,7 +303,7 @@ impl Backend for Kubernetes {
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let (watch, is_busy) = (Watch::default(), Notify::new());
-        if stop.should_step_back() {
+        if stop.steps_back_for().is_some() {
             is_busy.notify_one();
         }
         let attempt = async || {

@@ -62,8 +62,15 @@ impl<'a> Listeners<'a> {
         Ok(self)
     }
 
-    /// Subscribes on all nodes, so that each release counts this waiter, whichever nodes answer it first.
-    pub(crate) fn join_all(&self) {
+    /// Subscribes on all nodes if the waiter has joined a crowd, of which only a few `waiters` are left. Otherwise a
+    /// release might count none, because it awaits only a majority.
+    pub(crate) fn leave_crowd(&self, waiters: u64) {
+        if waiters < CROWD && self.needed.load(Ordering::Relaxed) == 1 {
+            self.join_all();
+        }
+    }
+
+    fn join_all(&self) {
         (0..self.nodes.len()).for_each(|node| self.subscribe(node));
     }
 

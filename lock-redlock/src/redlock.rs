@@ -314,8 +314,8 @@ impl Backend for Redlock {
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ttl = self.algorithm.settings.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let entry = self.algorithm.settings.entry(claim, "acquire")?;
-        let refusals = if stop.should_step_back() {
-            Refusals::default()
+        let refusals = if let Some(waiters) = stop.steps_back_for() {
+            Refusals { waiters, ..Refusals::default() }
         } else {
             match self.algorithm.acquire(claim, &ttl, &entry).await? {
                 Outcome::Granted(grant) => return Ok(Some(grant)),

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use lock_core::backend::wait::{self, Attempt, WakeSource};
+use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Claim, Grant, Stop, WakeUp};
 use lock_core::{Moment, Result};
 use lock_redis::Ttl;
@@ -21,8 +21,13 @@ const ROUNDS_PER_WAITER: u32 = 8;
 /// The range of the pause after a split vote, in rounds. Most of the other waiters have not tried.
 const ROUNDS_AFTER_SPLIT: u32 = 4;
 
-/// A waiter that others have overtaken for this long must be ready when they step back.
-const OVERDUE: Duration = Duration::from_millis(200);
+/// A waiter that has waited this long for each client that waits must be ready when the others step back. That costs
+/// requests, so a crowd does not begin with it early.
+const OVERDUE: Duration = Duration::from_millis(50);
+
+/// From this number of waiters on, a client that steps back subscribes on one node instead of all. The releases then
+/// count it less reliably, but send far fewer messages.
+const LARGE_CROWD: u64 = 8;
 
 /// They then leave the lock free for about this long. An overdue waiter fits its pause and its two requests into it.
 const GAP: Duration = Duration::from_millis(60);
@@ -41,7 +46,7 @@ struct Contender<'a> {
     waiter: &'a Waiter<'a>,
     listeners: &'a Listeners<'a>,
     last: Mutex<LastRound>,
-    overdue_at: Moment,
+    began_at: Moment,
 }
 
 struct LastRound {
@@ -58,9 +63,9 @@ impl Waiter<'_> {
         let (nodes, options) = (&algorithm.nodes, &algorithm.settings.options);
         if nodes.wake_up() == WakeUp::Push {
             let listeners = &Listeners::new(nodes, options, nodes.limit(options, ttl.given), entry.names.channel());
-            let last = Mutex::new(LastRound { took: Duration::ZERO, refusals, is_new: !stop.should_step_back() });
-            let contender =
-                Contender { waiter: &self, listeners, last, overdue_at: Moment::now().saturating_add(OVERDUE) };
+            let last =
+                Mutex::new(LastRound { took: Duration::ZERO, refusals, is_new: stop.steps_back_for().is_none() });
+            let contender = Contender { waiter: &self, listeners, last, began_at: Moment::now() };
             return wait::notified(stop, || contender.attempt(), || contender.listen()).await;
         }
         // Not `wait::poll`: after a split vote, the clients' pauses must differ by more than its jitter.
@@ -90,11 +95,14 @@ impl Contender<'_> {
         let Waiter { algorithm, claim, ttl, entry, stop } = *self.waiter;
         let others = self.last().refusals.waiters.saturating_sub(1);
         let others = u32::try_from(others).unwrap_or(u32::MAX);
-        let (is_woken, took) = (self.listeners.take_woken(), self.last().took);
+        // A claim that has stepped back needs a round first, to know how long to pause.
+        let is_woken = self.listeners.take_woken() && !self.last().refusals.nodes.is_empty();
+        let took = self.last().took;
         let mut pause = (is_woken && others > 0)
             .then(|| took.saturating_mul(ROUNDS_PER_WAITER.saturating_mul(others.saturating_add(1))));
-        if is_woken && self.listeners.releases() > 0 && self.overdue_at.remaining().is_zero() {
-            self.listeners.join_all();
+        let overdue_at = self.began_at.saturating_add(OVERDUE.saturating_mul(others.saturating_add(1)));
+        if is_woken && overdue_at.remaining().is_zero() {
+            self.listeners.leave_crowd(self.last().refusals.waiters);
             pause = pause.min(GAP.checked_sub(took.saturating_mul(2)));
         }
         loop {
@@ -120,12 +128,15 @@ impl Contender<'_> {
         }
     }
 
-    /// Subscribes to the release of the lock on nodes that hold it.
+    /// Subscribes to the release of the lock on nodes that hold it. A claim that steps back knows none.
     async fn listen(&self) -> Result<&Listeners<'_>> {
         let (mut holding, waiters) = {
             let LastRound { refusals, .. } = &*self.last();
             (refusals.nodes.clone(), refusals.waiters)
         };
+        if holding.is_empty() && waiters >= LARGE_CROWD {
+            holding.extend(self.waiter.algorithm.nodes.iter().position(|node| node.needed_limit().is_some()));
+        }
         // All waiters prefer the same nodes, so that these know the number of waiters.
         holding.sort_unstable();
         self.listeners.join(holding, waiters).await

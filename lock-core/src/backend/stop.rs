@@ -87,12 +87,12 @@ impl Stop {
         notes.changed_hands_at.is_some()
     }
 
-    /// Returns whether the call should let [other waiters](super::Grant::report_waiters) go first. It should then
-    /// subscribe and call [`wait::subscribed`](super::wait::subscribed), without an attempt of its own.
+    /// Returns how many [other waiters](super::Grant::report_waiters) the call should let go first, if it should step
+    /// back. It then subscribes and calls [`wait::subscribed`](super::wait::subscribed), without an attempt of its own.
     /// [`wait::notified`](super::wait::notified) does that by itself.
     #[must_use]
-    pub fn should_step_back(&self) -> bool {
-        self.notes().step_back.is_some()
+    pub fn steps_back_for(&self) -> Option<u64> {
+        self.notes().step_back.as_ref().map(|step_back| step_back.turns)
     }
 
     pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {

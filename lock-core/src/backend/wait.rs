@@ -83,7 +83,7 @@ pub trait WakeSource: Send + Sync {
     fn proven_until(&self) -> Option<Moment>;
 
     /// Returns a number that grows by one with each release of the lock that is announced. A waiter that
-    /// [steps back](Stop::should_step_back) counts the turns of the others by it. By default it never grows.
+    /// [steps back](Stop::steps_back_for) counts the turns of the others by it. By default it never grows.
     fn releases(&self) -> u64 {
         0
     }
@@ -240,7 +240,7 @@ where
     G: Future<Output = Result<W>> + Send,
     W: WakeSource,
 {
-    if !stop.should_step_back() {
+    if stop.steps_back_for().is_none() {
         if let Attempt::Granted(grant) = attempt().await? {
             return Ok(Some(grant));
         }

@@ -17,7 +17,7 @@ use super::queue::{Delay, Outage, QueueEntry};
 use super::report::Reporter;
 use super::turn::{try_for_turn, wait_for_turn};
 use super::{Driver, HeldLease, InFlight, LATE, Retries, nested};
-use crate::backend::{Claim, ClaimId, Grant, Stop, WakeUp};
+use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
 use crate::owner::random_bits;
 use crate::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Result, lease, options};
@@ -217,8 +217,7 @@ impl<'a> Acquisition<'a> {
     /// Runs one waiting call of the backend, within the limits.
     async fn wait_once(&mut self, limits: Limits) -> Result<Grant> {
         let (backend, claim, stop) = (Arc::clone(&self.driver.backend), self.claim.clone(), self.stop.clone());
-        let must_look = stop.should_step_back() && backend.guarantees().wake_up != WakeUp::Push;
-        let step_back = if must_look { stop.notes().step_back.take() } else { None };
+        let step_back = stop.notes().step_back.take_if(|step_back| !step_back.has_messages);
         self.call = Some(Call::new(async move {
             if let Some(step_back) = step_back {
                 Box::pin(step_back.look(&stop)).await;

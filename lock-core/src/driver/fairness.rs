@@ -146,7 +146,8 @@ impl Contest {
         if !self.should_step_back || longest < self.round_trip.saturating_mul(REQUESTS).saturating_add(SLACK) {
             return None;
         }
-        if backend.guarantees().wake_up != WakeUp::Push {
+        let has_messages = backend.guarantees().wake_up == WakeUp::Push;
+        if !has_messages {
             // A client that only looks at the lock sends many requests, and no release counts it as a waiter.
             longest = longest.min(PERIOD / 2);
         }
@@ -154,6 +155,7 @@ impl Contest {
             backend: Arc::clone(backend),
             key: key.clone(),
             may_re_enter,
+            has_messages,
             turns: self.waiters.count.into(),
             gap: self.gap(),
             released_at: self.released_at,

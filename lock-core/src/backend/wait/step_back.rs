@@ -19,6 +19,8 @@ pub(crate) struct StepBack {
     pub(crate) key: LockKey,
     /// Whether the caller has passed an owner, which may be the holder.
     pub(crate) may_re_enter: bool,
+    /// Whether the store tells each waiter of each release.
+    pub(crate) has_messages: bool,
     /// How many turns the others may still have.
     pub(crate) turns: u64,
     pub(crate) gap: Duration,
@@ -81,8 +83,7 @@ impl StepBack {
         }
     }
 
-    /// Steps back on a store that does not tell each waiter of each release. Looks miss short turns, so this takes at
-    /// least a gap.
+    /// Steps back without messages. Looks miss short turns, so this takes at least a gap.
     pub(crate) async fn look(mut self, stop: &Stop) {
         let earliest_end = self.released_at.saturating_add(self.gap);
         let mut last = Inspection::default();
