@@ -2,8 +2,8 @@
 //! a busy one has to step back now and then.
 //!
 //! 1. A release [reports](Grant::report_waiters) how many other clients wait. Without waiters, nothing happens here.
-//! 2. Time is divided into *periods*. After its first turn in each period, a busy client [steps back](StepBack): it lets
-//!    as many turns pass as there were waiters.
+//! 2. Time is divided into *periods*. After its first turn in each period, a busy client [steps back](StepBack): it
+//!    lets as many turns pass as there were waiters.
 //! 3. So the near clients leave the race one after another, until only the most distant one is left.
 //! 4. A waiter may have stopped. So a client that has stepped back takes a lock that stays free for a *gap*.
 //!
@@ -130,8 +130,8 @@ impl Fairness {
 }
 
 impl Contest {
-    /// Returns how an acquisition steps back, if it does. It uses at most half of the time until the caller `gives_up_at`,
-    /// so that the caller still gets a lock that nobody else takes.
+    /// Returns how an acquisition steps back, if it does. It uses at most half of the time until the caller
+    /// `gives_up_at`, so that the caller still gets a lock that nobody else takes.
     pub(super) fn step_back(
         &self,
         backend: &Arc<dyn Backend>,

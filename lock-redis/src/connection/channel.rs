@@ -103,8 +103,8 @@ impl Channel {
         if answer > 0 { Release::Released } else { Release::NotHeld }
     }
 
-    /// Returns how many clients wait on the channel `name`, by [the result](Self::released) of a release script that has
-    /// run over `connection`.
+    /// Returns how many clients wait on the channel `name`, by [the result](Self::released) of a release script that
+    /// has run over `connection`.
     #[must_use]
     pub fn waiters(connection: &Connection, name: &str, answer: i64) -> u64 {
         if answer <= REFUSED {

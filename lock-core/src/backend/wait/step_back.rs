@@ -32,8 +32,8 @@ pub(crate) struct StepBack {
 
 impl StepBack {
     /// Counts the turns by the messages of `source`. After a gap without one, it looks whether the lock is free. An
-    /// attempt instead could meet the next release, and overtake the others. So it makes one only if that may get a lock
-    /// which looks held, and returns its grant.
+    /// attempt instead could meet the next release, and overtake the others. So it makes one only if that may get a
+    /// lock which looks held, and returns its grant.
     pub(super) async fn listen<F: Future<Output = Result<Attempt>> + Send>(
         mut self,
         source: &impl WakeSource,

@@ -65,8 +65,8 @@ async fn keep_waiting(lock: &Lock) -> Result<Infallible> {
     }
 }
 
-/// After a turn that is longer than a period, the lock stays free for a waiter that has stopped. On a busy machine, that
-/// waiter may not have shown itself in time.
+/// After a turn that is longer than a period, the lock stays free for a waiter that has stopped. On a busy machine,
+/// that waiter may not have shown itself in time.
 async fn until_stepping_back(busy: &Lock, stopped: &Lock) -> Result<()> {
     const LONG_TURN: Duration = Duration::from_millis(1_900);
     const GAP: Duration = Duration::from_millis(80);

@@ -44,8 +44,8 @@ pub(super) async fn round(run: &Run<'_>, crowd: Crowd) -> Result<Round, Failure>
     Ok(round)
 }
 
-/// Lets one distant client compete with near ones, and adds its longest wait to the round. That takes seconds, which the
-/// clients mostly spend waiting. So all strategies run at the same time, but only with a few clients each.
+/// Lets one distant client compete with near ones, and adds its longest wait to the round. That takes seconds, which
+/// the clients mostly spend waiting. So all strategies run at the same time, but only with a few clients each.
 pub(super) async fn add_distant_waits(run: &Run<'_>, near: u32, round: &mut Round) -> Result<(), Failure> {
     const FEW: u32 = 8;
 
