@@ -29,7 +29,8 @@ const OVERDUE: Duration = Duration::from_millis(50);
 /// count it less reliably, but send far fewer messages.
 const LARGE_CROWD: u64 = 8;
 
-/// They then leave the lock free for about this long. An overdue waiter fits its pause and its two requests into it.
+/// Clients that step back leave the lock free for a little longer than this. An overdue waiter fits its pause and its
+/// two requests into it.
 const GAP: Duration = Duration::from_millis(60);
 
 /// A claim that waits for its lock.
