@@ -3,7 +3,10 @@
 set -euo pipefail
 # This comes first, because the bash of macOS is too old for the scripts.
 if [[ $OSTYPE != linux* ]]; then
-    echo "x: ./x needs Linux; on macOS and Windows, run it in a Linux container, or use plain \`cargo test\`" >&2
+    cat >&2 <<'END'
+x: ./x needs Linux; on macOS and Windows, use plain `cargo test`, or a Linux container (this line is untested):
+docker run --rm -it --init -v "${PWD}:/hasp" -w /hasp -e CARGO_TARGET_DIR=/build rust:1.95-bookworm ./x compare --stores redis --quick --out target/hasp
+END
     exit 1
 fi
 cd "$(dirname "${BASH_SOURCE[0]}")"
