@@ -88,6 +88,22 @@ impl Memory {
         Self { table: Arc::new(Mutex::new(Table::new())) }
     }
 
+    /// Begins or ends an outage of this table and its clones, for a test of your failure paths.
+    ///
+    /// During an outage every request fails with [`Unavailable`](ErrorKind::Unavailable), and changes nothing. Waiters
+    /// lose their places, and try again as on a real store. Locks stay in the table until their leases end.
+    pub fn set_outage(&self, is_down: bool) {
+        let mut table = self.table();
+        table.is_down = is_down;
+        table.entries.values().for_each(|entry| entry.queue.wake_all());
+    }
+
+    /// Locks the table for a request, unless there is an outage.
+    fn reach(&self, operation: &'static str, key: Option<&LockKey>) -> Result<MutexGuard<'_, Table>> {
+        let table = self.table();
+        if table.is_down { Err(outage(operation, key)) } else { Ok(table) }
+    }
+
     fn check(&self, claim: &Claim) -> Result<()> {
         check_ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))
@@ -127,12 +143,12 @@ impl Backend for Memory {
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         self.check(claim)?;
-        Ok(self.table().try_join(claim, Moment::now()))
+        Ok(self.reach("acquire", Some(&claim.key))?.try_join(claim, Moment::now()))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         self.check(claim)?;
-        let joined = self.table().join(claim, Moment::now());
+        let joined = self.reach("acquire", Some(&claim.key))?.join(claim, Moment::now());
         let queued = match joined {
             Joined::Granted(grant) => return Ok(Some(grant)),
             Joined::Queued(queued) => queued,
@@ -140,7 +156,7 @@ impl Backend for Memory {
         let mut entry = QueueEntry { memory: self, claim, queued };
         stop.report_waiting();
         loop {
-            let ends = self.table().watch(&claim.key, entry.queued.ticket, Moment::now());
+            let ends = self.reach("acquire", Some(&claim.key))?.watch(&claim.key, entry.queued.ticket, Moment::now());
             let pause = ends.map_or(BACKSTOP, |ends| ends.remaining().min(SUSPEND_CHECK));
             let Queued { grant, recheck, .. } = &mut entry.queued;
             tokio::select! {
@@ -158,6 +174,9 @@ impl Backend for Memory {
         let now = Moment::now();
         let renew = |Renew { grant, ttl, .. }: &Renew<'_>| {
             check_ttl(*ttl, "renew", &grant.claim.key)?;
+            if table.is_down {
+                return Err(outage("renew", Some(&grant.claim.key)));
+            }
             if table.renew(&grant.claim, *ttl, now) {
                 return Ok(Renewal::new(now, *ttl));
             }
@@ -169,28 +188,28 @@ impl Backend for Memory {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        Ok(outcome(self.table().release(&grant.claim, Moment::now())))
+        Ok(outcome(self.reach("release", Some(&grant.claim.key))?.release(&grant.claim, Moment::now())))
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        self.table().abandon(claim, Moment::now());
+        self.reach("abandon", Some(&claim.key))?.abandon(claim, Moment::now());
         Ok(Undone::Settled)
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        Ok(self.table().inspect(key, Moment::now()))
+        Ok(self.reach("inspect", Some(key))?.inspect(key, Moment::now()))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        Ok(self.table().held(prefix, Moment::now()))
+        Ok(self.reach("list", None)?.held(prefix, Moment::now()))
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        Ok(outcome(self.table().force_release(key, Moment::now())))
+        Ok(outcome(self.reach("force_release", Some(key))?.force_release(key, Moment::now())))
     }
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
-        let (mut table, now) = (self.table(), Moment::now());
+        let (mut table, now) = (self.reach("force_release", Some(key))?, Moment::now());
         Ok(outcome(table.inspect(key, now).has_grant_of(seen) && table.force_release(key, now)))
     }
 
@@ -235,6 +254,11 @@ fn outcome(released: bool) -> Release {
 /// The table counts in nanoseconds, so there is nothing to round.
 fn check_ttl(ttl: Duration, operation: &'static str, key: &LockKey) -> Result<()> {
     Memory::GUARANTEES.round_ttl(ttl, NAME, operation).map(drop).map_err(|error| error.with_key(key))
+}
+
+fn outage(operation: &'static str, key: Option<&LockKey>) -> Error {
+    let message = "the store is down for a test; end that with `set_outage(false)`";
+    key.into_iter().fold(Error::new(ErrorKind::Unavailable, Effect::None, NAME, operation, message), Error::with_key)
 }
 
 fn abandoned(claim: &Claim) -> Error {

@@ -61,6 +61,10 @@ impl Queue {
         Some(waiter)
     }
 
+    pub(crate) fn wake_all(&self) {
+        self.waiters.values().for_each(|waiter| waiter.recheck.notify_one());
+    }
+
     /// Removes every entry of the claim.
     pub(crate) fn abandon(&mut self, owner: Owner, id: ClaimId) {
         let of_owner: Vec<_> = self.of(owner).collect();

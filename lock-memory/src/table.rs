@@ -30,6 +30,8 @@ pub(crate) struct Table {
     last_token: u64,
     last_ticket: Ticket,
     sweep_at: usize,
+    /// Whether a test has begun an outage.
+    pub(crate) is_down: bool,
 }
 
 /// The result of [`Table::join`].
@@ -59,7 +61,13 @@ pub(crate) struct Entry {
 
 impl Table {
     pub(crate) fn new() -> Self {
-        Self { entries: HashMap::new(), last_token: 0, last_ticket: Ticket::default(), sweep_at: SWEEP_FLOOR }
+        Self {
+            entries: HashMap::new(),
+            last_token: 0,
+            last_ticket: Ticket::default(),
+            sweep_at: SWEEP_FLOOR,
+            is_down: false,
+        }
     }
 
     /// Grants the lock if the claim is admitted and nobody waits, or if it is a repetition or a re-entry.

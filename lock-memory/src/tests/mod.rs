@@ -2,4 +2,5 @@
 
 mod memory;
 mod model;
+mod outage;
 mod table;
