@@ -82,6 +82,9 @@ mod postgres_connections {}
 #[doc = include_str!("testing.md")]
 mod testing {}
 
+#[doc = include_str!("../lock-any/README.md")]
+mod lock_any {}
+
 #[doc = include_str!("../lock-core/README.md")]
 mod lock_core {}
 

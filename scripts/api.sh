@@ -5,9 +5,9 @@
 # replaces this flag to write JSON. The flag also makes cargo distinguish these docs from those of `cargo doc`.
 build_docs() {
     local -x RUSTDOC=$PWD/docs/rustdoc RUSTDOCFLAGS="-D warnings --output-format=html"
-    # `cargo doc --workspace --open` opens the first crate by name. This must be lock-core, whose page has a map of the
-    # others. So the crates before it have `doc = false`, and are built only if their targets are selected. With an
-    # example among the targets, cargo chooses the features of the lints, and reuses their build.
+    # `cargo doc --workspace --open` opens the first crate by name, which must be a library. So the tools at the top of
+    # that list have `doc = false`, and are built only if their targets are selected. With an example among the targets,
+    # cargo chooses the features of the lints, and reuses their build.
     cargo doc --quiet --workspace --no-deps --all-features --lib \
         --bin hasp --bin lock-bench --bin lock-interop --bin clock-probe --example hold_a_lock
 }

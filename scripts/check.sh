@@ -9,6 +9,7 @@ check() {
     step "dependency directions" dependency_directions
     step "unused dependencies" unused_dependencies
     step "crates in a user's build" crates_of_users
+    step "features bring nothing else" features_bring_nothing_else
     install_cargo_deny
     # Not `advisories`: they need the network, and change without a commit. Use `cargo deny check advisories`.
     step "licences, bans, sources" cargo deny --workspace --all-features --log-level warn check licenses bans sources
@@ -61,10 +62,13 @@ readonly CARGO_DENY=0.20.2
 # In a build of the workspace, a dependency has the features that any of the crates enables. So a crate may compile
 # there and fail for its users, who get only the features that this crate enables. Only published crates have users.
 each_library_by_itself() {
-    local crate
+    local crate features
     for crate in $(published_libraries); do
         cargo clippy --quiet -p "$crate" -- -D warnings || return 1
         cargo check --quiet -p "$crate" --tests || return 1
+    done
+    for features in redis etcd,local,postgres,zookeeper etcd,postgres,redis,zookeeper,tls-no-provider; do
+        cargo clippy --quiet -p lock-any --features "$features" -- -D warnings || return 1
     done
 }
 

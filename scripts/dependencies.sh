@@ -19,7 +19,8 @@ lock-testkit   lock-core
 lock-stores    lock-core lock-local lock-memory lock-naive lock-redis lock-redlock lock-etcd lock-zookeeper lock-postgres lock-kubernetes lock-testkit
 lock-lab       lock-core lock-memory lock-redis lock-redlock lock-stores lock-testkit lock-clock
 lock-workloads lock-core lock-memory lock-stores lock-testkit lock-lab
-lock-cli       lock-core lock-local lock-redis lock-redlock lock-etcd lock-kubernetes lock-postgres lock-zookeeper
+lock-any       lock-core lock-local lock-memory lock-redis lock-redlock lock-etcd lock-kubernetes lock-postgres lock-zookeeper
+lock-cli       lock-core lock-any lock-local lock-redis lock-etcd lock-kubernetes lock-postgres lock-zookeeper
 lock-bench     *
 lock-criterion *
 lock-examples  *
@@ -67,6 +68,15 @@ crates_of_users() {
     echo "To see what needs one of them: cargo tree -p lock-redis -e normal,build --invert CRATE"
     echo "If users gain from the new ones, raise MOST_CRATES, and say in the commit what they gain."
     return 1
+}
+
+# `redis` brings no client of another store, and `tls-no-provider` no provider for rustls.
+features_bring_nothing_else() {
+    local list=(cargo tree -p lock-any --edges "normal,build" --prefix none --features) crates
+    crates=$("${list[@]}" redis,tls) || return 1
+    if grep -E '^(etcd-client|kube|lock-local|sqlx|tokio-postgres|zookeeper-client) ' <<<"$crates"; then return 1; fi
+    crates=$("${list[@]}" etcd,local,postgres,redis,zookeeper,tls-no-provider) || return 1
+    ! grep -E '^(aws-lc-rs|ring) ' <<<"$crates"
 }
 
 # Fails if the code of a crate never names one of its dependencies, or if no crate has a dependency of the workspace. A

@@ -16,7 +16,7 @@ use lock_core::backend::{Backend, Inspection};
 use lock_core::{ErrorKind, Lease, Lock, LockGuard, LockKey, LockSet, LockSetGuard, Locks, Mode, Options};
 use tracing::Level;
 
-use crate::failure::{Failure, NOT_OBTAINED};
+use crate::failure::{Failure, NOT_OBTAINED, for_users};
 use crate::mode::ModeOptions;
 use crate::store::Store;
 use crate::{duration, enclosing, holder};
@@ -60,7 +60,7 @@ pub(crate) struct AcquireOptions {
     label: Option<String>,
     /// Hold the lock for at most this time, then exit with 76. The grace of `hasp run` is part of this time: its
     /// command gets SIGTERM that much earlier.
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_max_hold)]
     pub(crate) max_hold: Option<Duration>,
 }
 
@@ -102,10 +102,8 @@ pub(crate) struct Client {
 impl AcquireOptions {
     /// Prepares a store whose leases depend on its session.
     pub(crate) fn fit(&self, mut store: Store) -> Store {
-        match &mut store.kind {
-            #[cfg(feature = "zookeeper")]
-            crate::store::Kind::ZooKeeper(zookeeper) if self.ttl.is_given => zookeeper.fit_session(self.ttl.length),
-            _ => {}
+        if self.ttl.is_given {
+            store.kind.fit(self.ttl.length);
         }
         store
     }
@@ -250,7 +248,7 @@ pub(crate) fn granted_ttl(guard: &LockGuard, max_hold: Option<Duration>) -> Dura
 /// Releases what is left, and leaves every queue. Call it before the program ends.
 pub(crate) async fn shut_down(locks: &Locks) {
     if let Err(error) = locks.shutdown_within(SHUTDOWN.max(locks.backend().guarantees().request_limit)).await {
-        tracing::warn!("{error}");
+        tracing::warn!("{}", for_users(&error));
     }
 }
 
@@ -293,7 +291,7 @@ async fn describe_wait(
             }
             // A set acquires its locks in this order, so it does not wait for a later one.
             Ok(_) => break,
-            Err(error) => return Some(format!("waiting for `{key}`: {error}")),
+            Err(error) => return Some(format!("waiting for `{key}`: {}", for_users(&error))),
         }
     }
     let is_other =

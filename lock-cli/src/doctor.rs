@@ -22,13 +22,14 @@ mod redis;
 mod zookeeper;
 
 use clap::Args;
+use lock_any::store::Kind;
 use lock_core::backend::Backend;
 use tracing::instrument::WithSubscriber;
 use tracing::subscriber::NoSubscriber;
 
 use self::finding::{Finding, Report};
 use crate::failure::Failure;
-use crate::store::{Kind, Store, StoreOptions};
+use crate::store::{Store, StoreOptions};
 use crate::{output, runtime};
 
 const HELP: &str = "\
@@ -100,7 +101,7 @@ async fn check_servers(
         #[cfg(feature = "redis")]
         Kind::Redlock(kind) => (redis::check_redlock(&kind.nodes, &kind.access).await, redis::REDLOCK_STRATEGIES),
         #[cfg(feature = "etcd")]
-        Kind::Etcd(kind) => (etcd::check(&kind.endpoints, &kind.without_secrets()).await, etcd::STRATEGIES),
+        Kind::Etcd(kind) => (etcd::check(&kind.endpoints, &kind.options().await).await, etcd::STRATEGIES),
         #[cfg(feature = "postgres")]
         Kind::Postgres(kind) => (postgres::check(kind).await, postgres::STRATEGIES),
         #[cfg(feature = "zookeeper")]
@@ -109,5 +110,6 @@ async fn check_servers(
         Kind::Kubernetes(kind) => {
             (kubernetes::check(kind.connected.as_ref(), kind.options.clock_margin).await, kubernetes::STRATEGIES)
         }
+        _ => unreachable!("the URL of any other store has been refused"),
     }
 }

@@ -2,47 +2,8 @@
 
 use std::time::Duration;
 
-use lock_core::Lease;
-
-use crate::input;
-
-/// Reads a duration with a unit, such as `30s` or `1h 30m`.
-pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let text = input::clean(text);
-    if is_number(text) {
-        return Err(format!("the unit is missing; write {text}s for seconds"));
-    }
-    if text.split(|char: char| !char.is_alphabetic()).any(|unit| unit == "M") {
-        return Err("`M` may mean minutes or months; write `m` for minutes, or `months`".to_owned());
-    }
-    sum_of_parts(&text.to_ascii_lowercase())
-        .ok_or_else(|| "write a number with a unit, such as 500ms, 30s, 5m or 1h30m".to_owned())
-}
-
-/// Reads a duration in which a number without a unit means seconds, as for `flock`.
-pub(crate) fn parse_seconds(text: &str) -> Result<Duration, String> {
-    let text = input::clean(text);
-    // `flock` also takes `.5`.
-    if is_number(text) { parse(&format!("0{text}s")) } else { parse(text) }
-}
-
-fn is_number(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') && text.parse::<f64>().is_ok()
-}
-
-/// humantime 2.4 panics if a carry from the nanoseconds overflows its own sum, so it reads one part at a time.
-fn sum_of_parts(mut text: &str) -> Option<Duration> {
-    let mut sum = Duration::ZERO;
-    loop {
-        let unit = text.find(char::is_alphabetic)?;
-        let end = text[unit..].find(|next: char| next.is_ascii_digit()).map_or(text.len(), |length| unit + length);
-        sum = sum.checked_add(humantime::parse_duration(&text[..end]).ok()?)?;
-        text = &text[end..];
-        if text.is_empty() {
-            return Some(sum);
-        }
-    }
-}
+pub(crate) use lock_any::duration::{parse, parse_seconds};
+use lock_core::{Lease, Options};
 
 /// Reads how long a store has to keep a lock without a renewal.
 pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
@@ -54,6 +15,12 @@ pub(crate) fn parse_ttl(text: &str) -> Result<Duration, String> {
 pub(crate) fn parse_limit(text: &str) -> Result<Duration, String> {
     let limit = parse_ttl(text)?;
     if limit.is_zero() { Err("nothing takes no time; write more, such as 5s".to_owned()) } else { Ok(limit) }
+}
+
+/// Reads how long a lock may be held.
+pub(crate) fn parse_max_hold(text: &str) -> Result<Duration, String> {
+    let (limit, least) = (parse(text)?, Options::MIN_MAX_HOLD);
+    if limit < least { Err(format!("that leaves no time to work; write {least:?} or more")) } else { Ok(limit) }
 }
 
 /// Writes a duration for people: in milliseconds below a second, otherwise in seconds.

@@ -1,12 +1,9 @@
 //! The errors of `hasp`, and the exit codes that a script can rely on.
 
-mod wording;
-
 use std::fmt;
 
-use lock_core::{Error, ErrorKind};
-
-pub(crate) use self::wording::for_users;
+use lock_any::advice::{name_in_url, remedy, renamed};
+use lock_core::{Error, ErrorKind, Remedy};
 
 /// The command line, a URL or a key is wrong. `EX_USAGE` of sysexits.h.
 pub(crate) const USAGE: u8 = 64;
@@ -65,7 +62,21 @@ impl From<Error> for Failure {
             ErrorKind::Lost => LOST,
             _ => UNAVAILABLE,
         };
-        let message = for_users(&error.to_string());
-        Self { code, message, is_temporary: error.is_temporary() }
+        Self { code, message: for_users(&error), is_temporary: error.is_temporary() }
     }
+}
+
+/// The message of `error`, whose advice names an option of `hasp` instead of an item of a library.
+pub(crate) fn for_users(error: &Error) -> String {
+    let name = remedy(error).and_then(|remedy| match remedy {
+        Remedy::ConnectLimit => Some("--connect-limit"),
+        Remedy::RequestLimit => Some("--request-limit"),
+        Remedy::WaitLimit => Some("--wait"),
+        Remedy::Ttl => Some("--ttl"),
+        Remedy::Login => Some("USER@HOST and --password-file"),
+        Remedy::Migration => Some("`hasp doctor`"),
+        Remedy::ForcedRelease => Some("`hasp unlock`"),
+        _ => name_in_url(error),
+    });
+    renamed(error.clone(), name).to_string()
 }

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 use humantime::format_duration;
+use lock_any::input;
 use lock_core::backend::{Backend, Inspection, drift};
 use lock_core::{FencingToken, LockKey, Moment, Release};
 
 use crate::failure::{Failure, LOST};
 use crate::store::{Store, StoreOptions};
-use crate::{duration, holder, input, key, runtime};
+use crate::{duration, holder, key, runtime};
 
 const CHECK_HELP: &str = r#"Examples:
   hasp check deploy --token "$token" || exit

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::acquire::{self, AcquireOptions};
-use crate::failure::{Failure, LOST, NOT_OBTAINED};
+use crate::failure::{Failure, LOST, NOT_OBTAINED, for_users};
 use crate::signals::{self, Signals};
 use crate::store::{Store, StoreOptions};
 use crate::{duration, grant, key, output, runtime};
@@ -147,7 +147,7 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
         () = not_renewed => {
             let rest = duration::rounded(guard.remaining());
             let message = format!("`{key}` cannot be renewed, and is lost in {rest}");
-            let cause = watch.renewal_error().map_or_else(|| "check the store".to_owned(), |error| error.to_string());
+            let cause = watch.renewal_error().map_or_else(|| "check the store".to_owned(), |error| for_users(&error));
             return Err(Failure::new(LOST, format!("{message}; stop the work before ({cause})")));
         }
         reason = end.reached() => reason,
@@ -187,7 +187,7 @@ async fn detach(locks: &Locks, store: &Store, guard: LockGuard, time: Duration) 
     let Err(failure) = detached.await else { return Ok(0) };
     // No later step knows the token.
     if let Err(error) = backend.release(&granted).await {
-        tracing::warn!("{error}; if the lock is still held, use `hasp release` with --token {token}");
+        tracing::warn!("{}; if the lock is still held, use `hasp release` with --token {token}", for_users(&error));
     }
     Err(failure)
 }

@@ -1,9 +1,8 @@
 //! The name of a lock's holder, as people read it.
 
+use lock_any::input;
 use lock_core::Options;
 use lock_core::backend::Inspection;
-
-use crate::input;
 
 /// Describes a holder to the people who inspect its lock: `backup.sh (pid 4711 on web-1, user alice)`.
 pub(crate) fn label(command: &str, pid: u32) -> String {

@@ -1,15 +1,11 @@
 //! Names of locks on the command line.
 
+use lock_any::input;
 use lock_core::LockKey;
-
-use crate::input;
 
 /// Only line ends are removed. They can be part of no key, whereas a space or a BOM can.
 pub(crate) fn parse(name: &str) -> Result<LockKey, String> {
-    LockKey::new(input::without_line_end(name)).map_err(|error| {
-        let origin = format!("{}: {}: ", error.backend(), error.operation());
-        error.to_string().replacen(&origin, "", 1)
-    })
+    LockKey::new(input::without_line_end(name)).map_err(|error| error.problem().to_owned())
 }
 
 /// Warns if the key is not what it seems to be.

@@ -22,6 +22,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use self::harmless::Harmless;
+pub(crate) use self::harmless::{masked, passwords_in};
 
 /// How many messages wait for a reader. Later ones are dropped. The start of each process allocates the whole queue.
 const QUEUE: usize = 256;

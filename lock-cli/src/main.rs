@@ -1,8 +1,7 @@
 //! `hasp` runs a command under a distributed lock, and stops it when the lock is lost.
 //!
 //! `hasp run` is in `run.rs`, and `check` and `release` are in `grant.rs`. Each other command has its own file.
-//! `store.rs` reads the URL of the store and connects to it. `input.rs` has the rule for what people type, and
-//! `failure.rs` the exit codes.
+//! `store.rs` reads the URL of the store and connects to it. `failure.rs` has the exit codes.
 
 #![cfg_attr(
     not(all(feature = "etcd", feature = "local", feature = "postgres", feature = "redis", feature = "zookeeper")),
@@ -38,7 +37,6 @@ mod failure;
 mod grant;
 mod hold;
 mod holder;
-mod input;
 mod key;
 mod log;
 mod mode;

@@ -1,11 +1,11 @@
 //! `--shared` and `--permits`: with whom a command shares its lock.
 
 use clap::Args;
+use lock_any::input;
 use lock_core::Mode;
 use lock_core::backend::Backend;
 
 use crate::failure::Failure;
-use crate::input;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ModeOptions {

@@ -34,8 +34,9 @@ pub(crate) use self::observer::ObserveOptions;
 use self::once::OnceOptions;
 use crate::acquire::AcquireOptions;
 use crate::failure::Failure;
+use crate::log::{masked, passwords_in};
 use crate::store::StoreOptions;
-use crate::{duration, input, key};
+use crate::{duration, key};
 
 /// The hidden command that becomes the user's command.
 pub(crate) const EXECUTE: &str = "__execute";
@@ -164,7 +165,7 @@ impl Options {
     fn program_name(&self) -> String {
         // A whole command line in quotes may stand here by mistake.
         let program = self.words()[0].to_string_lossy().into_owned();
-        let program = input::masked(&program, &input::passwords_in(&program));
+        let program = masked(&program, &passwords_in(&program));
         Path::new(&program).file_name().map_or_else(|| "sh".to_owned(), |name| name.to_string_lossy().into_owned())
     }
 

@@ -6,11 +6,12 @@ mod watch;
 use std::sync::Arc;
 
 use clap::Args;
+use lock_any::input;
 use lock_core::{Follower, LockKey};
 
 use crate::failure::Failure;
 use crate::store::StoreOptions;
-use crate::{input, key, output, runtime};
+use crate::{key, output, runtime};
 use lock_state::LockState;
 
 const HELP: &str = "\

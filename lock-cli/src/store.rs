@@ -1,43 +1,25 @@
 //! The store: reads its URL, and connects to it.
 //!
-//! `options.rs` reads the command line, and `url.rs` parses a URL. Each kind of store has its file, which reads the
-//! rest of the URL and connects, and its feature.
+//! `options.rs` reads the command line, and `lock-any` the URL.
 
 mod advice;
 mod arguments;
-#[cfg(feature = "etcd")]
-mod etcd;
-#[cfg(feature = "kubernetes")]
-mod kubernetes;
-#[cfg(feature = "local")]
-mod local;
-#[cfg(any(feature = "etcd", feature = "zookeeper"))]
-mod login;
 mod options;
 mod password;
-#[cfg(feature = "postgres")]
-pub(crate) mod postgres;
-#[cfg(feature = "redis")]
-pub(crate) mod redis;
-#[cfg(feature = "redis")]
-mod redlock;
-mod regular;
-#[cfg(any(feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper"))]
-mod secrets;
 mod sources;
 mod system_authorities;
-#[cfg(any(feature = "etcd", feature = "postgres", feature = "redis", feature = "zookeeper"))]
-mod tls;
-mod url;
-#[cfg(feature = "zookeeper")]
-pub(crate) mod zookeeper;
 
 use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fmt};
 
+use lock_any::advice::remedy;
+use lock_any::input;
+use lock_any::store::password::LIMIT;
+use lock_any::store::url::{Scheme, Url};
+use lock_any::store::{Kind, Limits};
 use lock_core::backend::Backend;
-use lock_core::{Error, ErrorKind, Moment};
+use lock_core::{Error, ErrorKind, Moment, Remedy};
 use tokio::time::sleep;
 use tracing::instrument::WithSubscriber;
 use tracing::subscriber::{NoSubscriber, with_default};
@@ -45,9 +27,7 @@ use tracing::subscriber::{NoSubscriber, with_default};
 pub(crate) use self::arguments::hide_password_in_arguments;
 pub(crate) use self::options::StoreOptions;
 use self::sources::{PASSWORD, SOURCES, STORE, Sources};
-use self::url::{Scheme, Url};
 use crate::failure::Failure;
-use crate::input;
 
 /// A store and the strategy that keeps the locks there.
 #[derive(Clone)]
@@ -65,14 +45,16 @@ impl Store {
     pub(crate) const PRIVATE: &[&str] = &[STORE, PASSWORD, SOURCES];
 
     fn new(urls: Vec<Url>, is_redlock: bool, mut limits: Limits, sources: Sources) -> Result<Self, Failure> {
-        if urls.iter().any(|url| url.password.len() > password::LIMIT) {
-            let (source, limit) = (sources.password, password::LIMIT / 1024);
+        if urls.iter().any(|url| url.password.len() > LIMIT) {
+            let (source, limit) = (sources.password, LIMIT / 1024);
             return Err(Failure::usage(format!("the password in {source} is larger than {limit} KiB; correct it")));
         }
         if urls.iter().any(|url| url.is_tls || url.scheme == Scheme::Postgres) {
             system_authorities::check()?;
         }
-        let kind = Kind::read(&urls, is_redlock, &mut limits).map_err(|failure| sources.blame_url(failure))?;
+        let kind = check_feature(if is_redlock { Scheme::Redis } else { urls[0].scheme })
+            .and_then(|()| Kind::read(&urls, is_redlock, &mut limits))
+            .map_err(|message| sources.blame_url(Failure::usage(message)))?;
         let store = Self { urls, is_redlock, sources, limits, kind };
         if store.urls[0].scheme == Scheme::ZooKeeper
             && let Some((_, extras)) = store.login_extras()
@@ -87,7 +69,8 @@ impl Store {
     /// A password may really end with a space. So the login is cleaned only after the store has refused it as written.
     pub(crate) async fn connect(&mut self) -> Result<Arc<dyn Backend>, Failure> {
         let mut connected = self.connect_as_written().await;
-        if connected.as_ref().is_err_and(advice::is_refused_login)
+        if connected.as_ref().is_err_and(is_refused_login)
+            && self.urls[0].scheme != Scheme::ZooKeeper
             && let Some((urls, extras)) = self.login_extras()
         {
             let sources = self.sources.clone();
@@ -182,89 +165,29 @@ impl fmt::Debug for Store {
     }
 }
 
-/// How long the store may take.
-#[derive(Clone, Copy)]
-pub(crate) struct Limits {
-    pub(crate) connect: Duration,
-    #[cfg_attr(not(feature = "kubernetes"), expect(dead_code, reason = "only Kubernetes has another default"))]
-    is_connect_set: bool,
-    /// `None` for the default of the strategy.
-    pub(crate) request: Option<Duration>,
+/// A certificate may be refused because it is not that of the user.
+fn is_refused_login(error: &Error) -> bool {
+    error.kind() == ErrorKind::Rejected && matches!(remedy(error), Some(Remedy::Login | Remedy::Certificate))
 }
 
-/// The stores that this program was built for.
-#[derive(Clone)]
-#[allow(clippy::large_enum_variant, reason = "a process has one store, and the sizes depend on the features")]
-pub(crate) enum Kind {
-    #[cfg(feature = "local")]
-    Local(local::Local),
-    #[cfg(feature = "redis")]
-    Redis(redis::Redis),
-    #[cfg(feature = "redis")]
-    Redlock(redlock::Redlock),
-    #[cfg(feature = "etcd")]
-    Etcd(etcd::Etcd),
-    #[cfg(feature = "postgres")]
-    Postgres(postgres::Postgres),
-    #[cfg(feature = "zookeeper")]
-    ZooKeeper(zookeeper::ZooKeeper),
-    #[cfg(feature = "kubernetes")]
-    Kubernetes(kubernetes::Kubernetes),
-}
+/// Refuses a store that this program lacks, even if `lock-any` has it.
+fn check_feature(scheme: Scheme) -> Result<(), String> {
+    const FEATURES: [(&str, bool); 6] = [
+        ("etcd", cfg!(feature = "etcd")),
+        ("kubernetes", cfg!(feature = "kubernetes")),
+        ("local", cfg!(feature = "local")),
+        ("postgres", cfg!(feature = "postgres")),
+        ("redis", cfg!(feature = "redis")),
+        ("zookeeper", cfg!(feature = "zookeeper")),
+    ];
 
-impl Kind {
-    /// The URL may raise the connect limit.
-    fn read(urls: &[Url], is_redlock: bool, limits: &mut Limits) -> Result<Self, Failure> {
-        let url = urls[0].clone();
-        let feature = match url.scheme {
-            _ if is_redlock => "redis",
-            Scheme::Redis | Scheme::RedisSocket | Scheme::RedisCluster | Scheme::RedisSentinel => "redis",
-            Scheme::Local => "local",
-            Scheme::Etcd => "etcd",
-            Scheme::Postgres => "postgres",
-            Scheme::ZooKeeper => "zookeeper",
-            Scheme::Kubernetes => "kubernetes",
-        };
-        match feature {
-            #[cfg(feature = "local")]
-            "local" => local::Local::read(url, *limits).map(Self::Local),
-            #[cfg(feature = "redis")]
-            "redis" if is_redlock => redlock::Redlock::read(urls.to_vec(), *limits).map(Self::Redlock),
-            #[cfg(feature = "redis")]
-            "redis" => redis::Redis::read(url, *limits).map(Self::Redis),
-            #[cfg(feature = "etcd")]
-            "etcd" => etcd::Etcd::read(url, *limits).map(Self::Etcd),
-            #[cfg(feature = "postgres")]
-            "postgres" => postgres::Postgres::read(url, limits).map(Self::Postgres),
-            #[cfg(feature = "zookeeper")]
-            "zookeeper" => zookeeper::ZooKeeper::read(url, *limits).map(Self::ZooKeeper),
-            #[cfg(feature = "kubernetes")]
-            "kubernetes" => kubernetes::Kubernetes::read(url, *limits).map(Self::Kubernetes),
-            _ => Err(Failure::usage(format!(
-                "this hasp was built without the feature `{feature}`, which the URL of the store needs; install it \
-                 again, and add {feature} to --features"
-            ))),
-        }
-    }
-
-    /// Connects once.
-    async fn connect(&mut self) -> Result<Arc<dyn Backend>, Error> {
-        match self {
-            #[cfg(feature = "local")]
-            Self::Local(local) => local.connect().await,
-            #[cfg(feature = "redis")]
-            Self::Redis(redis) => redis.connect().await,
-            #[cfg(feature = "redis")]
-            Self::Redlock(redlock) => redlock.connect().await,
-            #[cfg(feature = "etcd")]
-            Self::Etcd(etcd) => etcd.connect().await,
-            #[cfg(feature = "postgres")]
-            Self::Postgres(postgres) => postgres.connect().await,
-            #[cfg(feature = "zookeeper")]
-            Self::ZooKeeper(zookeeper) => zookeeper.connect().await,
-            #[cfg(feature = "kubernetes")]
-            Self::Kubernetes(kubernetes) => kubernetes.connect().await,
-        }
+    match scheme.feature() {
+        "memory" => Err("`memory:` would exclude no other process; write local for locks on this machine".to_owned()),
+        feature if FEATURES.contains(&(feature, true)) => Ok(()),
+        feature => Err(format!(
+            "this hasp was built without the feature `{feature}`, which the URL of the store needs; install it again, \
+             and add {feature} to --features"
+        )),
     }
 }
 

@@ -1,7 +1,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::LockKey;
+use crate::{Advice, LockKey};
 
 /// The result of the fallible calls of this workspace.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -23,6 +23,7 @@ struct Inner {
     operation: &'static str,
     key: Option<LockKey>,
     message: Box<str>,
+    advice: Option<Advice>,
     source: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
@@ -48,6 +49,7 @@ impl Error {
             operation,
             key: None,
             message,
+            advice: None,
             source: None,
         }))
     }
@@ -56,6 +58,13 @@ impl Error {
     #[must_use]
     pub fn with_key(mut self, key: &LockKey) -> Self {
         Arc::make_mut(&mut self.0).key = Some(key.clone());
+        self
+    }
+
+    /// Sets what to do, in place of any earlier advice. It follows the message, after a semicolon.
+    #[must_use]
+    pub fn with_advice(mut self, advice: impl Into<Advice>) -> Self {
+        Arc::make_mut(&mut self.0).advice = Some(advice.into());
         self
     }
 
@@ -125,6 +134,18 @@ impl Error {
         self.0.key.as_ref()
     }
 
+    /// Returns the message without the backend, the operation, the key and the [advice](Self::advice).
+    #[must_use]
+    pub fn problem(&self) -> &str {
+        &self.0.message
+    }
+
+    /// Returns what to do, if the error has that as data. Otherwise the [problem](Self::problem) says it.
+    #[must_use]
+    pub fn advice(&self) -> Option<&Advice> {
+        self.0.advice.as_ref()
+    }
+
     /// Records whether the acquisition had waited for a busy lock, so that its requests are known to work.
     pub(crate) fn after_wait(mut self, has_waited: bool) -> Self {
         Arc::make_mut(&mut self.0).follows_wait = has_waited;
@@ -136,8 +157,8 @@ impl Error {
     }
 
     /// The message without backend, operation and key, for an error that quotes this one.
-    pub(crate) fn message(&self) -> &str {
-        &self.0.message
+    pub(crate) fn message(&self) -> String {
+        self.advice().map_or_else(|| self.problem().to_owned(), |advice| format!("{}; {advice}", self.problem()))
     }
 }
 
@@ -282,6 +303,16 @@ mod tests {
         let error = Error::new(ErrorKind::Unavailable, Effect::None, "redis", "acquire", "no; do this").with_key(&key);
         assert_eq!(error.message(), "no; do this");
         assert_eq!(error.to_string(), format!("redis: acquire `orders/42`: {}", error.message()));
+    }
+
+    #[test]
+    fn another_name_changes_only_the_marked_words_of_the_advice() {
+        let advice = Advice::about(crate::Remedy::Ttl, "use a longer {ttl} than this ttl");
+        let error = Error::new(ErrorKind::Lost, Effect::None, "redis", "renew", "{ttl}; no").with_advice(advice);
+        assert_eq!(error.to_string(), "redis: renew: {ttl}; no; use a longer ttl than this ttl");
+        let renamed = error.advice().unwrap().clone().with_name("--ttl");
+        assert_eq!(error.with_advice(renamed).message(), "{ttl}; no; use a longer --ttl than this ttl");
+        assert_eq!(Advice::from("delete {key}").with_name("--ttl").to_string(), "delete {key}");
     }
 
     #[test]

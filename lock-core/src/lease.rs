@@ -2,7 +2,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::clock::YEAR;
-use crate::{Effect, Error, ErrorKind, Moment, Result};
+use crate::{Advice, Effect, Error, ErrorKind, Moment, Remedy, Result};
 
 /// How long a grant lives without renewal, and whether it is renewed.
 ///
@@ -98,17 +98,16 @@ pub(crate) fn deadline(sent_at: Moment, ttl: Duration) -> Moment {
 
 /// Refuses a ttl outside the range from `min_ttl` to [`Lease::MAX_TTL`].
 pub(crate) fn check_ttl(ttl: Duration, min_ttl: Duration, backend: &str, operation: &'static str) -> Result<()> {
-    if ttl < min_ttl {
-        let message = format!("a ttl of {ttl:?} is below the minimum of {min_ttl:?}; use a longer ttl");
-        return Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, message));
-    }
-    if ttl > Lease::MAX_TTL {
-        let message = format!(
-            "a ttl of {ttl:?} is above the maximum of 365 days; use a renewed lease to hold for as long as needed"
-        );
-        return Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, message));
-    }
-    Ok(())
+    let (problem, advice) = if ttl < min_ttl {
+        (format!("a ttl of {ttl:?} is below the minimum of {min_ttl:?}"), "use a longer {ttl}")
+    } else if ttl > Lease::MAX_TTL {
+        let advice = "use a shorter {ttl}, because a renewed lease holds for as long as needed";
+        (format!("a ttl of {ttl:?} is above the maximum of 365 days"), advice)
+    } else {
+        return Ok(());
+    };
+    let error = Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, problem);
+    Err(error.with_advice(Advice::about(Remedy::Ttl, advice)))
 }
 
 #[cfg(test)]

@@ -58,8 +58,9 @@
 //! Only the constructor names the store: `Locks::new(Token::connect(url).await?)`. It fails if the store cannot be
 //! reached. If a program must start even then, use [`Lazy`], which connects on first use.
 //!
-//! Three more crates belong to the family:
+//! Four more crates belong to the family:
 //!
+//! - `lock-any` chooses the store by a URL, such as one from your configuration.
 //! - `lock-cli` is the program `hasp`, which runs a command under a lock.
 //! - `lock-testkit` starts private servers for tests, and injects faults.
 //! - `lock-naive` has the locks that many articles show, and explains why they fail.
@@ -81,6 +82,7 @@
 //!
 //! The [`backend`] module contains the trait, its types and their contract.
 
+mod advice;
 pub mod backend;
 #[cfg(feature = "blocking")]
 pub mod blocking;
@@ -108,7 +110,11 @@ mod secrets;
 mod takeable;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "_rustls")]
+#[doc(hidden)]
+pub mod tls;
 
+pub use advice::{Advice, Remedy};
 pub use clock::Moment;
 #[doc(hidden)]
 pub use deprecated::*;

@@ -24,7 +24,7 @@ impl fmt::Display for LossReason {
             Self::NotHeld => "the store reports that this client no longer holds it",
             Self::MaxHold => "it was held for the maximum time, `max_hold`",
             Self::Released => "its guard was released",
-            Self::ShutDown => "its `Locks` was shut down",
+            Self::ShutDown => "its client was shut down",
         })
     }
 }

@@ -32,6 +32,7 @@ pub struct Secrets {
     // The login is only replaced as a whole, so a panic cannot leave half of one.
     login: Arc<AssertUnwindSafe<watch::Sender<Login>>>,
     reload: Option<Arc<AssertUnwindSafe<Reload>>>,
+    fallback: Option<Arc<Self>>,
 }
 
 type Reload = Arc<Mutex<dyn FnMut() -> io::Result<Login> + Send>>;
@@ -40,7 +41,7 @@ impl Secrets {
     /// Begins with this login.
     #[must_use]
     pub fn new(login: Login) -> Self {
-        Self { login: Arc::new(AssertUnwindSafe(watch::Sender::new(login))), reload: None }
+        Self { login: Arc::new(AssertUnwindSafe(watch::Sender::new(login))), reload: None, fallback: None }
     }
 
     /// Calls `read` before each login, for example to read a mounted file again.
@@ -50,6 +51,13 @@ impl Secrets {
     #[must_use]
     pub fn with_reload(self, read: impl FnMut() -> io::Result<Login> + Send + 'static) -> Self {
         Self { reload: Some(Arc::new(AssertUnwindSafe(Arc::new(Mutex::new(read))))), ..self }
+    }
+
+    /// Takes each part that the login lacks from `fallback`. `lock-any` adds the login of a URL in this way.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_fallback(self, fallback: Self) -> Self {
+        Self { fallback: Some(Arc::new(fallback)), ..self }
     }
 
     /// Replaces the whole login. If it is unchanged, nothing happens.
@@ -64,7 +72,8 @@ impl Secrets {
     /// Returns the last login, without a reload.
     #[must_use]
     pub fn current(&self) -> Login {
-        self.login.borrow().clone()
+        let login = self.login.borrow().clone();
+        self.fallback.iter().fold(login, |login, fallback| login.or(fallback.current()))
     }
 
     /// Returns the login after a [reload](Self::with_reload). A backend calls this each time that it logs in.
@@ -73,10 +82,12 @@ impl Secrets {
     ///
     /// A reload that has begun goes on.
     pub async fn reload(&self) -> Login {
-        if let Some(read) = &self.reload
-            && timeout(RELOAD_LIMIT, self.run(read)).await.is_err()
-        {
-            tracing::debug!("the secrets are still being read; logging in with the last ones");
+        for secrets in [Some(self), self.fallback.as_deref()] {
+            if let Some(secrets @ Self { reload: Some(read), .. }) = secrets
+                && timeout(RELOAD_LIMIT, secrets.run(read)).await.is_err()
+            {
+                tracing::debug!("the secrets are still being read; logging in with the last ones");
+            }
         }
         self.current()
     }
@@ -87,8 +98,18 @@ impl Secrets {
     ///
     /// Nothing is lost if the future is dropped.
     pub async fn changed(&self, known: &Login) -> Login {
-        let mut changes = self.login.subscribe();
-        changes.wait_for(|login| login != known).await.expect("`self` has the sender").clone()
+        let (mut own, mut other) = (self.login.subscribe(), self.fallback.as_deref().unwrap_or(self).login.subscribe());
+        loop {
+            let login = self.current();
+            if login != *known {
+                return login;
+            }
+            // Neither fails, because `self` has the senders.
+            tokio::select! {
+                _ = own.changed() => {}
+                _ = other.changed() => {}
+            }
+        }
     }
 
     /// A runtime waits for its blocking tasks when it ends, so a file system that hangs gets a plain thread.
@@ -182,6 +203,15 @@ impl Login {
     #[must_use]
     pub fn authority(&self) -> Option<&str> {
         self.authority.as_deref()
+    }
+
+    fn or(self, other: Self) -> Self {
+        Self {
+            user: self.user.or(other.user),
+            password: self.password.or(other.password),
+            certificate: self.certificate.or(other.certificate),
+            authority: self.authority.or(other.authority),
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use etcd_client::Error as ClientError;
-use lock_core::{Effect, ErrorKind};
+use lock_core::{Advice, Effect, ErrorKind, Remedy};
 use tonic::{Code, ConnectError, Status};
 
 /// Part of rustls's message about a certificate that it does not trust.
@@ -35,7 +35,7 @@ const CORRUPT: &str = "etcdserver: corrupt cluster";
 /// The refusals that end without a change to the client: with an alarm, or with the next login.
 pub(crate) const PASSING: &[&str] = &[FULL, CORRUPT, EXPIRED, OUTDATED];
 
-const CHECK_LOGIN: &str = "check user and password";
+const CHECK_LOGIN: Advice = Advice::about(Remedy::Login, "check user and password");
 const REPORT: &str = "search for this message, or report it as a bug";
 const SEND_FEWER: &str = "try again later, or send fewer requests";
 
@@ -43,22 +43,22 @@ pub(crate) struct Diagnosis {
     pub(crate) kind: ErrorKind,
     pub(crate) effect: Effect,
     pub(crate) problem: String,
-    pub(crate) remedy: &'static str,
+    pub(crate) remedy: Advice,
     /// Whether this endpoint is the cause and not the request, so that another endpoint may succeed.
     pub(crate) is_endpoint_fault: bool,
 }
 
 impl Diagnosis {
-    pub(crate) const fn new(kind: ErrorKind, effect: Effect, problem: String, remedy: &'static str) -> Self {
-        Self { kind, effect, problem, remedy, is_endpoint_fault: false }
+    pub(crate) fn new(kind: ErrorKind, effect: Effect, problem: String, remedy: impl Into<Advice>) -> Self {
+        Self { kind, effect, problem, remedy: remedy.into(), is_endpoint_fault: false }
     }
 
-    pub(crate) const fn outage(effect: Effect, problem: String, remedy: &'static str) -> Self {
+    pub(crate) fn outage(effect: Effect, problem: String, remedy: impl Into<Advice>) -> Self {
         Self::new(ErrorKind::Unavailable, effect, problem, remedy)
     }
 
-    const fn of_endpoint(kind: ErrorKind, effect: Effect, problem: String, remedy: &'static str) -> Self {
-        Self { kind, effect, problem, remedy, is_endpoint_fault: true }
+    fn of_endpoint(kind: ErrorKind, effect: Effect, problem: String, remedy: impl Into<Advice>) -> Self {
+        Self { kind, effect, problem, remedy: remedy.into(), is_endpoint_fault: true }
     }
 }
 
@@ -81,13 +81,16 @@ pub(crate) fn diagnose(error: &ClientError, server: &str) -> Diagnosis {
             ErrorKind::InvalidInput,
             Effect::None,
             format!("the settings for {server} cannot be used ({error})"),
-            "write an endpoint as http://host:2379, or https:// with the feature `tls`",
+            Advice::about(
+                Remedy::Address,
+                "write {an endpoint as http://host:2379, or https:// with the feature `tls`}",
+            ),
         ),
         ClientError::IoError(_) | ClientError::WatchError(_) | ClientError::LeaseKeepAliveError(_) => {
             Diagnosis::outage(
                 Effect::Unknown,
                 format!("the connection to {server} failed ({error})"),
-                "check the network and the members' logs",
+                Advice::about(Remedy::Network, "check the network and the members' logs"),
             )
         }
         _ => Diagnosis::of_endpoint(
@@ -108,24 +111,35 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
     }
     let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
     let problem = |what: &str| format!("{server} {what} ({message})");
-    let refused = |kind, what, remedy| Diagnosis::new(kind, E::None, problem(what), remedy);
+    let refused = |kind, what, remedy: Advice| Diagnosis::new(kind, E::None, problem(what), remedy);
     let lost = || {
         let problem = format!("the connection to {server} failed ({})", cause(status));
-        Diagnosis::outage(E::Unknown, problem, "check the network, the members' logs, and whether the port expects TLS")
+        let advice = "check the network, the members' logs, and whether the port expects TLS";
+        Diagnosis::outage(E::Unknown, problem, Advice::about(Remedy::Network, advice))
     };
     match status.code() {
+        _ if has(&["authentication failed", "user name is empty", "user name not found"]) => {
+            refused(K::Rejected, "refused the credentials", CHECK_LOGIN)
+        }
         _ if cause(status).contains(DISTRUSTED) => Diagnosis::of_endpoint(
             K::Rejected,
             E::None,
             format!("the TLS certificate of {server} is not trusted ({})", cause(status)),
-            "trust its authority (`TlsOptions::ca_certificate`, or `with_enabled_roots` for the system's, or \
-             `Login::with_authority` if the secrets have a certificate), or correct the names in it",
+            Advice::about(
+                Remedy::Authority,
+                "trust its authority ({`TlsOptions::ca_certificate`, or `with_enabled_roots` for the system's, or \
+                 `Login::with_authority` if it is self-signed or the secrets have a certificate}), or correct the \
+                 names in it",
+            ),
         ),
         _ if refuses_certificate(status) => Diagnosis::of_endpoint(
             K::Rejected,
             E::None,
             format!("{server} demands a client certificate that it trusts ({})", cause(status)),
-            "pass one to `TlsOptions::identity`, or to `Login::with_certificate` if you use secrets",
+            Advice::about(
+                Remedy::Certificate,
+                "name one with {`TlsOptions::identity`, or with `Login::with_certificate` if you use secrets}",
+            ),
         ),
         Code::Unavailable if has(&["dns error"]) => Diagnosis::outage(
             E::None,
@@ -146,19 +160,22 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
         Code::Unavailable if chain(status).any(<dyn std::error::Error>::is::<ConnectError>) => Diagnosis::outage(
             E::None,
             format!("{server} ended the TLS handshake ({})", cause(status)),
-            "check the network and the member's log, and write http:// if the port expects no TLS",
+            Advice::about(Remedy::Network, "check the network, the member's log, and whether the port expects TLS"),
         ),
         _ if is_foreign(status) => Diagnosis::of_endpoint(
             K::Backend,
             E::Unknown,
             format!("{server} does not answer like an etcd member ({})", cause(status)),
-            "check that this is etcd's port for clients (2379 unless changed), and write https:// if the port expects \
-             TLS, otherwise http://",
+            Advice::about(
+                Remedy::Address,
+                "check that this is etcd's port for clients (2379 unless changed), and write {https:// if the port \
+                 expects TLS, otherwise http://}",
+            ),
         ),
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Aborted => Diagnosis::outage(
             E::Unknown,
             format!("{server} did not answer the request ({})", cause(status)),
-            "check the network and the members' logs",
+            Advice::about(Remedy::Network, "check the network and the members' logs"),
         ),
         Code::Unknown if has(&["Service was not ready", "worker closed"]) => Diagnosis::outage(
             E::Unknown,
@@ -172,9 +189,9 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
         {
             lost()
         }
-        Code::ResourceExhausted => refused(K::Unavailable, "is overloaded", SEND_FEWER),
+        Code::ResourceExhausted => refused(K::Unavailable, "is overloaded", SEND_FEWER.into()),
         Code::PermissionDenied => {
-            refused(K::Rejected, "denies this user access", "grant readwrite on the prefix of the locks")
+            refused(K::Rejected, "denies this user access", "grant readwrite on the prefix of the locks".into())
         }
         Code::Unauthenticated => refused(K::Rejected, "refused the login", CHECK_LOGIN),
         // Words that we do not know may describe the state of this member, so the next one is asked.
@@ -213,12 +230,6 @@ fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
             K::Rejected,
             "has found a member with damaged data",
             "replace the member that `etcdctl alarm list` names, and disarm the alarm",
-        ),
-        (
-            &["authentication failed", "user name is empty", "user name not found"],
-            K::Rejected,
-            "refused the credentials",
-            CHECK_LOGIN,
         ),
         (&[OUTDATED], K::Rejected, "has changed its users since this client logged in", "create a new client"),
         (

@@ -12,7 +12,7 @@ mod cluster;
 mod connection;
 mod heartbeat;
 mod keep_alive;
-mod login;
+pub(crate) mod login;
 mod managed_client;
 mod vote;
 mod watch;

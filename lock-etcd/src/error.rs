@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::Error as ClientError;
-use lock_core::{Effect, Error, ErrorKind};
+use lock_core::{Advice, Effect, Error, ErrorKind, Remedy};
 
 use crate::diagnosis::{
     Diagnosis, FULL, KNOWN_LEASE, NO_LEADER, PASSING, TOO_MANY_BYTES, TOO_MANY_OPERATIONS, diagnose, is_about_token,
@@ -163,13 +163,20 @@ impl Failure {
             Self::NotConnected(limit) => Diagnosis::outage(
                 Effect::None,
                 format!("{server} did not answer within {limit:?} while the client connected or logged in"),
-                "check that the member is up and that this is etcd's port, or raise the connect limit if logins are slow",
+                Advice::about(
+                    Remedy::ConnectLimit,
+                    "check that the member is up and that this is etcd's port, or raise {the connect limit} if logins \
+                     are slow",
+                ),
             ),
             Self::Limit(limit) => Diagnosis::outage(
                 Effect::Unknown,
                 format!("{server} did not answer within {limit:?}"),
-                "check that the member is up, that a majority of the members is up, and that this is etcd's port, or \
-                 raise the request limit",
+                Advice::about(
+                    Remedy::RequestLimit,
+                    "check that the member is up, that a majority of the members is up, and that this is etcd's port, \
+                     or raise {the request limit}",
+                ),
             ),
             Self::LeaseGone => Diagnosis::outage(
                 Effect::None,
@@ -202,7 +209,7 @@ impl Failure {
                 ErrorKind::InvalidInput,
                 Effect::None,
                 format!("the secrets for {server} {problem}"),
-                remedy,
+                *remedy,
             ),
             Self::GrpcProxy => Diagnosis::new(
                 ErrorKind::Rejected,
@@ -264,7 +271,7 @@ impl From<ClientError> for Failure {
 /// Turns a failure into an error: its kind, its effect, and what to do. All errors of requests are made here.
 pub(crate) fn explain(failure: Failure, operation: &'static str) -> Error {
     let Diagnosis { kind, effect, problem, remedy, .. } = failure.diagnose("the server");
-    let error = Error::new(kind, effect, NAME, operation, format!("{problem}; {remedy}"));
+    let error = Error::new(kind, effect, NAME, operation, problem).with_advice(remedy);
     let error = if failure.says(PASSING) { error.temporary() } else { error };
     match failure.into_source() {
         Some(source) => error.with_source(source),

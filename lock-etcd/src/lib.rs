@@ -42,7 +42,11 @@
 //!
 //! `tls`: `https://` endpoints, with rustls and ring. The client trusts no certificate until its `TlsOptions` name one.
 //! `TlsOptions::new().with_enabled_roots()` trusts those of the system.
+//!
+//! `tls-no-provider`: the same without ring, for a program that has its own provider for rustls.
 
+#[doc(hidden)]
+pub mod cli;
 mod deprecated;
 mod diagnosis;
 mod endpoints;

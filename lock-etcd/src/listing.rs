@@ -6,7 +6,7 @@ use std::time::Duration;
 use etcd_client::{GetOptions, GetResponse, KeyValue, SortOrder, SortTarget};
 use futures_util::future::{join_all, try_join_all};
 use lock_core::backend::{Inspection, Predecessors};
-use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Result};
+use lock_core::{Advice, Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Remedy, Result};
 
 use crate::endpoints::Endpoints;
 use crate::error::{Failure, NAME, explain};
@@ -57,8 +57,9 @@ async fn remaining(endpoints: &Endpoints, holders: &[KeyValue]) -> Result<Option
 
 pub(crate) async fn list(endpoints: &Endpoints, layout: &Layout, prefix: &str) -> Result<Vec<LockKey>> {
     if !layout.is_own() {
-        let message = "without a prefix, locks cannot be distinguished from other keys; set one in `EtcdOptions`";
-        return Err(Error::new(ErrorKind::Unsupported, Effect::None, NAME, "list", message));
+        let message = "without a prefix, locks cannot be distinguished from other keys";
+        let error = Error::new(ErrorKind::Unsupported, Effect::None, NAME, "list", message);
+        return Err(error.with_advice(Advice::about(Remedy::Prefix, "set one with {`EtcdOptions::with_prefix`}")));
     }
     let mut found = BTreeSet::new();
     let beginning = layout.beginning_with(prefix);

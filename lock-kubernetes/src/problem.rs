@@ -249,7 +249,7 @@ fn remedy(error: &rustls::Error) -> &'static str {
     // rustls has no variant for the first one.
     let name = format!("{error:?}");
     if name.contains("CaUsedAsEndEntity") {
-        "rustls refuses a server's certificate that is an authority itself, so issue it again with CA:FALSE"
+        "the certificate is an authority itself, so name it in `certificate-authority`, or issue it again with CA:FALSE"
     } else if name.contains("UnsupportedSignatureAlgorithm") || name.contains("HandshakeFailure") {
         "rustls needs TLS 1.2 or later, and certificates with RSA from 2048 bits, P-256, P-384 or Ed25519"
     } else if name.contains("UnknownIssuer") {

@@ -104,6 +104,9 @@ impl Local {
     ///
     /// Cancel safe: at most the empty folder is left.
     pub fn open_with(folder: impl AsRef<Path>, options: Options) -> impl Future<Output = Result<Self>> + Send {
+        if folder.as_ref().to_str().is_some_and(|name| name.starts_with("local:") || name.starts_with("local?")) {
+            tracing::warn!("a URL is taken for a folder, so `hasp` uses other locks; pass it to `lock_any::connect`");
+        }
         Self::start(Some(folder.as_ref().to_owned()), options)
     }
 
@@ -335,7 +338,7 @@ async fn unblock<T: Send + 'static>(
         Ok(Err(error)) => format!("was interrupted: {error}; keep the runtime alive until `Locks::shutdown` returns"),
         Err(limit) => {
             growing.await_late_reply(limit, async { work.await.is_ok() });
-            format!("took longer than {limit:?}; check the load of the disk and of tokio's blocking threads")
+            format!("took longer than {limit:?}; check the load of the disk and of the program's blocking threads")
         }
     };
     let message = format!("the request to `{}` {cause}", folder.display());

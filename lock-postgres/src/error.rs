@@ -4,7 +4,7 @@ mod diagnosis;
 use std::fmt::Display;
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind};
+use lock_core::{Advice, Effect, Error, ErrorKind, Remedy};
 use sqlx::Error as SqlError;
 
 pub(crate) use self::convert::{convert, unreplicated};
@@ -116,7 +116,7 @@ impl Failure {
     /// Whether a login might work with another user, password or certificate.
     pub(crate) fn is_refused_secret(&self) -> bool {
         let Diagnosis { kind, remedy, is_full, .. } = self.diagnosis();
-        kind == ErrorKind::Rejected && remedy != WRONG_DATABASE && !is_full
+        kind == ErrorKind::Rejected && remedy != WRONG_DATABASE.into() && !is_full
     }
 
     /// Whether a login was refused by a server on which earlier sessions may still work.
@@ -184,7 +184,10 @@ impl Failure {
             Self::SlowLogin(limit) => Diagnosis::outage(
                 Effect::None,
                 format!("the server did not answer a new connection within {limit:?}"),
-                "check that the server is up and reachable, or raise the connect limit",
+                Advice::about(
+                    Remedy::ConnectLimit,
+                    "check that the server is up and reachable, or raise {the connect limit}",
+                ),
             ),
             Self::Shared(shared) => shared.diagnosis.clone(),
             Self::Request(error) => diagnose(error),
@@ -192,7 +195,10 @@ impl Failure {
             Self::Limit(limit) => Diagnosis::outage(
                 Effect::Unknown,
                 format!("the server did not answer within {limit:?}"),
-                "check that the server is up and reachable, or raise the request limit",
+                Advice::about(
+                    Remedy::RequestLimit,
+                    "check that the server is up and reachable, or raise {the request limit}",
+                ),
             ),
             Self::PoolerLimit(limit) => {
                 Diagnosis::outage(Effect::Unknown, format!("the pooler did not answer within {limit:?}"), FULL_POOLER)
@@ -200,7 +206,7 @@ impl Failure {
             Self::AllInUse(count) => Diagnosis::outage(
                 Effect::None,
                 format!("all {count} connections for locks were in use"),
-                "raise `LeaseOptions::connections`, or check the server's load",
+                Advice::about(Remedy::Code, "{raise `LeaseOptions::connections`, or }check the server's load"),
             ),
             Self::Repeated(Some(failure)) => Diagnosis { effect: Effect::Unknown, ..failure.diagnosis() },
             Self::Repeated(None) => Diagnosis::outage(
@@ -252,7 +258,10 @@ impl Failure {
                 ErrorKind::InvalidInput,
                 Effect::None,
                 "this address belongs to a pooler, which may give the server's session to another client",
-                "connect to the server itself, or use `LeaseOptions::with_pooler(true)`",
+                Advice::about(
+                    Remedy::Pooler,
+                    "connect to the server itself, or use {`LeaseOptions::with_pooler(true)`}",
+                ),
             ),
         }
     }
@@ -270,14 +279,14 @@ impl Failure {
 /// Turns a failure into an error: its kind, its effect, and what to do. All errors of requests are made here.
 pub(crate) fn explain(failure: Failure, backend: &str, operation: &'static str) -> Error {
     let Diagnosis { kind, effect, problem, remedy, .. } = failure.diagnosis();
-    with_cause(Error::new(kind, effect, backend, operation, format!("{problem}; {remedy}")), failure)
+    with_cause(Error::new(kind, effect, backend, operation, problem).with_advice(remedy), failure)
 }
 
 /// As [`explain`], for a constructor: names the server.
 pub(crate) fn explain_connect(failure: Failure, backend: &str, server: &dyn Display) -> Error {
     let Diagnosis { kind, problem, remedy, .. } = failure.diagnosis();
-    let message = format!("{problem} ({server}); {remedy}");
-    with_cause(Error::new(kind, Effect::None, backend, "connect", message), failure)
+    let message = format!("{problem} ({server})");
+    with_cause(Error::new(kind, Effect::None, backend, "connect", message).with_advice(remedy), failure)
 }
 
 fn with_cause(error: Error, failure: Failure) -> Error {

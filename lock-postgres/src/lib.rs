@@ -47,6 +47,8 @@
 //!
 //! `tls`: TLS connections, with rustls, ring and the system's certificates. To insist on it, add `?sslmode=verify-full`
 //! to the URL.
+//!
+//! `tls-no-provider`: the same without ring, for a program that has its own provider for rustls.
 
 mod address;
 mod advisory;

@@ -11,6 +11,6 @@ mod replicas;
 pub(crate) mod row;
 pub(crate) mod server;
 pub(crate) mod statement;
-#[cfg_attr(not(feature = "tls"), path = "wire/no_tls.rs")]
+#[cfg_attr(not(feature = "tls-no-provider"), path = "wire/no_tls.rs")]
 mod tls;
 pub(crate) mod value;

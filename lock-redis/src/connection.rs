@@ -139,7 +139,7 @@ impl Connection {
     ///
     /// Cancel safe: a connection that has been opened is closed.
     pub async fn connect_with(url: &str, options: ConnectionOptions) -> Result<Self> {
-        Self::from_client(client_of(url, &options)?, options).await
+        Self::from_client(client_of(url, &options)?, options.for_urls()).await
     }
 
     /// Like [`connect_with`](Connection::connect_with), with the address, credentials and certificates of `client`.
@@ -208,7 +208,7 @@ impl Connection {
         nodes: impl IntoIterator<Item = U>,
         options: ConnectionOptions,
     ) -> Result<Self> {
-        Self::from_cluster(clients_of(nodes, &options)?, options).await
+        Self::from_cluster(clients_of(nodes, &options)?, options.for_urls()).await
     }
 
     /// Like [`connect_cluster`](Connection::connect_cluster), with clients instead of URLs. The credentials and
@@ -270,7 +270,7 @@ impl Connection {
         master: &str,
         options: ConnectionOptions,
     ) -> Result<Self> {
-        Self::from_sentinel(clients_of(sentinels, &options)?, client_of(master, &options)?, options).await
+        Self::from_sentinel(clients_of(sentinels, &options)?, client_of(master, &options)?, options.for_urls()).await
     }
 
     /// Like [`connect_sentinel`](Connection::connect_sentinel), with clients instead of URLs, for certificates and

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind, Login};
+use lock_core::{Advice, Effect, Error, ErrorKind, Login, Remedy};
 use redis::RedisError;
 
 pub(crate) use self::reply::{blames_server, is_about_key, is_acceptable, is_in_script, server_code};
@@ -203,15 +203,16 @@ impl Failure {
         let mut diagnosis = self.cause.diagnose(server);
         if self.awaits_secrets {
             diagnosis.kind = ErrorKind::Unavailable;
-            diagnosis.remedy = "give the `Secrets` a login that is valid for this server";
+            diagnosis.remedy = Advice::about(
+                Remedy::Code,
+                "give this client a login that is valid for this server{, through its `Secrets`}",
+            );
         }
         if self.unsent {
             diagnosis.effect = Effect::None;
             if self.is_closed() {
                 // The server's reason was lost with the connection.
-                diagnosis.remedy = "check that a Redis server listens on this port (write rediss:// if it expects \
-                                    TLS), that it accepts this client (see maxclients, protected-mode and its log), \
-                                    and that it is no proxy without RESP3 (twemproxy is not supported)";
+                diagnosis.remedy = CLOSED_AT_START;
             }
         }
         if let Some(step) = &self.forbidden {
@@ -264,8 +265,8 @@ pub(crate) fn explain(failure: &Failure, backend: &str, operation: &'static str)
     let Diagnosis { kind, effect, problem, remedy } = failure.diagnose();
     // Connecting does not request a lock yet.
     let effect = if operation == CONNECT { Effect::None } else { effect };
-    let message = if remedy.is_empty() { problem } else { format!("{problem}; {remedy}") };
-    let error = Error::new(kind, effect, backend, operation, message);
+    let error = Error::new(kind, effect, backend, operation, problem);
+    let error = if matches!(failure.cause, Cause::Url(_)) { error } else { error.with_advice(remedy) };
     let error = if failure.is_temporary() { error.temporary() } else { error };
     match &failure.cause {
         Cause::Redis(source) => error.with_source(source.clone()),
@@ -276,23 +277,31 @@ pub(crate) fn explain(failure: &Failure, backend: &str, operation: &'static str)
 /// The operation name in the errors of every constructor.
 pub(crate) const CONNECT: &str = "connect";
 
-const NO_ANSWER: &str = "check that the server is up and reachable, and that a Redis server listens on this port \
-                         (with TLS for rediss://), or raise the request limit";
+const NO_ANSWER: Advice = Advice::about(
+    Remedy::RequestLimit,
+    "check that the server is up and reachable, and that a Redis server listens on this port (with TLS for rediss://), \
+     or raise {the request limit}",
+);
+
+const CLOSED_AT_START: Advice = Advice::about(
+    Remedy::Network,
+    "check that a Redis server listens on this port (write rediss:// if it expects TLS), that it accepts this client \
+     (see maxclients, protected-mode and its log), and that it is no proxy without RESP3 (twemproxy is not supported)",
+);
 
 struct Diagnosis {
     kind: ErrorKind,
     effect: Effect,
     problem: String,
-    /// What to do. It contains no semicolon, so that code which quotes several failures can cut it off.
-    remedy: &'static str,
+    remedy: Advice,
 }
 
 impl Diagnosis {
-    const fn new(kind: ErrorKind, effect: Effect, problem: String, remedy: &'static str) -> Self {
-        Self { kind, effect, problem, remedy }
+    fn new(kind: ErrorKind, effect: Effect, problem: String, remedy: impl Into<Advice>) -> Self {
+        Self { kind, effect, problem, remedy: remedy.into() }
     }
 
-    const fn outage(effect: Effect, problem: String, remedy: &'static str) -> Self {
+    fn outage(effect: Effect, problem: String, remedy: impl Into<Advice>) -> Self {
         Self::new(ErrorKind::Unavailable, effect, problem, remedy)
     }
 }
@@ -306,8 +315,11 @@ impl Cause {
             Self::Login(limit) => Diagnosis::outage(
                 Effect::None,
                 format!("{server} did not answer within {limit:?}"),
-                "check that the server is up and reachable, and that a Redis server listens on this port (with TLS for \
-                 rediss://), or raise the connect limit",
+                Advice::about(
+                    Remedy::ConnectLimit,
+                    "check that the server is up and reachable, and that a Redis server listens on this port (with TLS \
+                     for rediss://), or raise {the connect limit}",
+                ),
             ),
             Self::Pool(message) => Diagnosis::outage(
                 Effect::None,
@@ -361,19 +373,23 @@ fn diagnose(error: &RedisError, server: &str) -> Diagnosis {
             ErrorKind::Rejected,
             Effect::None,
             format!("{server} refused the credentials ({error})"),
-            "check user and password",
+            Advice::about(Remedy::Login, "check user and password"),
         ),
         Kind::InvalidClientConfig => Diagnosis::new(
             ErrorKind::InvalidInput,
             Effect::None,
             format!("the settings for {server} cannot be used ({error})"),
-            "correct the URL or the client's settings",
+            Advice::about(Remedy::Code, "correct the URL{ or the client's settings}"),
         ),
         Kind::RESP3NotSupported => Diagnosis::new(
             ErrorKind::Unsupported,
             Effect::None,
             format!("{server} does not speak RESP3 (it refused HELLO 3)"),
-            "use Redis 6.0 or newer, or `Connection::from_manager` or `from_pool` (with `with_pubsub` for wake-ups)",
+            Advice::about(
+                Remedy::Code,
+                "use Redis 6.0 or newer, and no proxy that lacks it{, or use `Connection::from_manager` or \
+                 `from_pool` (with `with_pubsub` for wake-ups)}",
+            ),
         ),
         Kind::Parse => Diagnosis::new(
             ErrorKind::Backend,
@@ -400,15 +416,18 @@ fn diagnose_io(error: &RedisError, server: &str) -> Diagnosis {
                 ErrorKind::Rejected,
                 Effect::None,
                 format!("{server} demands a client certificate that it trusts ({error})"),
-                "pass one to `ConnectionOptions::with_certificates`",
+                Advice::about(Remedy::Certificate, "name one with {`ConnectionOptions::with_certificates`}"),
             )
         }
         _ if text.contains("certificate") => Diagnosis::new(
             ErrorKind::Rejected,
             Effect::None,
             format!("the TLS certificate of {server} is not accepted ({error})"),
-            "make the system trust the server's authority, or pass that to `ConnectionOptions::with_certificates` or \
-             `redis::Client::build_with_tls`",
+            Advice::about(
+                Remedy::Authority,
+                "make the system trust the server's authority, or name that with \
+                 {`ConnectionOptions::with_certificates` or `redis::Client::build_with_tls`}",
+            ),
         ),
         _ if text.contains("corrupt message") => Diagnosis::new(
             ErrorKind::Backend,
@@ -433,13 +452,17 @@ fn diagnose_io(error: &RedisError, server: &str) -> Diagnosis {
             Diagnosis::outage(
                 Effect::Unknown,
                 format!("{server} closed the connection ({error})"),
-                "check the network and the server's log, and that a Redis server listens on this port (without TLS)",
+                Advice::about(
+                    Remedy::Network,
+                    "check the network and the server's log, and that a Redis server listens on this port (without \
+                     TLS)",
+                ),
             )
         }
         _ => Diagnosis::outage(
             Effect::Unknown,
             format!("the connection to {server} failed ({error})"),
-            "check the network and the server's log",
+            Advice::about(Remedy::Network, "check the network and the server's log"),
         ),
     }
 }

@@ -63,6 +63,8 @@
 //! feature [`Unlock::Watch`] is `Unsupported`.
 //!
 //! `tls`: `rediss://` URLs, with rustls and the system's certificates.
+//!
+//! `tls-no-provider`: the same without ring, for a program that has its own provider for rustls.
 
 #![cfg_attr(not(feature = "deadpool"), allow(rustdoc::broken_intra_doc_links, reason = "some links lead to pools"))]
 

@@ -1,10 +1,12 @@
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind};
+use lock_core::{Advice, Effect, Error, ErrorKind, Remedy};
 
 use crate::ask::Tally;
 use crate::node::Node;
 use crate::round::majority;
+
+const CHECK_NODES: &str = "check that the nodes are up and reachable";
 
 /// Makes one error of the failures of several nodes.
 ///
@@ -32,16 +34,21 @@ pub(crate) fn explain<T>(
         unanswered > 0 || !yes.is_empty() || failures.iter().any(|(_, error)| error.effect() == Effect::Unknown);
     let effect = if may_have_effect { Effect::Unknown } else { Effect::None };
 
-    let quoted: Vec<_> = failures.iter().map(|(node, error)| (&nodes[*node].name, Quoted::of(error))).collect();
-    let failed = quoted.iter().map(|(name, error)| error.problem_at(name));
+    let failed = failures.iter().map(|(node, error)| problem_at(&nodes[*node].name, error));
     let silent = silent.iter().map(|&node| format!("{} did not answer within {limit:?}", nodes[node].name));
     let problems: Vec<_> = failed.chain(silent).collect();
-    let decisive = decides.map(Quoted::of);
-    let remedy =
-        decisive.as_ref().and_then(|error| error.remedy()).unwrap_or("check that the nodes are up and reachable");
-    let message =
-        format!("{answered} of {count} nodes answered and {needed} are needed: {}; {remedy}", problems.join(", "));
-    let error = Error::new(kind, effect, backend, operation, message);
+    let problem = format!("{answered} of {count} nodes answered and {needed} are needed: {}", problems.join(", "));
+    let error = Error::new(kind, effect, backend, operation, problem);
+    let has_lost_connection =
+        |(_, error): &(_, Error)| error.advice().and_then(Advice::remedy) == Some(Remedy::Network);
+    let error = match decides.map(Error::advice) {
+        Some(Some(advice)) => error.with_advice(advice.clone()),
+        Some(None) => error,
+        None if failures.iter().any(has_lost_connection) => {
+            error.with_advice(Advice::about(Remedy::Network, CHECK_NODES))
+        }
+        None => error.with_advice(CHECK_NODES),
+    };
     let error = if is_temporary { error.temporary() } else { error };
     match decides.or_else(|| refusing.first().copied()).or_else(|| failures.first().map(|(_, error)| error)) {
         Some(cause) => error.with_source(cause.clone()),
@@ -51,35 +58,15 @@ pub(crate) fn explain<T>(
 
 /// The error of a round whose majority came after the end of the validity.
 pub(crate) fn too_late(ttl: Duration, backend: &str, operation: &'static str) -> Error {
-    let message = format!(
-        "a majority answered after the lease of {ttl:?} had ended; use a longer ttl, or nodes with a lower latency"
-    );
-    Error::new(ErrorKind::Unavailable, Effect::Unknown, backend, operation, message)
+    let problem = format!("a majority answered after the lease of {ttl:?} had ended");
+    Error::new(ErrorKind::Unavailable, Effect::Unknown, backend, operation, problem)
+        .with_advice(Advice::about(Remedy::Ttl, "use a longer {ttl}, or nodes with a lower latency"))
 }
 
-/// The text of a node's error without its prefix, which the quoting error has too.
-struct Quoted(String);
-
-impl Quoted {
-    fn of(error: &Error) -> Self {
-        let text = error.to_string();
-        let prefix = match error.key() {
-            Some(key) => format!("{}: {} `{key}`: ", error.backend(), error.operation()),
-            None => format!("{}: {}: ", error.backend(), error.operation()),
-        };
-        Self(text.strip_prefix(&prefix).unwrap_or(&text).to_owned())
-    }
-
-    /// What went wrong, including the node's name.
-    fn problem_at(&self, name: &str) -> String {
-        let problem = self.0.rsplit_once("; ").map_or(&*self.0, |(problem, _)| problem);
-        if problem.contains(name) { problem.to_owned() } else { format!("{name}: {problem}") }
-    }
-
-    /// What to do about it: the last part of every error text of `lock-redis`.
-    fn remedy(&self) -> Option<&str> {
-        self.0.rsplit_once("; ").map(|(_, remedy)| remedy)
-    }
+/// What went wrong, including the node's name.
+fn problem_at(name: &str, error: &Error) -> String {
+    let problem = error.problem();
+    if problem.contains(name) { problem.to_owned() } else { format!("{name}: {problem}") }
 }
 
 #[cfg(test)]
@@ -90,7 +77,7 @@ mod tests {
     use crate::round::Verdict;
 
     fn failure(kind: ErrorKind, effect: Effect) -> Error {
-        Error::new(kind, effect, "redis", "acquire", "it said no; ask nicely")
+        Error::new(kind, effect, "redis", "acquire", "it said no").with_advice("ask nicely")
     }
 
     fn nodes(count: u16) -> Vec<Node> {
@@ -147,8 +134,8 @@ mod tests {
             explain(&tally, &nodes(3), Duration::from_millis(50), "redlock", "acquire").to_string()
         };
         let refused = |at: usize| {
-            let message = format!("10.0.0.{at}:6379 refused the connection; check that the server is up");
-            (at, Error::new(Unavailable, None, "redis", "acquire", message))
+            let message = format!("10.0.0.{at}:6379 refused the connection");
+            (at, Error::new(Unavailable, None, "redis", "acquire", message).with_advice("check that the server is up"))
         };
         assert_eq!(
             message(vec![refused(1)], vec![2]),

@@ -26,6 +26,8 @@
 //! # Features
 //!
 //! `tls`: `rediss://` URLs, with rustls and the system's certificates.
+//!
+//! `tls-no-provider`: the same without ring, for a program that has its own provider for rustls.
 
 mod algorithm;
 mod ask;

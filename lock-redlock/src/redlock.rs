@@ -8,7 +8,7 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait, timeout,
 };
-use lock_core::{Effect, Error, ErrorKind, LockKey, Release, Result};
+use lock_core::{Advice, Effect, Error, ErrorKind, LockKey, Release, Remedy, Result};
 use lock_redis::{Connection, Ttl};
 
 use crate::algorithm::{Algorithm, Outcome};
@@ -346,9 +346,11 @@ impl Backend for Redlock {
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
         let Algorithm { nodes, settings } = &self.algorithm;
         if settings.options.prefix.is_empty() {
-            let message =
-                "without a prefix, locks cannot be distinguished from other keys; set `RedlockOptions::prefix`";
-            return Err(Error::new(ErrorKind::Unsupported, Effect::None, self.name(), "list", message));
+            let message = "without a prefix, locks cannot be distinguished from other keys";
+            let error = Error::new(ErrorKind::Unsupported, Effect::None, self.name(), "list", message);
+            return Err(
+                error.with_advice(Advice::about(Remedy::Prefix, "set one with {`RedlockOptions::with_prefix`}"))
+            );
         }
         let prefix: Arc<str> = format!("{}{prefix}", settings.options.prefix).into();
         let calls = nodes.calls(|nodes, at| {

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use lock_core::{Effect, Error, ErrorKind, Release};
+use lock_core::{Advice, Effect, Error, ErrorKind, Release, Remedy};
 use zookeeper_client::Error as ClientError;
 
 use crate::naming::Naming;
@@ -163,16 +163,7 @@ pub(crate) fn explain_as(
         Failure::Uncertain(failure) => {
             return explain_as(other_kind, failure, servers, backend, operation).with_effect(E::Unknown);
         }
-        Failure::Tls(reasons) => {
-            let remedy = if reasons.contains("invalid peer certificate") {
-                "trust the server's authority with `Login::with_authority`, or correct its certificate"
-            } else if reasons.contains("corrupt message") {
-                "check that this is the server's secureClientPort"
-            } else {
-                "set a client certificate that the server trusts with `Login::with_certificate`"
-            };
-            (K::Rejected, E::None, format!("TLS failed with {reasons}; {remedy}"), None)
-        }
+        Failure::Tls(reasons) => (K::Rejected, E::None, format!("TLS failed with {reasons}"), None),
         Failure::Client(error) => {
             let (kind, effect, message) = diagnose(error, servers);
             (kind, effect, message, Some(error))
@@ -196,15 +187,9 @@ pub(crate) fn explain_as(
             ),
             None,
         ),
-        Failure::Limit(limit) => (
-            K::Unavailable,
-            E::Unknown,
-            format!(
-                "{servers} did not answer within {limit:?}; check that the server in use is up and reachable, or raise \
-                 the request limit"
-            ),
-            None,
-        ),
+        Failure::Limit(limit) => {
+            (K::Unavailable, E::Unknown, format!("{servers} did not answer within {limit:?}"), None)
+        }
         Failure::OtherNaming { child, naming } => (
             K::Rejected,
             E::None,
@@ -282,6 +267,7 @@ pub(crate) fn explain_as(
         ),
     };
     let error = Error::new(other_kind.unwrap_or(kind), effect, backend, operation, message);
+    let error = advice(failure).into_iter().fold(error, Error::with_advice);
     // Nodes that are deleted free the quota, and a path that is removed when it is empty restarts its counter.
     let is_full = matches!(failure, Failure::Client(ClientError::QuotaExceeded) | Failure::Overflow);
     let error = if is_full { error.temporary() } else { error };
@@ -289,6 +275,37 @@ pub(crate) fn explain_as(
         Some(source) => error.with_source(source.clone()),
         None => error,
     }
+}
+
+/// The advice for the failures whose message has none.
+fn advice(failure: &Failure) -> Option<Advice> {
+    let (remedy, text) = match failure {
+        Failure::Tls(reasons) if reasons.contains("invalid peer certificate") => (
+            Remedy::Authority,
+            "trust the server's authority with {`Login::with_authority`}, or correct its certificate",
+        ),
+        Failure::Tls(reasons) if reasons.contains("corrupt message") => {
+            (Remedy::Address, "check that this is the server's secureClientPort")
+        }
+        Failure::Tls(_) => {
+            (Remedy::Certificate, "set a client certificate that the server trusts with {`Login::with_certificate`}")
+        }
+        Failure::Limit(_) => {
+            (Remedy::RequestLimit, "check that the server in use is up and reachable, or raise {the request limit}")
+        }
+        Failure::Client(error) | Failure::Connect(error, _) => match error {
+            ClientError::NoAuth => {
+                (Remedy::Login, "set its credentials with {`Connector::with_auth`}, or correct the ACLs of the path")
+            }
+            ClientError::AuthFailed => (Remedy::Login, "check those of {`Connector::with_auth`}"),
+            ClientError::InvalidAcl => {
+                (Remedy::Login, "ACLs for the creator need a session with credentials ({`Connector::with_auth`})")
+            }
+            _ => return None,
+        },
+        _ => return None,
+    };
+    Some(Advice::about(remedy, text))
 }
 
 const CONNECT_REMEDY: &str = "check the connect string, and that a majority of the servers is up";
@@ -335,22 +352,9 @@ fn diagnose(error: &ClientError, servers: &Servers) -> (ErrorKind, Effect, Strin
         C::Unimplemented => {
             (K::Unsupported, E::None, format!("{servers} does not support this request; use ZooKeeper 3.5 or newer"))
         }
-        C::NoAuth => (
-            K::Rejected,
-            E::None,
-            "the session has no right to do this (NoAuth); set its credentials with `Connector::with_auth`, or correct \
-             the ACLs of the path"
-                .to_owned(),
-        ),
-        C::AuthFailed => {
-            (K::Rejected, E::None, format!("{servers} refused the credentials; check those of `Connector::with_auth`"))
-        }
-        C::InvalidAcl => (
-            K::Rejected,
-            E::None,
-            "the server refused the ACLs; `creator_all` needs a session with credentials (`Connector::with_auth`)"
-                .to_owned(),
-        ),
+        C::NoAuth => (K::Rejected, E::None, "the session has no right to do this (NoAuth)".to_owned()),
+        C::AuthFailed => (K::Rejected, E::None, format!("{servers} refused the credentials")),
+        C::InvalidAcl => (K::Rejected, E::None, "the server refused the ACLs".to_owned()),
         C::QuotaExceeded => (K::Rejected, E::None, "the quota of the path is used up; raise it".to_owned()),
         C::NoChildrenForEphemerals => {
             let message =
@@ -358,7 +362,7 @@ fn diagnose(error: &ClientError, servers: &Servers) -> (ErrorKind, Effect, Strin
             (K::Rejected, E::None, message.to_owned())
         }
         C::BadArguments(message) => {
-            let message = format!("the request is not valid ({message}); correct the options");
+            let message = format!("the request is not valid ({message}); correct the prefix or the address");
             (K::InvalidInput, E::None, message)
         }
         error if is_answer(error) => {

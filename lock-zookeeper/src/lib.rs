@@ -41,6 +41,8 @@
 //! # Features
 //!
 //! `tls`: `ZooKeeperOptions::with_tls`, with rustls and ring.
+//!
+//! `tls-no-provider`: the same without ring, for a program that has its own provider for rustls.
 
 #[doc(hidden)]
 pub mod cli;

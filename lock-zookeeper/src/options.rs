@@ -162,7 +162,7 @@ impl ZooKeeperOptions {
     ///
     /// A session reaches each server through a port of this process on 127.0.0.1, which serves no other client. A
     /// connector with SASL cannot use that port, so it needs its own TLS instead.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     #[must_use]
     pub fn with_tls(mut self) -> Self {
         self.is_tls = true;

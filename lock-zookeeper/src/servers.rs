@@ -42,7 +42,10 @@ impl Servers {
                 (None, None) => (*part, false),
             };
             if part.contains("://") {
-                return Err(fault("is a URL, so leave out the part before the host"));
+                return Err(fault(
+                    "is a URL, so pass it to `lock_any::connect`, or leave out the part before the host and replace \
+                     its parameters by the options `with_prefix` and `with_naming`",
+                ));
             }
             let (address, path) = part.split_once('/').map_or((part, None), |(address, path)| (address, Some(path)));
             if path.is_some() && at + 1 < parts.len() {

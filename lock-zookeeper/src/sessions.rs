@@ -7,9 +7,9 @@ mod logins;
 mod probe;
 mod proof;
 mod session;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 mod tls;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 mod tunnel;
 mod vote;
 

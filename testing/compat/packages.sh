@@ -34,7 +34,10 @@ edition = "2024"
 
 [dependencies]
 tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+lock-any.features = ["redis"]
 MANIFEST
+cp -r program ../git-program
+for crate in lock-any lock-testkit; do echo "$crate.git = \"file://$folder/repository\""; done >>../git-program/Cargo.toml
 for crate in "${crates[@]}"; do
     mkdir "$crate"
     tar --extract --strip-components=1 --directory "$crate" --file "$CARGO_TARGET_DIR/package/$crate"-[0-9]*.crate
@@ -45,8 +48,11 @@ done
 
 # Without --locked, cargo takes the newest versions that the manifests allow.
 echo "Installing hasp from the packages (takes minutes)"
-cargo install --quiet --debug --root "$folder/from-packages" --path lock-cli
+cargo install --quiet --debug --root "$folder/from-packages" --path lock-cli 2>&1 | tee "$folder/said"
+if grep --quiet '^warning: use of deprecated' "$folder/said"; then fail "the installation warns of deprecated items"; fi
 echo "Installing hasp from git"
 (cd "$folder" && cargo install --quiet --debug --root from-git --git "file://$folder/repository" lock-cli)
 echo "Building a program that depends on all libraries"
 cargo run --quiet --manifest-path program/Cargo.toml -- "$folder"/from-{packages,git}/bin/hasp
+echo "Building the same program from git, for Redis alone"
+(cd "$folder/git-program" && cargo run --quiet -- "$folder/from-git/bin/hasp")

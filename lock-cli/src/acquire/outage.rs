@@ -6,6 +6,8 @@ use humantime::format_duration;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::time::{Instant, sleep};
 
+use crate::failure::for_users;
+
 /// Longer than a switchover or a failover. There is a limit, so that the jobs of a broken store do not pile up.
 const LONGEST_OUTAGE: Duration = Duration::from_secs(180);
 
@@ -23,7 +25,7 @@ pub(super) async fn outlast<T>(acquire: impl AsyncFn(Option<Duration>) -> Result
         match acquire(None).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => {
                 let longest = format_duration(LONGEST_OUTAGE);
-                tracing::warn!("{error}; waiting for the store, and trying again for at least {longest}");
+                tracing::warn!("{}; waiting for the store, and trying again for at least {longest}", for_users(&error));
             }
             acquired => return acquired,
         }

@@ -42,7 +42,7 @@ pub(super) enum Level {
 
 impl Finding {
     pub(super) fn ok(check: &'static str, found: impl Into<String>, meaning: impl Into<String>) -> Self {
-        let (found, meaning) = (found.into(), crate::failure::for_users(&meaning.into()));
+        let (found, meaning) = (found.into(), meaning.into());
         Self { level: Level::Ok, check, found, servers: Vec::new(), meaning, fix: None, checked: true, unless: None }
     }
 

@@ -8,6 +8,7 @@ use lock_core::backend::Backend;
 use lock_core::{Error, ErrorKind, Lease, LockKey, Locks, Options};
 
 use super::finding::Finding;
+use crate::failure::for_users;
 use crate::holder;
 
 /// How long to wait for the test lock. Nobody else wants it.
@@ -26,7 +27,7 @@ pub(super) async fn check(backend: &Arc<dyn Backend>) -> Vec<Finding> {
     let key = LockKey::new(format!("hasp-doctor/{}", process::id())).expect("the name is short");
     let began = Instant::now();
     if let Err(error) = try_lock(backend, &key).await {
-        return vec![Finding::danger("test lock", "failed", error.to_string())];
+        return vec![Finding::danger("test lock", "failed", for_users(&error))];
     }
     let took = began.elapsed();
     let done = format!("done in {}", rounded(took));
@@ -62,7 +63,7 @@ async fn check_operator_rights(backend: &Arc<dyn Backend>, key: &LockKey) -> Vec
     // Some strategies cannot list their locks, which is no question of rights.
     let failed = failed.filter(|(_, error)| error.kind() != ErrorKind::Unsupported);
     let findings = failed.map(|(command, error)| {
-        let meaning = format!("locks work, but `hasp {command}` does not: {error}");
+        let meaning = format!("locks work, but `hasp {command}` does not: {}", for_users(&error));
         Finding::note("rights", format!("not for `{command}`"), meaning)
     });
     findings.collect()

@@ -4,6 +4,7 @@ mod replication;
 
 use std::time::Duration;
 
+use lock_any::store::postgres::Postgres;
 use lock_postgres::cli::{Row, Session};
 use sqlx::Error;
 use tokio::time::timeout;
@@ -13,7 +14,7 @@ use tracing::subscriber::NoSubscriber;
 use super::clock::{self, unix_ms};
 use super::finding::Finding;
 use crate::duration;
-use crate::store::postgres::Postgres;
+use crate::failure::for_users;
 
 /// The checks that need the server's settings.
 const CHECKS: [&str; 6] = ["version", "topology", "persistence", "replication", "clock", "tables"];
@@ -65,7 +66,7 @@ pub(super) async fn check(store: &Postgres) -> Vec<Finding> {
     let limit = options.connect_limit;
     // The backend has logged the warnings about the URL.
     let connected = Session::connect(&store.url(), options).with_subscriber(NoSubscriber::new()).await;
-    let (settings, upkeep) = match connected.map_err(|error| error.to_string()) {
+    let (settings, upkeep) = match connected.map_err(|error| for_users(&error)) {
         Ok(mut connection) => {
             // The first answer through a pooler may wait for a login, which would look like a wrong clock.
             let upkeep = within(limit, check_upkeep(&mut connection)).await;

@@ -6,13 +6,13 @@ mod sentinel;
 mod server;
 
 use futures_util::future::join_all;
+use lock_any::store::redis::{Access, Server as Address};
 use lock_core::backend::{Backend, WakeUp};
 use lock_redis::redis::{Client, ConnectionAddr, ErrorKind, RedisError, RedisResult};
 
 use self::server::{Place, Server};
 use super::clock::SYNCHRONISED_MS;
 use super::finding::{Finding, merged};
-use crate::store::redis::{Access, Server as Address};
 
 /// The check of a server that cannot be reached.
 const CONNECTION: &str = "connection";

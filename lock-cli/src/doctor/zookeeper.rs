@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lock_any::store::zookeeper::ZooKeeper;
 use lock_zookeeper::ZooKeeperOptions;
 
 use super::finding::Finding;
-use crate::store::zookeeper::ZooKeeper;
 
 /// From how many nodes on their number is reported. If they are the paths of locks, their list has about 2 MB, which is
 /// more than a Java client reads.

@@ -4,11 +4,9 @@ use std::env;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 
-use crate::failure::for_users;
-use crate::input;
+use lock_any::input;
 
 /// Writes lines without the passwords in the arguments, and with escapes for what a terminal would obey or not show.
-/// It also words the libraries' advice [for users](for_users).
 ///
 /// Each call of `write` must contain one whole line. The escapes are those of JSON, so a line of JSON stays valid.
 pub(super) struct Harmless<W> {
@@ -23,7 +21,7 @@ impl<W> Harmless<W> {
             let quoted = serde_json::Value::from(argument.as_str()).to_string();
             quoted[1..quoted.len() - 1].to_owned()
         });
-        let passwords = arguments.iter().cloned().chain(in_json).flat_map(|text| input::passwords_in(&text)).collect();
+        let passwords = arguments.iter().cloned().chain(in_json).flat_map(|text| passwords_in(&text)).collect();
         Self { output, passwords }
     }
 }
@@ -32,7 +30,7 @@ impl<W: Write> Write for Harmless<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line.strip_suffix(b"\n").unwrap_or(line));
         let mut harmless = String::new();
-        for char in for_users(&input::masked(&text, &self.passwords)).chars() {
+        for char in masked(&text, &self.passwords).chars() {
             match char {
                 '\n' | '\r' | '\t' => harmless.extend(char.escape_default()),
                 _ if char != ' ' && input::is_invisible(char) => {
@@ -50,14 +48,46 @@ impl<W: Write> Write for Harmless<W> {
     }
 }
 
+/// The parts of a text that look like the password of a URL or a connection string, each with its replacement.
+pub(crate) fn passwords_in(text: &str) -> Vec<(String, String)> {
+    let mut found = Vec::new();
+    for url in text.split("://").skip(1) {
+        if let Some((_user, password)) = url.rsplit_once('@').and_then(|(login, _)| login.split_once(':')) {
+            found.push((format!(":{password}@"), ":***@".to_owned()));
+        }
+    }
+    let lower = text.to_ascii_lowercase();
+    for name in ["password=", "pass="] {
+        for (at, _) in lower.match_indices(name) {
+            // To the end, because the password may contain what separates the parameters.
+            found.push((text[at..].to_owned(), format!("{name}***")));
+        }
+    }
+    found
+}
+
+/// The text with `***` for each of these [passwords](passwords_in).
+pub(crate) fn masked(text: &str, passwords: &[(String, String)]) -> String {
+    passwords.iter().fold(text.to_owned(), |text, (password, mask)| text.replace(password, mask))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_warning_of_a_library_names_the_option() {
-        let mut log = Harmless::new(Vec::new());
-        log.write_all(b"a node is down (error: raise the request limit)\n").unwrap();
-        assert_eq!(log.output, b"a node is down (error: raise --request-limit)\n");
+    fn each_place_of_a_password_is_masked() {
+        for (text, expected) in [
+            ("redis://:hunter2@a", "redis://:***@a"),
+            ("psql postgres://u:hun/ter@2@a/db -c x", "psql postgres://u:***@a/db -c x"),
+            ("redlock:redis://:one@a,redis://:two@b", "redlock:redis://:***@a,redis://:***@b"),
+            ("unix:/a?pass=hun&ter2", "unix:/a?pass=***"),
+            ("host=a Password='hunter 2'", "host=a password=***"),
+            ("İß pass=ü", "İß pass=***"),
+            ("jobs:alice@example.org", "jobs:alice@example.org"),
+            ("redis://user@a:1", "redis://user@a:1"),
+        ] {
+            assert_eq!(masked(text, &passwords_in(text)), expected);
+        }
     }
 }

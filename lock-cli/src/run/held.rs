@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::command::{FENCING_TOKEN, FENCING_TOKENS};
 use crate::acquire::granted_ttl;
 use crate::enclosing;
+use crate::failure::for_users;
 
 /// The lock of the key, and those of `--also`.
 pub(super) struct Held(pub(super) LockSetGuard);
@@ -78,7 +79,9 @@ impl Held {
                     );
                     return false;
                 }
-                Some(Err(error)) => tracing::warn!("{error}; the lock `{key}` is free when its lease ends"),
+                Some(Err(error)) => {
+                    tracing::warn!("{}; the lock `{key}` is free when its lease ends", for_users(&error));
+                }
                 None => tracing::warn!("the store does not answer; the lock `{key}` is free when its lease ends"),
                 Some(Ok(_)) => {}
             }

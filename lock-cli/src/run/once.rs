@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use humantime::format_duration;
+use lock_any::input;
 use lock_core::{LockKey, Locks, Moment, Once};
 use nix::sys::signal::Signal;
 use tokio::time::sleep;
 
 use super::held::Held;
-use crate::failure::{Failure, NOT_OBTAINED};
-use crate::{duration, input};
+use crate::duration;
+use crate::failure::{Failure, NOT_OBTAINED, for_users};
 
 /// How often a waiter with `--at-most-once` looks whether the holder has recorded this run.
 const LOOK: Duration = Duration::from_secs(1);
@@ -129,7 +130,7 @@ impl Record {
             (None, Err(lost)) => lost.to_string(),
             (None, Ok(())) => match self.once.record_within(held.remaining()).await {
                 Ok(_) => return,
-                Err(error) => error.to_string(),
+                Err(error) => for_users(&error),
             },
         };
         self.warn_unrecorded(&cause);

@@ -25,7 +25,7 @@ use super::progress::Progress;
 use super::terminal::Terminal;
 use super::{OnLost, Options};
 use crate::acquire::Client;
-use crate::failure::{self, Failure};
+use crate::failure::{self, Failure, for_users};
 use crate::store::Store;
 use crate::{duration, runtime};
 
@@ -477,7 +477,7 @@ fn reason(loss: Option<LossReason>, guard: &LockGuard, max_hold: Option<Duration
         (None, Some(limit)) if error.is_none() && limit <= held + rest + KILL_MARGIN => {
             format!("--max-hold {} is almost over", format_duration(limit))
         }
-        (None, _) => error.map_or_else(|| "the store does not renew it".to_owned(), |error| error.to_string()),
+        (None, _) => error.map_or_else(|| "the store does not renew it".to_owned(), |error| for_users(&error)),
         (Some(reason), _) => reason.to_string(),
     }
 }

@@ -7,14 +7,16 @@ use std::{env, fmt};
 use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, Command};
+use lock_any::input;
+use lock_any::store::Limits;
+use lock_any::store::password::PasswordFile;
+use lock_any::store::url::Url;
 use tracing::subscriber::{NoSubscriber, with_default};
 
-use super::password::PasswordFile;
 use super::sources::{PASSWORD_FILE, STORE, Sources};
-use super::url::Url;
-use super::{Limits, Store, password};
+use super::{Store, password};
+use crate::duration;
 use crate::failure::Failure;
-use crate::{duration, input};
 
 const CONNECT_LIMIT: &str = "5s";
 
@@ -86,7 +88,8 @@ impl StoreOptions {
             )));
         };
         let mut sources = Sources::of(text);
-        let (mut urls, is_redlock) = Url::parse_list(text).map_err(|failure| sources.blame_url(failure))?;
+        let (mut urls, is_redlock) =
+            Url::parse_list(text).map_err(|message| sources.blame_url(Failure::usage(message)))?;
         if urls.iter().any(Url::lacks_password)
             && let Some((password, source)) = password::read(self.password_file.as_deref())?
         {
@@ -99,7 +102,7 @@ impl StoreOptions {
         }
         let request = self.request_limit.filter(|limit| !limit.is_zero());
         let ConnectLimit { limit: connect, is_set: is_connect_set } = self.connect_limit;
-        Store::new(urls, is_redlock, Limits { connect, is_connect_set, request }, sources)
+        Store::new(urls, is_redlock, Limits { connect, is_connect_set, request, starts_quickly: true }, sources)
     }
 
     /// Reads the store of the parent process, as [`Store::environment`] describes it. That contains the password

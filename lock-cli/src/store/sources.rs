@@ -1,9 +1,9 @@
 //! Where the URL and the password came from, so that an error can name the place to correct.
 
 use std::env;
+use std::ffi::OsStr;
 
 use crate::failure::Failure;
-use crate::input;
 
 /// The variable that contains the URL of the store.
 pub(super) const STORE: &str = "HASP_STORE";
@@ -26,7 +26,7 @@ impl Sources {
     pub(super) fn of(url: &str) -> Self {
         match env::var(SOURCES).unwrap_or_default().split_once(' ') {
             Some((url, password)) => Self { url: url.to_owned(), password: password.to_owned() },
-            None => Self::both(input::source(url, "--store", STORE)),
+            None => Self::both(source(url, "--store", STORE)),
         }
     }
 
@@ -44,4 +44,9 @@ impl Sources {
         failure.message = format!("{}: {}", self.url, failure.message);
         failure
     }
+}
+
+/// Whether `value` came from the option or from the variable that stands in for it.
+pub(super) fn source(value: impl AsRef<OsStr>, option: &'static str, variable: &'static str) -> &'static str {
+    if env::var_os(variable).is_some_and(|set| set == value.as_ref()) { variable } else { option }
 }

@@ -1,3 +1,4 @@
+use lock_any::store::redis;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -197,6 +198,6 @@ proptest! {
             }
             Err(failure) => prop_assert!(failure.code == USAGE && failure.message.contains("; "), "{failure}"),
         }
-        input::masked(&text, &input::passwords_in(&text));
+        crate::log::masked(&text, &crate::log::passwords_in(&text));
     }
 }

@@ -34,6 +34,7 @@ mod redis_logins;
 mod request_limit;
 mod run;
 mod servers;
+mod service;
 mod status;
 mod stopping;
 mod stores;

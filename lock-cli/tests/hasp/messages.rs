@@ -85,3 +85,15 @@ fn a_failed_attempt_to_connect_to_zookeeper_is_printed_only_with_verbose() {
         assert_eq!((ended.code, ended.messages.contains("fails to establish session")), (0, is_printed), "{ended:?}");
     }
 }
+
+#[test]
+fn a_key_that_looks_like_advice_is_shown_as_it_is() {
+    let (_folder, store) = crate::servers::local_store();
+    for key in ["max_hold", "use a longer {ttl}; use a longer ttl"] {
+        assert_eq!(outcome(hasp(&store, "hold --detach 1h").arg(key)).code, 0);
+        for (option, advice) in [("-n", "is held"), ("--ttl 1ms", "use a longer --ttl")] {
+            let messages = outcome(hasp(&store, &format!("run {option}")).args([key, "--", "true"])).messages;
+            assert!(messages.contains(advice) && (option != "-n" || messages.contains(key)), "{messages}");
+        }
+    }
+}

@@ -137,3 +137,18 @@ fn a_plug_in_has_the_connect_limit_only_if_that_is_set() {
     let [slow, hangs] = started.map(|running| running.end().messages);
     assert!(slow.contains("exit status: 3") && hangs.contains("took more than 5s"), "{slow}{hangs}");
 }
+
+#[test]
+fn a_service_with_the_same_url_takes_turns_with_hasp() {
+    crate::service::take_turns(&store(&CLUSTER.new_namespace().unwrap()));
+}
+
+#[test]
+fn the_authority_may_be_the_certificate_of_the_server_itself() {
+    let kubeconfig = CLUSTER.kubeconfig().with_file_name("pinned");
+    let text = fs::read_to_string(CLUSTER.kubeconfig()).unwrap();
+    fs::write(&kubeconfig, text.replace("authority.crt", "server.crt")).unwrap();
+    let store = format!("kubernetes:{}?kubeconfig={}", CLUSTER.new_namespace().unwrap(), kubeconfig.display());
+    let ended = run(&store, "run job -- true");
+    assert_eq!(ended.code, 0, "{ended:?}");
+}

@@ -181,7 +181,7 @@ fn the_first_hasp_that_may_create_tables_in_postgres_does_so() {
 
     let pooler = PgBouncer::builder(&server).default_settings().start().unwrap();
     let message = fails(&mut hold(&pooler.url()), USAGE);
-    assert!(message.contains("add ?pooler=true to the URL"), "{message}");
+    assert!(message.contains("use ?pooler=true"), "{message}");
     assert!(has_token(&succeeds(&mut hold(&(pooler.url() + "?pooler=true")))));
 }
 

@@ -29,6 +29,7 @@ fn both_sides_check_the_certificates() {
     let complete = format!("zookeepers://{tls},{}?sslrootcert=ca.crt&sslcert=own.pem&acl=creator", second.addr());
     for (store, code, message) in [
         (complete.clone(), 0, ""),
+        (complete.replace("ca.crt", "own.pem"), 0, ""),
         (format!("zookeepers://{tls}?sslcert=own.pem"), 69, "its authority is unknown"),
         (format!("zookeepers://{tls}?sslrootcert=ca.crt"), 69, "?sslcert=FILE&sslkey=FILE"),
         (format!("zookeeper://{tls}?sslrootcert=ca.crt"), 64, "zookeepers://"),

@@ -20,7 +20,7 @@ use super::{Driver, HeldLease, InFlight, LATE, Retries, nested};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
 use crate::clock::sleep_until;
 use crate::owner::random_bits;
-use crate::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Result, lease, options};
+use crate::{Advice, Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Remedy, Result, lease, options};
 
 /// An acquisition: its claim, its entry in the local queue, and the backend call in flight.
 ///
@@ -327,9 +327,9 @@ impl<'a> Acquisition<'a> {
         let now = Moment::now();
         if lease::deadline(grant.sent_at, ttl) <= now {
             self.reject_grant(grant);
-            let message =
-                format!("the grant arrived after its lease of {ttl:?} had ended; use a longer ttl or a faster store");
-            return Err(self.driver.error(ErrorKind::Unavailable, "acquire", message).with_key(&self.claim.key));
+            let message = format!("the grant arrived after its lease of {ttl:?} had ended");
+            let error = self.driver.error(ErrorKind::Unavailable, "acquire", message).with_key(&self.claim.key);
+            return Err(error.with_advice(Advice::about(Remedy::Ttl, "use a longer {ttl} or a faster store")));
         }
         let entry = self.entry.take().expect("the entry is kept until the lease takes it");
         let uncertain = std::mem::take(&mut self.uncertain);

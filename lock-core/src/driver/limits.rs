@@ -3,7 +3,7 @@ use std::time::Duration;
 use super::queue::{Delay, Outage};
 use super::{Driver, nested};
 use crate::clock::sleep_until;
-use crate::{Effect, Error, ErrorKind, LockKey, Mode, Moment};
+use crate::{Advice, Effect, Error, ErrorKind, LockKey, Mode, Moment, Remedy};
 
 /// The time limits of one acquisition.
 #[derive(Clone, Copy, Debug)]
@@ -69,14 +69,14 @@ impl Limits {
                     format!("the store was still admitting other tasks of this process after {limit:?}; wait longer");
                 error(ErrorKind::TimedOut, message)
             }
-            Delay::Unanswered => {
-                let message =
-                    format!("the store did not answer within {limit:?}; check that it is up, or use a longer limit");
-                error(ErrorKind::Unavailable, message).with_effect(Effect::Unknown)
-            }
+            Delay::Unanswered => error(ErrorKind::Unavailable, format!("the store did not answer within {limit:?}"))
+                .with_advice(Advice::about(Remedy::WaitLimit, "check that it is up, or use a longer {limit}"))
+                .with_effect(Effect::Unknown),
             Delay::Outage(Outage { last_error, .. }) => {
-                let message = format!("still failing after {limit:?}: {}", last_error.message());
-                error(ErrorKind::Unavailable, message).with_effect(last_error.effect()).with_source_of(last_error)
+                let error =
+                    error(ErrorKind::Unavailable, format!("still failing after {limit:?}: {}", last_error.problem()));
+                let error = error.with_effect(last_error.effect()).with_source_of(last_error);
+                last_error.advice().cloned().into_iter().fold(error, Error::with_advice)
             }
         }
     }
@@ -97,10 +97,9 @@ pub(super) fn timed_out(driver: &Driver, key: &LockKey, mode: Mode, limit: Durat
     let message = if let Some(message) = nested::explain_timeout(driver, key, mode, limit, has_changed_hands) {
         message
     } else if let Some(blocker) = driver.queue.blocker(key) {
-        format!(
-            "the lock was not free within {limit:?}, because {blocker} blocks it beyond its lease; try again later, or \
-             end that with `force_release`"
-        )
+        let problem = format!("the lock was not free within {limit:?}, because {blocker} blocks it beyond its lease");
+        let advice = Advice::about(Remedy::ForcedRelease, "try again later, or end that with {`force_release`}");
+        return driver.error(ErrorKind::TimedOut, "acquire", problem).with_key(key).with_advice(advice);
     } else if limit.is_zero() {
         "another client holds the lock; try again later or wait longer".to_owned()
     } else if has_changed_hands {

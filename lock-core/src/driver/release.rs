@@ -200,7 +200,7 @@ async fn keep_until(driver: &Arc<Driver>, held: Arc<HeldLease>, end: Moment) -> 
     drop(kept);
     if lost == Some(LossReason::ShutDown) {
         // The keeper releases it.
-        let message = "the lock was released before its delay had passed, because this `Locks` was shut down";
+        let message = "the lock was released before its delay had passed, because the client was shut down";
         return Err(driver.error(ErrorKind::ShutDown, "release_after", message).with_key(&held.grant.claim.key));
     }
     let answer = release_lease(driver, held, None, driver.options.unavailable_after).await;

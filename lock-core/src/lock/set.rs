@@ -14,7 +14,7 @@ use super::Lock;
 use crate::clock::sleep_until;
 use crate::driver::{Backoff, KeeperRef};
 use crate::guard::job;
-use crate::{Error, ErrorKind, LockGuard, LossReason, Moment, Release, Result, Watch};
+use crate::{Advice, Error, ErrorKind, LockGuard, LossReason, Moment, Release, Remedy, Result, Watch};
 
 /// Several locks that are acquired together, from [`Locks::all`](crate::Locks::all). Only its guards hold anything.
 ///
@@ -265,8 +265,9 @@ impl LockSet {
     fn lost_early(&self, error: Error) -> Error {
         let (ErrorKind::Lost, Some(key)) = (error.kind(), error.key().cloned()) else { return error };
         let count = self.locks.len();
-        let message = format!("the lock was lost before all {count} were acquired; try again, or use a longer lease");
-        self.locks[0].handle.driver.error(ErrorKind::Lost, "acquire", message).with_key(&key).with_source(error)
+        let message = format!("the lock was lost before all {count} were acquired");
+        let lost = self.locks[0].handle.driver.error(ErrorKind::Lost, "acquire", message).with_key(&key);
+        lost.with_advice(Advice::about(Remedy::Ttl, "try again, or use a longer {ttl}")).with_source(error)
     }
 }
 

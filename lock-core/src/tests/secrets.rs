@@ -31,3 +31,15 @@ async fn a_reload_that_hangs_or_fails_leaves_the_last_login() {
     }
     assert_eq!(secrets.changed(&login("first")).await, login("second"));
 }
+
+#[tokio::test]
+async fn a_fallback_supplies_the_missing_parts_and_reports_their_changes() {
+    let own = Secrets::new(Login::new().with_password("own"));
+    let fallback = Secrets::new(login("other")).with_reload(|| Ok(login("other").with_authority("new")));
+    let (secrets, first) = (own.clone().with_fallback(fallback), login("own"));
+    assert_eq!(secrets.current(), first);
+    let (second, _) = tokio::join!(secrets.changed(&first), secrets.reload());
+    assert_eq!(second, login("own").with_authority("new"));
+    let (third, ()) = tokio::join!(secrets.changed(&second), async { own.replace(Login::new()) });
+    assert_eq!(third, login("other").with_authority("new"));
+}

@@ -30,12 +30,16 @@ pub(crate) fn parse_all(urls: Vec<String>) -> Result<Vec<Endpoint>> {
 
 /// Returns host and port. The client reads an endpoint without a scheme as http://, unless it has TLS options.
 fn name(url: &str) -> std::result::Result<String, &'static str> {
-    const FORM: &str = "cannot be read as an address; write it as http://host:2379, or https://host:2379 with TLS";
+    const FORM: &str = "cannot be read as an address; correct its host";
 
     if url.is_empty() {
         return Err("is empty; write it as http://host:2379, or https://host:2379 with TLS");
     }
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+    if matches!(scheme, "etcd" | "etcds") || rest.contains("prefix=") || rest.contains("names=") {
+        return Err("is a URL of `hasp`; pass it to `lock_any::connect`, or write http://host:2379 and replace its \
+                    parameters by the options `with_prefix` and `with_names`");
+    }
     if !matches!(scheme, "http" | "https") {
         return Err(
             "begins with neither http:// nor https://; write it as http://host:2379, or https://host:2379 with TLS",

@@ -8,18 +8,27 @@ use tokio::sync::mpsc;
 use tonic::transport::channel::Change;
 use tonic::transport::{Channel as Connection, Endpoint, Error as ConnectError, Uri};
 
+/// Changes the settings that the library has made for an endpoint.
+pub(super) type Adjust = Box<dyn Fn(Endpoint) -> Endpoint + Send + Sync>;
+
 /// Creates a client of one endpoint. It connects on first use.
-pub(crate) async fn connect(url: &str, options: ConnectOptions) -> Result<Client, ClientError> {
+pub(super) async fn connect(url: &str, options: ConnectOptions, tls: Option<Adjust>) -> Result<Client, ClientError> {
+    // Without a provider, tonic panics.
+    #[cfg(all(feature = "tls-no-provider", not(feature = "tls")))]
+    if url.starts_with("https://") && !lock_core::tls::install_provider() {
+        return Err(ClientError::InvalidArgs(lock_core::tls::NO_PROVIDER.to_owned()));
+    }
     // For the others, the library decides which TLS to use. A channel of our own would always use rustls.
-    if url.starts_with("http://") {
-        Client::connect_with_balanced_channel([url], Some(options), SharedChannel).await
+    if url.starts_with("http://") || tls.is_some() {
+        let adjust = tls.unwrap_or_else(|| Box::new(|endpoint| endpoint.executor(Yielding)));
+        Client::connect_with_balanced_channel([url], Some(options), SharedChannel(adjust)).await
     } else {
         Client::connect([url], Some(options)).await
     }
 }
 
-/// The library's own channel, with another executor.
-struct SharedChannel;
+/// The library's own channel, with another executor or another check of certificates.
+struct SharedChannel(Adjust);
 
 impl BalancedChannelBuilder for SharedChannel {
     type Error = ConnectError;
@@ -31,7 +40,7 @@ impl BalancedChannelBuilder for SharedChannel {
         tokio::spawn(async move {
             while let Some(change) = received.recv().await {
                 let change = match change {
-                    Change::Insert(uri, endpoint) => Change::Insert(uri, Endpoint::executor(endpoint, Yielding)),
+                    Change::Insert(uri, endpoint) => Change::Insert(uri, self.0(endpoint)),
                     Change::Remove(uri) => Change::Remove(uri),
                 };
                 if endpoints.send(change).await.is_err() {

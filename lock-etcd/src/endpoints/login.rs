@@ -3,11 +3,11 @@
 use etcd_client::{Client, ConnectOptions, Error as ClientError};
 use lock_core::{Login, Secrets};
 
-use super::channel;
+use super::channel::{self, Adjust};
 use crate::error::Failure;
 
 /// Creates a client of one endpoint.
-pub(super) async fn connect(
+pub(crate) async fn connect(
     url: &str,
     mut options: ConnectOptions,
     secrets: Option<&Secrets>,
@@ -16,13 +16,14 @@ pub(super) async fn connect(
     if let Some((user, password)) = user(&login)? {
         options = options.with_user(user, password);
     }
+    let mut tls = None;
     if has_certificates(&login) {
         if !url.starts_with("https://") {
             return Err(Failure::Secrets("have a certificate, which needs TLS", "begin each endpoint with https://"));
         }
-        options = with_certificates(options, &login)?;
+        (options, tls) = with_certificates(options, &login)?;
     }
-    channel::connect(url, options).await.map_err(|error| match error {
+    channel::connect(url, options, tls).await.map_err(|error| match error {
         ClientError::TransportError(_) if has_certificates(&login) => Failure::Secrets(
             "have certificates that cannot be used",
             "give the authority, the certificate and its own key in PEM, without a passphrase",
@@ -56,13 +57,14 @@ fn user(login: &Login) -> Result<Option<(String, String)>, Failure> {
     match (login.user(), login.password()) {
         (Some(user), Some(password)) => Ok(Some((user.to_owned(), password.to_owned()))),
         (None, None) => Ok(None),
-        _ => Err(Failure::Secrets("have only one of user and password", "set both in the `Login`")),
+        _ => Err(Failure::Secrets("have only one of user and password", "set both")),
     }
 }
 
-#[cfg(feature = "tls")]
-fn with_certificates(options: ConnectOptions, login: &Login) -> Result<ConnectOptions, Failure> {
+#[cfg(feature = "tls-no-provider")]
+fn with_certificates(options: ConnectOptions, login: &Login) -> Result<(ConnectOptions, Option<Adjust>), Failure> {
     use etcd_client::{Certificate, Identity, TlsOptions};
+    use lock_core::tls::{certificates, verifier};
 
     // Only `Debug` shows whether the options have TLS. Its parts cannot be read, and so cannot be kept.
     if !format!("{:?}", options.clone().with_user("", "")).contains(" tls: None") {
@@ -71,17 +73,22 @@ fn with_certificates(options: ConnectOptions, login: &Login) -> Result<ConnectOp
             "remove those options, and put the authority and the certificate into the secrets",
         ));
     }
-    let mut tls = match login.authority() {
-        Some(authority) => TlsOptions::new().ca_certificate(Certificate::from_pem(authority)),
-        None => TlsOptions::new().with_enabled_roots(),
-    };
+    let mut tls = TlsOptions::new();
     if let Some((certificate, key)) = login.certificate() {
         tls = tls.identity(Identity::from_pem(certificate, key));
     }
-    Ok(options.with_tls(tls))
+    let Some(authority) = login.authority() else { return Ok((options.with_tls(tls.with_enabled_roots()), None)) };
+    let options = options.with_tls(tls.clone().ca_certificate(Certificate::from_pem(authority)));
+    // The library takes no verifier. It reports unusable certificates first, and its stricter check stays otherwise.
+    let adjust = certificates(authority.as_bytes()).and_then(verifier).map(|verifier| -> Adjust {
+        Box::new(move |endpoint| {
+            endpoint.clone().tls_config_with_verifier(tls.clone(), std::sync::Arc::clone(&verifier)).unwrap_or(endpoint)
+        })
+    });
+    Ok((options, adjust))
 }
 
-#[cfg(not(feature = "tls"))]
-fn with_certificates(_: ConnectOptions, _: &Login) -> Result<ConnectOptions, Failure> {
+#[cfg(not(feature = "tls-no-provider"))]
+fn with_certificates(_: ConnectOptions, _: &Login) -> Result<(ConnectOptions, Option<Adjust>), Failure> {
     Err(Failure::Secrets("have a certificate, which needs TLS", "turn on the feature `tls` of lock-etcd"))
 }

@@ -45,10 +45,15 @@ impl Dialer {
         if !config.proxy_url.iter().all(is_known) {
             return Err(Problem::invalid("the URL of the proxy must begin with http, https or socks5"));
         }
-        // kube panics if the program enables two providers of rustls and chooses none. An error means it has chosen.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        // kube panics if the program enables two providers of rustls and chooses none. There is always ring.
+        let _has_provider = lock_core::tls::install_provider();
         config.auth_info = AuthInfo::default();
         let mut tls = config.rustls_client_config().map_err(|error| Problem::of_configuration(&error))?;
+        // In a pod, kube has a verifier that reads the authority again.
+        let named = config.root_cert.filter(|_| !config.accept_invalid_certs && config.root_cert_file.is_none());
+        if let Some(verifier) = lock_core::tls::verifier(named.into_iter().flatten().map(Into::into).collect()) {
+            tls.dangerous().set_certificate_verifier(verifier);
+        }
         if let Some(identity) = &identity {
             let key = identity.certified_key(tls.crypto_provider()).map_err(Problem::unusable)?;
             tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(key));

@@ -10,6 +10,9 @@ const HONOURED: &str = "application_name connect_timeout dbname fallback_applica
 const WITHOUT_EFFECT: &str = "client_encoding gssdelegation gsslib krbsrvname load_balance_hosts max_protocol_version \
     sslcompression statement-cache-capacity";
 
+/// The parameters of `hasp` that are options of the same name here.
+const OF_HASP: [&str; 4] = ["prefix", "schema", "pooler", "retention"];
+
 const VERIFY: &str = "remove it, and check that it is the right server with sslmode=verify-full";
 const REVOKED: &str = "remove it, and name an authority in `sslrootcert` that has no revoked certificates";
 const ON_SERVER: &str = "remove it, and set it on the server";
@@ -65,6 +68,11 @@ pub(super) fn warn(parameters: &Parameters) {
     for (name, _) in &parameters.list {
         if parameter_names().any(|known| known == name) {
             may_be_password = name.ends_with("password");
+        } else if let Some(name) = OF_HASP.iter().find(|known| known.eq_ignore_ascii_case(name)) {
+            tracing::warn!(
+                "the parameter `{name}` has no effect here, so `hasp` may use other locks; pass the URL to \
+                 `lock_any::connect`, or replace the parameter by `LeaseOptions::with_{name}`"
+            );
         } else if may_be_password {
             tracing::warn!("an unknown parameter follows the password; remove it, or write `%26` for `&`");
         } else {

@@ -1,9 +1,8 @@
 //! What the errors of the client, the server and a pooler mean for a lock.
 
-use std::borrow::Cow;
 use std::io;
 
-use lock_core::{Effect, ErrorKind};
+use lock_core::{Advice, Effect, ErrorKind, Remedy};
 use sqlx::Error as SqlError;
 
 /// The SQLSTATE that `hasp_fence` raises if the lock is lost. Codes of the class HL belong to nobody else.
@@ -29,10 +28,16 @@ pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's s
 pub(super) const TOO_MANY_CLIENTS: &[&str] =
     &["no more connections", "client connections exceeded", "client connections reached", "max clients reached"];
 
-const REFUSED_OPTIONS: &str = "this is a pooler, so connect to the server itself, or use \
-    `LeaseOptions::with_pooler(true)` and no `options` in the URL";
+const REFUSED_CERTIFICATE: &[&str] = &["client certificate", "certificate authentication failed"];
 
-const WRONG_LOGIN: &str = "check user and password, also in .pgpass, and the server's pg_hba.conf";
+const REFUSED_OPTIONS: Advice = Advice::about(
+    Remedy::Pooler,
+    "this is a pooler, so connect to the server itself, or use {`LeaseOptions::with_pooler(true)`} and no `options` in \
+     the URL",
+);
+
+const WRONG_LOGIN: Advice =
+    Advice::about(Remedy::Login, "check user and password, also in .pgpass, and the server's pg_hba.conf");
 pub(crate) const WRONG_DATABASE: &str = "check the name of the database in the URL";
 
 /// The kind and the effect of an error, what has happened, and what to do.
@@ -41,17 +46,17 @@ pub(crate) struct Diagnosis {
     pub(crate) kind: ErrorKind,
     pub(crate) effect: Effect,
     pub(crate) problem: String,
-    pub(crate) remedy: Cow<'static, str>,
+    pub(crate) remedy: Advice,
     /// Whether the server has run out of something, which can pass.
     pub(crate) is_full: bool,
 }
 
 impl Diagnosis {
-    pub(crate) fn new(kind: ErrorKind, effect: Effect, problem: impl Into<String>, remedy: &'static str) -> Self {
-        Self { kind, effect, problem: problem.into(), remedy: Cow::Borrowed(remedy), is_full: false }
+    pub(crate) fn new(kind: ErrorKind, effect: Effect, problem: impl Into<String>, remedy: impl Into<Advice>) -> Self {
+        Self { kind, effect, problem: problem.into(), remedy: remedy.into(), is_full: false }
     }
 
-    pub(crate) fn outage(effect: Effect, problem: impl Into<String>, remedy: &'static str) -> Self {
+    pub(crate) fn outage(effect: Effect, problem: impl Into<String>, remedy: impl Into<Advice>) -> Self {
         Self::new(ErrorKind::Unavailable, effect, problem, remedy)
     }
 }
@@ -73,9 +78,12 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
             ErrorKind::Rejected,
             Effect::None,
             format!("there is no TLS connection to the server ({error})"),
-            match cfg!(feature = "tls") {
+            match cfg!(feature = "tls-no-provider") {
+                true if error.to_string().contains("does not support TLS") => {
+                    "turn TLS on in the server, or lower `sslmode`"
+                }
                 true => "check `sslmode` in the URL, and the server's settings for TLS",
-                false => "enable the feature `tls` of this crate, and check `sslmode` in the URL",
+                false => "enable the feature `tls`, and check `sslmode` in the URL",
             },
         ),
         SqlError::Encode(error) => Diagnosis::new(
@@ -88,9 +96,9 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
             ErrorKind::Rejected,
             Effect::None,
             "`channel_binding` or PGCHANNELBINDING is `require`, but this login has no channel binding",
-            match cfg!(feature = "tls") {
+            match cfg!(feature = "tls-no-provider") {
                 true => "use TLS and scram-sha-256 on the server, with no RSA-PSS certificate, or remove that setting",
-                false => "enable the feature `tls` of this crate",
+                false => "enable the feature `tls`",
             },
         ),
         SqlError::Protocol(message) if message.contains("iteration count exceeds") => Diagnosis::new(
@@ -148,14 +156,14 @@ fn diagnose_io(error: &io::Error) -> Diagnosis {
             ErrorKind::Rejected,
             Effect::None,
             format!("the TLS certificate of the server is not accepted ({error})"),
-            "name its authority in `sslrootcert`, or correct the certificate",
+            Advice::about(Remedy::Authority, "name its authority in `sslrootcert`, or correct the certificate"),
         ),
         _ if text.contains("fatal alert") && ["Certificate", "UnknownCA"].iter().any(|word| text.contains(word)) => {
             Diagnosis::new(
                 ErrorKind::Rejected,
                 Effect::None,
                 format!("the server demands a client certificate that it trusts ({error})"),
-                "name one in `sslcert` and `sslkey`",
+                Advice::about(Remedy::Certificate, "name one in `sslcert` and `sslkey`"),
             )
         }
         _ if text.contains("HandshakeFailure") => Diagnosis::outage(
@@ -188,82 +196,109 @@ fn remedy_if_full(code: &str, message: &str) -> Option<&'static str> {
 
 /// The kind, the effect and the advice for an error of the server, by its SQLSTATE. A statement that fails has changed
 /// nothing. Only when the server ends the connection, it may have committed before that.
-fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, &'static str) {
+fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
     use ErrorKind::{Backend, InvalidInput, Lost, Rejected, Unavailable, Unsupported};
     let (kind, remedy) = match code {
-        FENCE_LOST => (Lost, "roll the transaction back, and start again under a new guard"),
+        FENCE_LOST => (Lost, "roll the transaction back, and start again under a new guard".into()),
         SECOND_SET => {
             let remedy = "name that schema to share the locks, or another one to keep them apart \
-                          (`LeaseOptions::with_schema`, or ?schema=NAME for `hasp`)";
-            (Rejected, remedy)
+                          ({`LeaseOptions::with_schema`})";
+            (Rejected, Advice::about(Remedy::Schema, remedy))
         }
         "25P03" | "25P04" => {
-            return (Lost, Effect::None, "the transaction was idle for longer than the lease, and nothing was written");
+            return (
+                Lost,
+                Effect::None,
+                "the transaction was idle for longer than the lease, and nothing was written".into(),
+            );
         }
-        "25006" => (Unavailable, "it is a replica or read-only, so connect to the primary"),
+        "25006" => (Unavailable, "it is a replica or read-only, so connect to the primary".into()),
         // The table of the waiters is not logged.
-        "0A000" if message.contains("during recovery") => (Unavailable, "it is a replica, so connect to the primary"),
+        "0A000" if message.contains("during recovery") => {
+            (Unavailable, "it is a replica, so connect to the primary".into())
+        }
         // The words of RDS Proxy.
         "0A000" if message.contains("command-line options") => (InvalidInput, REFUSED_OPTIONS),
         // The only warning that counts as an error: the wait for a synchronous replica was cancelled.
-        "01000" => return (Unavailable, Effect::Unknown, "a failover may lose this change, so check the replicas"),
-        "57P01" | "57P02" | "57P04" | "57P05" => {
-            return (Unavailable, Effect::Unknown, "the server or an operator ended the connection, so try again");
+        "01000" => {
+            return (Unavailable, Effect::Unknown, "a failover may lose this change, so check the replicas".into());
         }
-        "57P03" => (Unavailable, "it is starting or stopping, so try again later"),
-        "57014" => (Unavailable, "the statement took too long or was cancelled, so check the server's load"),
+        "57P01" | "57P02" | "57P04" | "57P05" => {
+            return (
+                Unavailable,
+                Effect::Unknown,
+                "the server or an operator ended the connection, so try again".into(),
+            );
+        }
+        "57P03" => (Unavailable, "it is starting or stopping, so try again later".into()),
+        "57014" => (Unavailable, "the statement took too long or was cancelled, so check the server's load".into()),
         "55P03" => {
             let advice = "another transaction has locked our tables (see pg_locks) or waits for a synchronous replica, \
                           or the key is overloaded";
-            (Unavailable, advice)
+            (Unavailable, advice.into())
         }
-        "40001" | "40P01" => (Unavailable, "another transaction was in the way, so try again"),
+        "40001" | "40P01" => (Unavailable, "another transaction was in the way, so try again".into()),
         "53300" => {
-            let advice = "raise max_connections, or use fewer connections (`LeaseOptions::with_connections`; `Advisory` \
-                          needs one for each lock)";
-            (Unavailable, advice)
+            let advice = "raise max_connections, or use fewer connections{ (`LeaseOptions::with_connections`; \
+                          `Advisory` needs one for each lock)}";
+            (Unavailable, Advice::about(Remedy::Code, advice))
         }
         "55000" if message.contains("accepting connections") => {
-            (Unavailable, "the database is closed, so try again later")
+            (Unavailable, "the database is closed, so try again later".into())
         }
-        "42704" | "22023" if message.contains("parameter") => (InvalidInput, "correct the `options` in the URL"),
-        "3F000" => (Rejected, "create this schema, or correct its name in the options"),
+        "42704" | "22023" if message.contains("parameter") => (InvalidInput, "correct the `options` in the URL".into()),
+        "3F000" => {
+            (Rejected, Advice::about(Remedy::Schema, "create this schema, or correct {`LeaseOptions::with_schema`}"))
+        }
         "42P01" | "42883" | "42703" => {
-            (Rejected, "create or update the tables and functions with `Lease::migrate`, and check prefix and schema")
+            let advice =
+                "create or update the tables and functions with {`Lease::migrate`}, and check prefix and schema";
+            (Rejected, Advice::about(Remedy::Migration, advice))
         }
         "42501" if message.contains("must be owner") => {
-            (Rejected, "run `Lease::migrate` as the user that created the tables")
+            (Rejected, Advice::about(Remedy::Migration, "run {`Lease::migrate`} as the user that created the tables"))
         }
-        "42501" if message.contains("for database") => (Rejected, "grant the user CONNECT on the database"),
-        "42501" => (Rejected, "grant the user this right (locks need SELECT, INSERT, UPDATE and DELETE on the tables)"),
+        "42501" if message.contains("for database") => (Rejected, "grant the user CONNECT on the database".into()),
+        "42501" => {
+            (Rejected, "grant the user this right (locks need SELECT, INSERT, UPDATE and DELETE on the tables)".into())
+        }
+        "28000" | PROTOCOL if REFUSED_CERTIFICATE.iter().any(|words| message.contains(words)) => {
+            (Rejected, Advice::about(Remedy::Certificate, "check the user, and the certificate in `sslcert`"))
+        }
         "28P01" | "28000" => (Rejected, WRONG_LOGIN),
-        "3D000" => (Rejected, WRONG_DATABASE),
-        "25P02" => (InvalidInput, "an earlier statement of this transaction has failed, so roll it back"),
-        "22P05" | "22021" => (InvalidInput, "use a database in UTF-8, or names and labels that its encoding has"),
-        PROTOCOL if message.contains(ZERO_BYTE) => (InvalidInput, "use a label without zero bytes"),
+        "3D000" => (Rejected, WRONG_DATABASE.into()),
+        "25P02" => (InvalidInput, "an earlier statement of this transaction has failed, so roll it back".into()),
+        "22P05" | "22021" => {
+            (InvalidInput, "use a database in UTF-8, or names and labels that its encoding has".into())
+        }
+        PROTOCOL if message.contains(ZERO_BYTE) => (InvalidInput, "use a label without zero bytes".into()),
         PROTOCOL | INTERNAL => return diagnose_pooler(message),
         "26000" | "42P05" => {
-            (Unsupported, "a pooler is in front of the server, so use `LeaseOptions::with_pooler(true)`")
+            let advice = "a pooler is in front of the server, so use {`LeaseOptions::with_pooler(true)`}";
+            (Unsupported, Advice::about(Remedy::Pooler, advice))
         }
         _ => match code.get(..2).unwrap_or_default() {
-            "08" | "57" | "58" => return (Unavailable, Effect::Unknown, "check the server's log"),
-            "53" => (Unavailable, "the server lacks a resource, so see its log"),
-            _ => (Backend, "this answer is unexpected, so look up the code, or report it as a bug"),
+            "08" | "57" | "58" => return (Unavailable, Effect::Unknown, "check the server's log".into()),
+            "53" => (Unavailable, "the server lacks a resource, so see its log".into()),
+            _ => (Backend, "this answer is unexpected, so look up the code, or report it as a bug".into()),
         },
     };
     (kind, Effect::None, remedy)
 }
 
 /// The meaning of a pooler's words. It also passes on those with which the server has refused its own login.
-fn diagnose_pooler(message: &str) -> (ErrorKind, Effect, &'static str) {
+fn diagnose_pooler(message: &str) -> (ErrorKind, Effect, Advice) {
     use ErrorKind::{InvalidInput, Rejected, Unavailable};
     let has = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
     let (kind, remedy) = if has(&["startup parameter"]) {
         (InvalidInput, REFUSED_OPTIONS)
     } else if has(&["Tenant or user not found", "tenant/user", "ID is not specified", "endpoint could not be found"]) {
-        (Rejected, "check the host and the user, which name your project at this proxy, and that it is not paused")
+        (
+            Rejected,
+            "check the host and the user, which name your project at this proxy, and that it is not paused".into(),
+        )
     } else if has(&["no such database"]) || has(&["database \""]) && has(&["does not exist"]) {
-        (Rejected, WRONG_DATABASE)
+        (Rejected, WRONG_DATABASE.into())
     } else if has(&["authentication failed", "no such user", "login rejected", "no authentication method", "role \""])
         || has(&[
             "pg_hba.conf",
@@ -274,18 +309,29 @@ fn diagnose_pooler(message: &str) -> (ErrorKind, Effect, &'static str) {
             "permission denied",
         ])
     {
-        (Rejected, "check user and password, and the logins of the pooler and of its server")
+        let advice = "check user and password, and the logins of the pooler and of its server";
+        (Rejected, Advice::about(Remedy::Login, advice))
     } else if has(&["SSL required", "SSL connection is required", "connection is insecure"]) {
-        let without_feature = "enable the feature `tls` of this crate, and set `sslmode` in the URL";
-        (Rejected, if cfg!(feature = "tls") { "write sslmode=verify-full in the URL" } else { without_feature })
+        let without_feature = "enable the feature `tls`, and set `sslmode` in the URL";
+        (
+            Rejected,
+            if cfg!(feature = "tls-no-provider") { "write sslmode=verify-full in the URL" } else { without_feature }
+                .into(),
+        )
     } else if has(&["statement pooling mode"]) {
-        (Rejected, "set the pooler's pool_mode to transaction")
+        (Rejected, "set the pooler's pool_mode to transaction".into())
     } else if has(TOO_MANY_CLIENTS) {
-        (Unavailable, "raise the pooler's max_client_conn, or use fewer connections (`LeaseOptions::with_connections`)")
+        let advice =
+            "raise the pooler's max_client_conn, or use fewer connections{ (`LeaseOptions::with_connections`)}";
+        (Unavailable, Advice::about(Remedy::Code, advice))
     } else if has(&["query_wait_timeout"]) {
-        (Unavailable, FULL_POOLER)
+        (Unavailable, FULL_POOLER.into())
     } else {
-        return (Unavailable, Effect::Unknown, "check the logs of the server and of the pooler, if there is one");
+        return (
+            Unavailable,
+            Effect::Unknown,
+            "check the logs of the server and of the pooler, if there is one".into(),
+        );
     };
     (kind, Effect::None, remedy)
 }

@@ -87,7 +87,8 @@ impl Attempt {
         let is_bound = security.channel_binding == ChannelBinding::Require;
 
         // The program has turned TLS on in sqlx instead of in this crate.
-        if !cfg!(feature = "tls") && sqlx_core::net::tls::available() && !matches!(mode, PgSslMode::Disable) {
+        if !cfg!(feature = "tls-no-provider") && sqlx_core::net::tls::available() && !matches!(mode, PgSslMode::Disable)
+        {
             if is_first && (has_authority || is_bound) {
                 tracing::warn!(
                     "sqlx ignores `channel_binding`, and does not check `sslrootcert` as psql does; enable the feature \

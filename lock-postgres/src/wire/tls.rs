@@ -4,11 +4,10 @@ mod verifier;
 
 use std::sync::Arc;
 
-use lock_core::Login;
-use rustls::crypto::ring;
+use lock_core::{Login, tls};
+use rustls::Error;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, Error};
 use sqlx::postgres::PgSslMode::{Require, VerifyCa, VerifyFull};
 pub(super) use tokio_postgres_rustls::MakeRustlsConnect as Connector;
 
@@ -26,13 +25,8 @@ pub(super) fn connector(security: &Security, host: &Host, login: &Login) -> Resu
         (VerifyCa | VerifyFull, None) => Trust::System(rustls_native_certs::load_native_certs().certs),
         _ => Trust::Anyone,
     };
-    let provider = ring::default_provider();
-    let verifier = Verifier { trust, host: host.clone(), algorithms: provider.signature_verification_algorithms };
-    let config = ClientConfig::builder_with_provider(provider.into())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
+    let algorithms = tls::provider().ok_or(tls::NO_PROVIDER)?.signature_verification_algorithms;
+    let config = tls::config(Arc::new(Verifier { trust, host: host.clone(), algorithms }))?;
     let Some((chain, key)) = login.certificate() else { return Ok(Connector::new(config.with_no_client_auth())) };
 
     let chain = certificates(chain, "sslcert")?;
@@ -48,6 +42,6 @@ pub(super) fn connector(security: &Security, host: &Host, login: &Login) -> Resu
 }
 
 fn certificates(pem: &str, parameter: &str) -> Result<Vec<CertificateDer<'static>>, String> {
-    let found = CertificateDer::pem_slice_iter(pem.trim_start().as_bytes()).collect::<Result<Vec<_>, _>>();
-    found.ok().filter(|found| !found.is_empty()).ok_or_else(|| format!("`{parameter}` contains no whole certificate"))
+    let found = tls::certificates(pem.trim_start().as_bytes());
+    found.filter(|found| !found.is_empty()).ok_or_else(|| format!("`{parameter}` contains no whole certificate"))
 }

@@ -137,6 +137,11 @@ async fn each_mode_accepts_the_certificates_that_psql_accepts() {
             assert_eq!(hosted.verdict(string).await, expected == 'y', "{server}: {string}");
         }
     }
+    // Cloud SQL ends its names with a dot.
+    hosted.present(&issue(ours, "server", &["db.test."], 4000));
+    for (host, expected) in [("db.test.", true), ("db.test", false), ("other.test.", false)] {
+        assert_eq!(hosted.verdict(&format!("{} host={host}", strings[3])).await, expected, "{host}");
+    }
 }
 
 #[tokio::test]

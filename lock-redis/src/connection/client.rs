@@ -17,25 +17,27 @@ pub(crate) fn clients_of<U: AsRef<str>>(
     urls.into_iter().map(|url| client_of(url.as_ref(), options)).collect()
 }
 
-#[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only the certificates matter"))]
+#[cfg_attr(not(feature = "tls-no-provider"), expect(unused_variables, reason = "only the certificates matter"))]
 pub(crate) fn client_of(url: &str, options: &ConnectionOptions) -> Result<Client> {
     let client = url::client(url);
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     let client = client.and_then(|client| with_certificates(client, options));
     client.map_err(|failure| explain(&failure, "redis", CONNECT))
 }
 
-#[cfg(feature = "tls")]
+/// Checks the certificates of the options. Only a client that checks no server keeps them, because for the others each
+/// login chooses its certificates.
+#[cfg(feature = "tls-no-provider")]
 fn with_certificates(client: Client, options: &ConnectionOptions) -> Result<Client, crate::error::Failure> {
     let info = client.get_connection_info();
-    // With secrets, each login chooses its certificates.
     let certificates = options.certificates.as_ref().filter(|_| options.secrets.is_none());
-    let (redis::ConnectionAddr::TcpTls { .. }, Some(certificates)) = (info.addr(), certificates) else {
+    let (redis::ConnectionAddr::TcpTls { insecure, .. }, Some(certificates)) = (info.addr(), certificates) else {
         return Ok(client);
     };
-    Client::build_with_tls(info.clone(), certificates.clone()).map_err(|error| {
-        crate::error::Cause::Url(format!("the certificates cannot be read ({error}); pass them in PEM")).into()
-    })
+    let certified = Client::build_with_tls(info.clone(), certificates.clone()).map_err(|error| {
+        crate::error::Cause::Url(format!("the certificates cannot be read ({error}); pass them in PEM"))
+    })?;
+    Ok(if *insecure { certified } else { client })
 }
 
 /// Sets RESP3, which pushes need; TCP_NODELAY, because requests are small; and keep-alive, so that the kernel detects a
@@ -43,8 +45,6 @@ fn with_certificates(client: Client, options: &ConnectionOptions) -> Result<Clie
 pub(crate) fn with_settings(info: &ConnectionInfo) -> ConnectionInfo {
     const PROBE_AFTER: Duration = Duration::from_secs(10);
 
-    #[cfg(feature = "tls")]
-    provide_cryptography(info);
     let redis = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP3);
     let mut tcp = info.tcp_settings().clone().set_nodelay(true);
     if tcp.keepalive().is_none() {
@@ -56,30 +56,4 @@ pub(crate) fn with_settings(info: &ConnectionInfo) -> ConnectionInfo {
         tcp = tcp.set_user_timeout(GIVE_UP_AFTER);
     }
     info.clone().set_redis_settings(redis).set_tcp_settings(tcp)
-}
-
-/// Installs a cryptography provider, without which rustls panics. A provider that the program has installed has
-/// priority, and a URL without TLS installs none.
-#[cfg(feature = "tls")]
-pub(crate) fn provide_cryptography(info: &ConnectionInfo) {
-    if matches!(info.addr(), redis::ConnectionAddr::TcpTls { .. })
-        && rustls::crypto::CryptoProvider::get_default().is_none()
-    {
-        // An error means that another thread has just installed a provider, which is just as good.
-        let _already_installed = rustls::crypto::ring::default_provider().install_default();
-    }
-}
-
-#[cfg(all(test, feature = "tls"))]
-mod tests {
-    use super::*;
-
-    /// The provider is global, and the program may want to install another one later.
-    #[test]
-    fn only_a_connection_with_tls_installs_a_provider() {
-        for (url, installs) in [("redis://localhost", false), ("rediss://localhost", true)] {
-            with_settings(Client::open(url).unwrap().get_connection_info());
-            assert_eq!(rustls::crypto::CryptoProvider::get_default().is_some(), installs, "{url}");
-        }
-    }
 }

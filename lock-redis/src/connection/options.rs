@@ -50,8 +50,10 @@ pub struct ConnectionOptions {
     pub(crate) credentials: Option<Arc<Source>>,
     pub(crate) secrets: Option<Secrets>,
     address_map: Option<AddressMap>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub(crate) certificates: Option<redis::TlsCertificates>,
+    /// Whether the clients were made of URLs, so that the certificates apply to them.
+    pub(crate) is_for_urls: bool,
 }
 
 impl ConnectionOptions {
@@ -72,8 +74,9 @@ impl ConnectionOptions {
             credentials: None,
             secrets: None,
             address_map: None,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             certificates: None,
+            is_for_urls: false,
         }
     }
 
@@ -177,12 +180,12 @@ impl ConnectionOptions {
     /// Sets the authority to trust instead of the system's, and the certificate of the client. Needs the feature `tls`.
     ///
     /// They apply to each `rediss://` URL that a constructor gets, also to those of sentinels and of Redlock's nodes. A
-    /// client, a pool and a `ConnectionManager` use their own.
+    /// client, a pool and a `ConnectionManager` use their own. The authority may be the server's own certificate.
     ///
     /// # Errors
     ///
     /// Connecting fails with `InvalidInput` if a certificate or the key cannot be read.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     #[must_use]
     pub fn with_certificates(mut self, certificates: redis::TlsCertificates) -> Self {
         self.certificates = Some(certificates);
@@ -258,6 +261,11 @@ impl ConnectionOptions {
 
     pub(crate) fn has_default_request_limit(&self) -> bool {
         !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
+    }
+
+    pub(crate) const fn for_urls(mut self) -> Self {
+        self.is_for_urls = true;
+        self
     }
 }
 

@@ -23,7 +23,7 @@ mod refusals;
 pub(crate) mod sentinel;
 mod session;
 mod shared;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 mod tls;
 
 use std::fmt;

@@ -1,10 +1,10 @@
 //! The error replies of Redis 6.0 to 8.8 and of Valkey up to 9.1.
 
-use lock_core::{Error, ErrorKind};
+use lock_core::{Advice, Error, ErrorKind, Remedy};
 use redis::RedisError;
 
 /// The kind and the advice for an error reply, by its first word.
-pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, &'static str) {
+pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
     const REPLICA: (ErrorKind, &str) = (ErrorKind::Unavailable, "it is a replica, so connect to the master");
     const RECONFIGURED: (ErrorKind, &str) =
         (ErrorKind::Unavailable, "the cluster is down or being reconfigured, so try again");
@@ -12,7 +12,8 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, &'static st
     const NOT_SERVED: [&str; 5] =
         ["non local key", "slot being trimmed", "slot not served", "the cluster is down", "rehashing of the slot"];
 
-    match code {
+    let about = |kind, remedy, text| (kind, Advice::about(remedy, text));
+    let (kind, text) = match code {
         "LOADING" => (ErrorKind::Unavailable, "it is still loading its data, so try again later"),
         "READONLY" | "REDIRECT" | "UNBLOCKED" => REPLICA,
         "ERR" if detail.contains("cannot be used with replica") => REPLICA,
@@ -37,14 +38,15 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, &'static st
         }
         "OOM" => (ErrorKind::Rejected, "its memory is full, so raise maxmemory or free memory"),
         "MISCONF" => (ErrorKind::Rejected, "it cannot save to its disk and refuses writes, see its log"),
-        "NOPERM" => (ErrorKind::Rejected, "grant the user the missing right (the crate's docs list them all)"),
-        "NOAUTH" | "WRONGPASS" => (ErrorKind::Rejected, "check user and password"),
+        "NOPERM" => (ErrorKind::Rejected, "grant the user the missing right (docs/operating.md lists them all)"),
+        "NOAUTH" | "WRONGPASS" => return about(ErrorKind::Rejected, Remedy::Login, "check user and password"),
         "WRONGTYPE" => (
             ErrorKind::Rejected,
             "the key holds data of another program, so use another name or prefix, or delete that key",
         ),
         "MOVED" | "ASK" | "CROSSSLOT" => {
-            (ErrorKind::Unsupported, "it is a node of a Redis Cluster, so use `Connection::connect_cluster`")
+            let text = "it is a node of a Redis Cluster, so use {`Connection::connect_cluster`}";
+            return about(ErrorKind::Unsupported, Remedy::Address, text);
         }
         "ERR" if is_unknown_command(detail) => {
             (ErrorKind::Unsupported, "the server or a proxy in front of it lacks this command, so use one that has it")
@@ -54,10 +56,12 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, &'static st
             (ErrorKind::Unsupported, "shared locks and semaphores need Redis 6.2 or newer, so upgrade it")
         }
         "ERR" if detail.contains("cluster support disabled") => {
-            (ErrorKind::Unsupported, "it is not a node of a Redis Cluster, so use `Connection::connect`")
+            let text = "it is not a node of a Redis Cluster, so use {`Connection::connect`}";
+            return about(ErrorKind::Unsupported, Remedy::Address, text);
         }
         _ => (ErrorKind::Backend, "this reply is unexpected, so look it up, or report it as a bug"),
-    }
+    };
+    (kind, text.into())
 }
 
 /// Whether the server has refused a request for a reason that another server need not have. That is every reason except

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use lock_core::backend::Inspection;
-use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Result};
+use lock_core::{Advice, Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Remedy, Result};
 use redis::RedisResult;
 
 use crate::connection::{Channel, Connection, Ttl, listing};
@@ -107,8 +107,9 @@ impl Entries {
     /// The names of the held locks that begin with `prefix`.
     pub(crate) async fn list(&self, connection: &Connection, prefix: &str) -> Result<Vec<LockKey>> {
         if self.prefix.is_empty() {
-            let message = "without a prefix, locks cannot be distinguished from other keys; set one in the options";
-            return Err(Error::new(ErrorKind::Unsupported, Effect::None, self.strategy, "list", message));
+            let message = "without a prefix, locks cannot be distinguished from other keys";
+            let error = Error::new(ErrorKind::Unsupported, Effect::None, self.strategy, "list", message);
+            return Err(error.with_advice(Advice::about(Remedy::Prefix, "set one with {`with_prefix`}")));
         }
         let found = listing::strings(connection.transport(), &format!("{}{prefix}", self.prefix)).await;
         let found = found.map_err(|failure| explain(&failure, self.strategy, "list"))?;

@@ -84,7 +84,7 @@ mod tests {
             ("redis://user:hunter2@10.0.0.7", "10.0.0.7:6379"),
             ("redis://:hunter2@[::1]:7000/2", "[::1]:7000"),
             ("redis+unix:///tmp/redis.sock?pass=hunter2", "/tmp/redis.sock"),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             ("rediss://:hunter2@redis.example", "redis.example:6379"),
         ] {
             let client = Client::open(url).unwrap();

@@ -27,10 +27,15 @@ fn problem_with(url: &str) -> Option<String> {
     let Some((scheme, rest)) = network.filter_map(|scheme| Some((scheme, url.strip_prefix(scheme)?))).next() else {
         let is_socket = ["redis+unix:", "valkey+unix:", "unix:"].iter().any(|scheme| url.starts_with(scheme));
         if is_socket {
+            // The client ignores other parameters here, and programs that run with one must keep their locks.
+            if let Some(advice) = options_for(url, &["db"]) {
+                tracing::warn!("a parameter of the URL has no effect, so `hasp` may use other locks; {advice}");
+            }
             return url.contains('#').then(|| FRAGMENT.to_owned());
         }
         return Some(format!(
-            "the URL must begin with redis://, rediss:// (TLS), redis+unix:// or unix:// (the path of a socket); {FORM}"
+            "the URL must begin with redis://, rediss:// (TLS), redis+unix:// or unix:// (the path of a socket); \
+             {FORM}, or pass a URL of `hasp` to `lock_any::connect`"
         ));
     };
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
@@ -67,7 +72,27 @@ fn problem_with(url: &str) -> Option<String> {
     let unknown = parameters.find(|pair| pair.is_none_or(|(name, _)| name != "protocol"))?;
     // A parameter without `=` may be the rest of a password, so it is not shown.
     let name = unknown.map_or_else(String::new, |(name, _)| format!(" `{name}`"));
-    Some(format!("the URL has an unknown parameter{name}; remove it, or correct it to `protocol`"))
+    let advice = options_for(tail, &[]).unwrap_or_else(|| "remove it, or correct it to `protocol`".to_owned());
+    Some(format!("the URL has an unknown parameter{name}; {advice}"))
+}
+
+/// Says what takes the place of the parameters of `hasp` in `url`, except those that are `honoured`. A program that
+/// only removed them would not exclude a `hasp` with this URL.
+fn options_for(url: &str, honoured: &[&str]) -> Option<String> {
+    let names = url.split_once('?')?.1.split('&').filter_map(|pair| Some(pair.split_once('=')?.0.to_ascii_lowercase()));
+    let options = names.filter(|name| !honoured.contains(&&**name)).filter_map(|name| {
+        let option = match &*name {
+            "prefix" => "the option `with_prefix`",
+            "strategy" => "the type of that strategy, such as `Fair`",
+            "db" => "the number as the path",
+            "retention" => "the option `with_fence_outlives`",
+            "sslrootcert" | "sslcert" | "sslkey" => "the option `with_certificates`",
+            _ => return None,
+        };
+        Some(format!("`{name}` by {option}"))
+    });
+    let options = options.reduce(|earlier, next| format!("{earlier}, and {next}"))?;
+    Some(format!("pass the URL to `lock_any::connect`, or replace {options}"))
 }
 
 /// Explains the client's own error.
@@ -114,6 +139,9 @@ mod tests {
             ("redis://:hunter2@:6379", "names no host"),
             ("redis://localhost/0?foo=bar", "an unknown parameter `foo`"),
             ("redis://localhost/0?protocol=resp3&db=1", "an unknown parameter `db`"),
+            ("redis://localhost?prefix=jobs:", "`lock_any::connect`, or replace `prefix` by the option `with_prefix`"),
+            ("redis://localhost?DB=1&strategy=fair", "`db` by the number as the path, and `strategy` by the type"),
+            ("redis-cluster://a,b?prefix=jobs:", "`lock_any::connect`"),
             ("redis://localhost/0?hunter2", "an unknown parameter;"),
             ("redis://localhost/0?protocol=hunter2", "Invalid protocol version"),
             ("redis://localhost#insecure", "after a `#`, which has no meaning"),
@@ -130,7 +158,7 @@ mod tests {
             assert!(!format!("{text}{error:?}").contains("hunter2"), "{url}: {text}");
             assert_eq!(text.matches("redis: connect: ").count(), 1, "{text}");
         }
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "tls-no-provider"))]
         {
             let error = explain(&client("rediss://localhost").unwrap_err(), "redis", "connect");
             assert!(error.to_string().contains("enable the feature `tls`"), "{error}");

@@ -22,7 +22,7 @@ use zookeeper_client::{Client, Connector, Error as ClientError, SessionInfo};
 
 use super::addresses;
 use super::logins::{DIGEST, Logins};
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 use super::{tls::Tls, tunnel};
 use crate::ZooKeeperOptions;
 use crate::error::Failure;
@@ -44,7 +44,7 @@ pub(super) struct Dialer {
     connect_limit: Duration,
     pub(super) limit: RequestLimit,
     pub(super) logins: Logins,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     tls: Option<Arc<Tls>>,
     refusals: Refusals,
     /// The task of each client.
@@ -61,7 +61,7 @@ impl Dialer {
             connect_limit: options.connect_limit,
             limit: RequestLimit::new(options.request_limit, options.has_default_request_limit()),
             logins,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             tls: options.is_tls.then(|| Tls::new(options.secrets.clone())).transpose()?,
             refusals: Refusals::default(),
             tasks: Mutex::default(),
@@ -80,7 +80,7 @@ impl Dialer {
 
     /// Opens a connection without a session. Returns none if the server needs the connector's own TLS.
     pub(super) async fn open(&self, server: &Server) -> io::Result<Option<Box<dyn Stream>>> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         if let Some(tls) = &self.tls {
             return Ok(Some(Box::new(tls.connect(server).await?)));
         }
@@ -158,7 +158,7 @@ impl Dialer {
     async fn dial(&self, connector: Connector, servers: &Servers) -> Result<Client, ClientError> {
         self.logins.reload().await;
         let (mut connector, hosts, tunnels) = match self {
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "tls-no-provider")]
             Self { tls: Some(tls), refusals, .. } => {
                 tunnel::open(tls, refusals, connector, servers).await.map_err(|error| {
                     tracing::warn!(%error, "TLS needs a port on 127.0.0.1, and none can be opened");

@@ -76,7 +76,7 @@ impl Logins {
                 }
             }
             (None, None) => {}
-            _ => return Err("the secrets have only one of user and password; set both in the `Login`"),
+            _ => return Err("the secrets have only one of user and password; set both"),
         }
         if !self.is_tls && (login.certificate().is_some() || login.authority().is_some()) {
             return Err("the secrets have a certificate, which needs TLS; use `ZooKeeperOptions::with_tls`, with the \

@@ -105,9 +105,9 @@ fn diagnose(answer: &[u8]) -> Option<String> {
     } else if text.starts_with("HTTP/") {
         "is an HTTP server and not ZooKeeper"
     } else if answer.first() == Some(&ALERT) {
-        "expects TLS, so write tcp+tls:// before its host"
+        "expects TLS (tcp+tls:// in a connect string, zookeepers:// in a URL)"
     } else if answer.is_empty() {
-        "closed the connection without an answer, so it may not be ZooKeeper or may expect TLS (tcp+tls://)"
+        "closed the connection without an answer, so it may not be ZooKeeper or may expect TLS"
     } else {
         "does not answer like ZooKeeper"
     };

@@ -4,11 +4,12 @@ use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
+use lock_core::tls::{self, certificates};
 use lock_core::{Login, Secrets};
-use rustls::crypto::ring::default_provider;
+use rustls::ClientConfig;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{PrivateKeyDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -18,7 +19,8 @@ use crate::servers::Server;
 
 pub(super) struct Tls {
     secrets: Secrets,
-    system_authorities: OnceLock<Arc<RootCertStore>>,
+    /// Trusts the system's authorities.
+    system: OnceLock<Option<Arc<dyn ServerCertVerifier>>>,
     /// Whether a server has ever sent a reply.
     pub(super) has_worked: AtomicBool,
 }
@@ -26,8 +28,9 @@ pub(super) struct Tls {
 impl Tls {
     /// Fails with an explanation if the certificates cannot be used.
     pub(super) fn new(secrets: Option<Secrets>) -> Result<Arc<Self>, String> {
+        tls::provider().ok_or(tls::NO_PROVIDER)?;
         let secrets = secrets.unwrap_or_else(|| Secrets::new(Login::new()));
-        let tls = Self { secrets, system_authorities: OnceLock::new(), has_worked: AtomicBool::new(false) };
+        let tls = Self { secrets, system: OnceLock::new(), has_worked: AtomicBool::new(false) };
         tls.config(&tls.secrets.current()).map_err(|fault| {
             format!("{fault}; give each part in PEM, and the certificate's key without a passphrase")
         })?;
@@ -45,34 +48,22 @@ impl Tls {
     }
 
     fn config(&self, login: &Login) -> Result<ClientConfig, String> {
-        let system = || authorities(rustls_native_certs::load_native_certs().certs);
-        let trusted = match login.authority() {
-            None => Arc::clone(self.system_authorities.get_or_init(system)),
-            Some(text) => certificates(text)
-                .map(authorities)
-                .filter(|trusted| !trusted.is_empty())
-                .ok_or("the authority of the secrets cannot be read")?,
+        let system = || tls::verifier(rustls_native_certs::load_native_certs().certs);
+        let verifier = match login.authority() {
+            None => {
+                self.system.get_or_init(system).clone().ok_or("neither the secrets nor the system have an authority")
+            }
+            Some(text) => certificates(text.as_bytes())
+                .and_then(tls::verifier)
+                .ok_or("the authority of the secrets cannot be read"),
         };
-        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()
-            .expect("ring supports the default versions")
-            .with_root_certificates(trusted);
+        let builder = tls::config(verifier?)?;
         let Some((certificate, key)) = login.certificate() else { return Ok(builder.with_no_client_auth()) };
         // The errors of the parser may repeat a line of the key.
-        let parsed = certificates(certificate).zip(PrivateKeyDer::from_pem_slice(key.as_bytes()).ok());
+        let parsed = certificates(certificate.as_bytes()).zip(PrivateKeyDer::from_pem_slice(key.as_bytes()).ok());
         let (chain, key) = parsed.ok_or("the certificate of the secrets or its key cannot be read")?;
         builder
             .with_client_auth_cert(chain, key)
             .map_err(|error| format!("the certificate of the secrets cannot be used ({error})"))
     }
-}
-
-fn certificates(text: &str) -> Option<Vec<CertificateDer<'static>>> {
-    CertificateDer::pem_slice_iter(text.as_bytes()).map(Result::ok).collect()
-}
-
-fn authorities(certificates: Vec<CertificateDer<'_>>) -> Arc<RootCertStore> {
-    let mut trusted = RootCertStore::empty();
-    trusted.add_parsable_certificates(certificates);
-    Arc::new(trusted)
 }

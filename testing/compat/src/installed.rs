@@ -1,19 +1,24 @@
-//! `./x packages` builds this program from the packages. It takes a lock in turns with each `hasp` in its arguments.
+//! `./x packages` builds this program from the packages and from git. It takes a lock in turns with each `hasp` in its
+//! arguments.
 
 use std::error::Error;
 use std::process::Command;
 
-use lock_core::Locks;
-use lock_redis::Token;
 use lock_testkit::RedisServer;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let server = RedisServer::start()?;
-    let lock = Locks::new(Token::connect(&server.url()).await?).lock("deploy")?;
+    // The program has only the feature `redis`.
+    for (url, feature) in [("postgres://127.0.0.1/shop", "`postgres`"), ("rediss://127.0.0.1", "`tls`")] {
+        let refused = lock_any::Connector::new(url).connect_lazy();
+        assert!(refused.is_err_and(|error| error.to_string().contains(feature)), "{url} needs {feature}");
+    }
+    let url = server.url() + "?prefix=jobs:";
+    let lock = lock_any::connect(&url).await?.lock("deploy")?;
     for program in std::env::args().skip(1) {
         let mut hasp = Command::new(&program);
-        hasp.args(["run", "--quiet", "--no-wait", "--store", &server.url(), "deploy", "--", "true"]);
+        hasp.args(["run", "--quiet", "--no-wait", "--store", &url, "deploy", "--", "true"]);
         let guard = lock.acquire().await?;
         assert_eq!(hasp.status()?.code(), Some(75), "{program} finds the lock held");
         guard.release().await?;

@@ -23,7 +23,7 @@ impl Member {
     /// Connects and asks for the state, or says why that failed.
     pub(super) async fn connect(endpoint: &str, options: &EtcdOptions) -> Result<Self, String> {
         let connecting = async {
-            let mut client = Client::connect([endpoint], Some(options.client.clone())).await?;
+            let mut client = lock_etcd::cli::connect(endpoint, options).await?;
             let status = client.status().await?;
             let is_tls = endpoint.starts_with("https://");
             let (connect_limit, request_limit) = (options.connect_limit, options.request_limit.max(LIMIT));

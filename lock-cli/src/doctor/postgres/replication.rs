@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use lock_any::store::postgres::Postgres;
 use lock_postgres::cli::Row;
 use sqlx::Error;
 
 use crate::doctor::failover::Failover;
 use crate::doctor::finding::Finding;
-use crate::store::postgres::Postgres;
 
 const CHECK: &str = "replication";
 const SILENT_REPLICA: &str = "silent replica";

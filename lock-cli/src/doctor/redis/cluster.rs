@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::{join_all, select_ok};
+use lock_any::store::redis::Access;
 use lock_redis::redis::{Client, RedisResult, cmd};
 
 use super::server::{Known, Place, Server, connect, setting};
 use super::{check_each, client_at, reason, unreachable, without_topology};
 use crate::doctor::failover::Failover;
 use crate::doctor::finding::Finding;
-use crate::store::redis::Access;
 
 const SLOTS: usize = 16_384;
 const NODE_TIMEOUT: &str = "cluster-node-timeout";

@@ -4,13 +4,13 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lock_any::store::redis::Access;
 use lock_redis::redis::{Client, RedisError, RedisResult, cmd};
 
 use super::server::{Known, Place, connect, known};
 use super::{address_of, check_each, client_at, reason, unreachable, without_topology};
 use crate::doctor::failover::Failover;
 use crate::doctor::finding::Finding;
-use crate::store::redis::Access;
 
 const DOWN_AFTER: &str = "down-after-milliseconds";
 const DEFAULT_DOWN_AFTER: Duration = Duration::from_secs(30);

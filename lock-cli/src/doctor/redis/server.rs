@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::time::Duration;
 
+use lock_any::store::redis::Access;
 use lock_redis::redis::aio::MultiplexedConnection;
 use lock_redis::redis::{Client, RedisResult, cmd};
 
@@ -11,7 +12,6 @@ use super::fences::{self, Fences};
 use super::reason;
 use crate::doctor::clock::{self, unix_ms};
 use crate::doctor::finding::Finding;
-use crate::store::redis::Access;
 
 /// How long a server may take for each answer, unless the request limit is longer.
 const LIMIT: Duration = Duration::from_secs(2);

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
+use lock_any::store::zookeeper::ZooKeeper;
 use lock_core::backend::{Claim, ClaimId};
 use lock_core::{ErrorKind, Lease, LockKey, Owner, Result};
 
 use crate::doctor::finding::Finding;
 use crate::runtime;
-use crate::store::zookeeper::ZooKeeper;
 
 const CHECK: &str = "ensemble";
 

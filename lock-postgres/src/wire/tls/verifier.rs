@@ -1,11 +1,12 @@
 //! Checks the server's certificate as libpq does. Source: "SSL Support" in its documentation.
 
+use lock_core::tls::check_dates;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner};
 use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
@@ -53,7 +54,7 @@ impl ServerCertVerifier for Verifier {
         match &fields {
             // rustls refuses a certificate that is its own authority.
             Some(fields) if fields.issuer == fields.subject && authorities.iter().any(|one| one == certificate) => {
-                check_dates(fields, now)?;
+                check_dates(certificate, now)?;
             }
             _ => {
                 let mut roots = RootCertStore::empty();
@@ -66,7 +67,9 @@ impl ServerCertVerifier for Verifier {
             let names_hostaddr = target.is_ok_and(|target| verify_server_name(&parsed, &target).is_ok());
             // rustls has not held such a name against the limits of an authority.
             let has_old_name = matches!(self.trust, Trust::Named { .. })
-                && fields.is_some_and(|fields| has_old_name(&fields, name))
+                && fields.is_some_and(|fields| {
+                    has_old_name(&fields, &name.to_str()) || has_old_name(&fields, &self.host.name)
+                })
                 && authorities.iter().all(may_sign_any_name)
                 && intermediates.iter().all(may_sign_any_name);
             if !names_hostaddr && !has_old_name {
@@ -103,26 +106,14 @@ fn fields(certificate: &CertificateDer<'_>) -> Option<Fields> {
     CertificateInner::from_der(certificate).ok().map(|certificate| certificate.tbs_certificate)
 }
 
-fn check_dates(fields: &Fields, time: UnixTime) -> Result<(), CertificateError> {
-    let [not_before, not_after] = [fields.validity.not_before, fields.validity.not_after]
-        .map(|date| UnixTime::since_unix_epoch(date.to_unix_duration()));
-    if time < not_before {
-        return Err(CertificateError::NotValidYetContext { time, not_before });
-    }
-    if time > not_after {
-        return Err(CertificateError::ExpiredContext { time, not_after });
-    }
-    Ok(())
-}
-
 fn may_sign_any_name(authority: &CertificateDer<'_>) -> bool {
     fields(authority).is_some_and(|fields| matches!(fields.get::<NameConstraints>(), Ok(None)))
 }
 
-/// Whether the certificate names the host in a way that only libpq still accepts: an address as a DNS name, or by its
-/// common name if it has no alternative name of that kind.
-fn has_old_name(fields: &Fields, host: &ServerName<'_>) -> bool {
-    let (is_address, host) = (matches!(host, ServerName::IpAddress(_)), host.to_str());
+/// Whether the certificate names the host in a way that only libpq still accepts: with a final dot, an address as a DNS
+/// name, or by its common name if it has no alternative name of that kind.
+fn has_old_name(fields: &Fields, host: &str) -> bool {
+    let is_address = host.parse::<std::net::IpAddr>().is_ok();
     let fits = |name: &[u8]| match (name.strip_prefix(b"*."), host.split_once('.')) {
         (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest.as_bytes()),
         _ => name.eq_ignore_ascii_case(host.as_bytes()),

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::greeting::Greeting;
-#[cfg(feature = "tls")]
+#[cfg(feature = "tls-no-provider")]
 use crate::connection::transport::tls::{self, Tls};
 use crate::error::is_torn;
 
@@ -26,18 +26,18 @@ use crate::error::is_torn;
 pub(crate) struct Dialer {
     client: Client,
     /// `None` if there is no TLS, or the client library does it.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     tls: Option<Tls>,
 }
 
 impl Dialer {
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     pub(crate) fn new(client: &Client, options: &ConnectionOptions, login: &Login) -> RedisResult<Self> {
         tls::prepare(client, options, login).map(|(client, tls)| Self { client, tls })
     }
 
     /// The program may have enabled TLS in the client library. That would ignore the certificates.
-    #[cfg(not(feature = "tls"))]
+    #[cfg(not(feature = "tls-no-provider"))]
     pub(crate) fn new(client: &Client, _: &ConnectionOptions, login: &Login) -> RedisResult<Self> {
         let is_tls = matches!(client.get_connection_info().addr(), ConnectionAddr::TcpTls { .. });
         if is_tls && (login.authority().is_some() || login.certificate().is_some()) {
@@ -56,7 +56,7 @@ impl Dialer {
         tasks: &mut JoinSet<()>,
     ) -> RedisResult<MultiplexedConnection> {
         let (client, info) = (&self.client, self.client.get_connection_info());
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         if let Some(stream) = self.connect_tls().await? {
             return start(client, stream, config, requests, tasks).await;
         }
@@ -89,14 +89,14 @@ impl Dialer {
     }
 
     pub(crate) async fn connect_pubsub(&self) -> RedisResult<PubSub> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "tls-no-provider")]
         if let Some(stream) = self.connect_tls().await? {
             return PubSub::new(self.client.get_connection_info().redis_settings(), stream).await;
         }
         self.client.get_async_pubsub().await
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "tls-no-provider")]
     async fn connect_tls(&self) -> io::Result<Option<tls::Stream>> {
         let info = self.client.get_connection_info();
         let (Some(tls), ConnectionAddr::TcpTls { host, port, .. }) = (&self.tls, info.addr()) else { return Ok(None) };

@@ -7,17 +7,13 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
-use lock_core::Login;
+use lock_core::{Login, tls};
 use redis::{Client, ClientTlsConfig, ConnectionAddr, ErrorKind, RedisError, RedisResult, TlsCertificates};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::connection::client::provide_cryptography;
 use crate::connection::options::ConnectionOptions;
 
 pub(crate) type Stream = Box<tokio_rustls::client::TlsStream<TcpStream>>;
@@ -29,10 +25,13 @@ pub(crate) fn prepare(
     login: &Login,
 ) -> RedisResult<(Client, Option<Tls>)> {
     let info = client.get_connection_info();
-    provide_cryptography(info);
-    let (ConnectionAddr::TcpTls { host, tls_params, .. }, Some(_)) = (info.addr(), &options.secrets) else {
+    let ConnectionAddr::TcpTls { host, tls_params, .. } = info.addr() else { return Ok((client.clone(), None)) };
+    if !tls::install_provider() {
+        return Err((ErrorKind::InvalidClientConfig, tls::NO_PROVIDER).into());
+    }
+    if options.secrets.is_none() && !(options.is_for_urls && options.certificates.is_some()) {
         return Ok((client.clone(), None));
-    };
+    }
     // The client does not show its own certificates, so one of them cannot be kept.
     match (tls_params, login.authority(), login.certificate()) {
         (None, ..) | (_, Some(_), Some(_)) => {}
@@ -59,8 +58,8 @@ pub(crate) struct Tls {
 
 impl Tls {
     fn new(host: &str, authority: &[u8], own: Option<ClientTlsConfig>) -> RedisResult<Self> {
-        let verifier = Arc::new(Verifier::new(certificates(authority)?)?);
-        let config = ClientConfig::builder().dangerous().with_custom_certificate_verifier(verifier);
+        let verifier = tls::verifier(certificates(authority)?).ok_or_else(|| unusable("no authority can be read"))?;
+        let config = tls::config(verifier).map_err(unusable)?;
         let config = match own {
             Some(own) => {
                 let key = PrivateKeyDer::from_pem_slice(&own.client_key).map_err(|_| unusable("the key is not PEM"))?;
@@ -76,70 +75,24 @@ impl Tls {
     }
 }
 
-/// The parser's error is left out, because it may quote a key.
 fn certificates(pem: &[u8]) -> RedisResult<Vec<CertificateDer<'static>>> {
-    CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|_| unusable("one of them is not PEM"))
+    tls::certificates(pem).ok_or_else(|| unusable("one of them is not PEM"))
 }
 
 fn unusable(problem: impl Display) -> RedisError {
     (ErrorKind::InvalidClientConfig, "the certificates are unusable", problem.to_string()).into()
 }
 
-/// The usual check. In addition, the server may present one of the authorities' certificates as its own.
-#[derive(Debug)]
-struct Verifier {
-    usual: Arc<WebPkiServerVerifier>,
-    authorities: Vec<CertificateDer<'static>>,
-}
+#[cfg(all(test, feature = "tls"))]
+mod tests {
+    use super::*;
 
-impl Verifier {
-    fn new(authorities: Vec<CertificateDer<'static>>) -> RedisResult<Self> {
-        let mut roots = RootCertStore::empty();
-        authorities.iter().try_for_each(|authority| roots.add(authority.clone())).map_err(unusable)?;
-        Ok(Self { usual: WebPkiServerVerifier::builder(roots.into()).build().map_err(unusable)?, authorities })
-    }
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        match self.usual.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-            // webpki reports this only after it has checked the dates.
-            Err(Error::InvalidCertificate(CertificateError::Other(problem)))
-                if format!("{problem:?}").contains("CaUsedAsEndEntity")
-                    && self.authorities.iter().any(|authority| **authority == **certificate) =>
-            {
-                verify_server_name(&certificate.try_into()?, name).map(|()| ServerCertVerified::assertion())
-            }
-            verdict => verdict,
+    /// The provider is global, and the program may want to install another one later.
+    #[test]
+    fn only_a_connection_with_tls_installs_a_provider() {
+        for (url, installs) in [("redis://localhost", false), ("rediss://localhost", true)] {
+            prepare(&Client::open(url).unwrap(), &ConnectionOptions::new(), &Login::new()).unwrap();
+            assert_eq!(rustls::crypto::CryptoProvider::get_default().is_some(), installs, "{url}");
         }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
     }
 }

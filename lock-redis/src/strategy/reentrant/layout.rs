@@ -31,7 +31,7 @@ impl Names {
             format!("keys that begin with `{namespace}:` are reserved; use another name")
         } else if keys::slot(&channel) != keys::slot(key.as_str()) {
             let message = "Redisson would put the keys of this lock into different cluster slots";
-            format!("{message}; use a name without braces, or `Token`")
+            format!("{message}; use a name without braces, or the strategy `token`")
         } else {
             return Ok(Self { fence: keys::sibling(keys::FENCE, key.as_str()), channel });
         };

@@ -25,6 +25,7 @@ impl PlainPort {
         let mut roots = RootCertStore::empty();
         let authority = CertificateDer::from_pem_slice(authority.as_bytes()).map_err(io::Error::other)?;
         roots.add(authority).map_err(io::Error::other)?;
+        #[allow(deprecated, reason = "newer rustls prefers aws-lc, but the feature `tls` has ring")]
         let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
         let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let connector = TlsConnector::from(Arc::new(config.with_root_certificates(roots).with_no_client_auth()));

@@ -3,13 +3,13 @@
 mod access;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::Backend;
-use lock_core::{Result, Secrets};
+use lock_core::{Lease, Result, Secrets};
 use lock_redis::{Connection, Fair, FairOptions, Reentrant, ReentrantOptions, Token, TokenOptions};
 
-pub(crate) use self::access::Access;
-use crate::failure::Failure;
+pub use self::access::Access;
 use crate::store::Limits;
 use crate::store::tls::Files;
 use crate::store::url::{SENTINEL_PASSWORD, SENTINEL_USER, Scheme, Url};
@@ -18,16 +18,16 @@ const PARAMETERS: &str = "db, strategy, prefix, retention, sslrootcert, sslcert,
 
 /// A Redis, and the strategy that keeps the locks there.
 #[derive(Clone)]
-pub(crate) struct Redis {
-    pub(crate) server: Server,
-    pub(crate) access: Access,
+pub struct Redis {
+    pub server: Server,
+    pub access: Access,
     secrets: Secrets,
     strategy: Strategy,
 }
 
 /// All texts are URLs for lock-redis. They may contain passwords.
 #[derive(Clone)]
-pub(crate) enum Server {
+pub enum Server {
     At(String),
     Cluster(Vec<String>),
     Under { sentinels: Vec<String>, master: String },
@@ -41,7 +41,7 @@ enum Strategy {
 }
 
 impl Redis {
-    pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, String> {
         let mut strategy = match (url.take_strategy(&["token", "reentrant", "fair"], "redis-")?, url.take("prefix")) {
             ("token", Some(prefix)) => Strategy::Token(TokenOptions::new().with_prefix(prefix)),
             ("token", None) => Strategy::Token(TokenOptions::new()),
@@ -51,10 +51,10 @@ impl Redis {
             (_, Some(_)) => {
                 let message = "the strategy `reentrant` has no prefix, because Redisson's locks have none; remove \
                             `prefix` from the URL of the store";
-                return Err(Failure::usage(message));
+                return Err(message.to_owned());
             }
         };
-        if let Some(retention) = url.take_duration("retention")? {
+        if let Some(retention) = take_retention(&mut url)? {
             strategy = match strategy {
                 Strategy::Token(options) => Strategy::Token(options.with_fence_outlives(retention)),
                 Strategy::Fair(options) => Strategy::Fair(options.with_fence_outlives(retention)),
@@ -81,7 +81,7 @@ impl Redis {
 }
 
 impl Server {
-    fn read(mut url: Url) -> Result<Self, Failure> {
+    fn read(mut url: Url) -> Result<Self, String> {
         match url.scheme {
             Scheme::RedisCluster => {
                 let path = url.path.clone();
@@ -89,7 +89,7 @@ impl Server {
                 url.check_parameters(&[], PARAMETERS)?;
                 if !matches!(&*database, "" | "0") {
                     let message = "a Redis Cluster has only the database 0; remove the path from the URL of the store";
-                    return Err(Failure::usage(message));
+                    return Err(message.to_owned());
                 }
                 Ok(Self::Cluster(url.hosts.iter().map(|host| url.of_redis(host, "").with_password()).collect()))
             }
@@ -104,7 +104,7 @@ impl Server {
                 if master.is_empty() {
                     let message = "the URL of the store does not name the master; write \
                                 redis-sentinel://HOST,HOST/MASTER, with the name that the sentinels use";
-                    return Err(Failure::usage(message));
+                    return Err(message.to_owned());
                 }
                 let master = url.of_redis(master, &database).with_password();
                 (url.user, url.password) = (user, password);
@@ -117,7 +117,7 @@ impl Server {
 }
 
 /// The URL of a single server for lock-redis. `known` are the parameters that an error suggests.
-pub(super) fn server(mut url: Url, known: &str) -> Result<String, Failure> {
+pub(super) fn server(mut url: Url, known: &str) -> Result<String, String> {
     match url.scheme {
         Scheme::RedisSocket => url.check_parameters(&["db"], known)?,
         Scheme::Redis => {
@@ -131,26 +131,35 @@ pub(super) fn server(mut url: Url, known: &str) -> Result<String, Failure> {
         _ => {
             let message =
                 "each node of Redlock is a single Redis; write redlock:redis://HOST,redis://HOST,redis://HOST";
-            return Err(Failure::usage(message));
+            return Err(message.to_owned());
         }
     }
     if url.hosts.len() > 1 {
         let message = "redis:// is for one server; write redis-cluster://HOST,HOST, redis-sentinel://HOST,HOST/MASTER \
                        or redlock:URL,URL,URL for several";
-        return Err(Failure::usage(message));
+        return Err(message.to_owned());
     }
     Ok(url.with_password())
 }
 
+/// Removes the parameter `retention`, and checks it, because the backends know it by another name.
+pub(super) fn take_retention(url: &mut Url) -> Result<Option<Duration>, String> {
+    let retention = url.take_duration("retention")?;
+    if retention > Some(Lease::MAX_TTL) {
+        return Err("`retention` is above 365 days; use a shorter one".to_owned());
+    }
+    Ok(retention)
+}
+
 /// Removes the parameter `db`, and returns the database that it or `path` names. Empty if neither does.
-fn take_database(url: &mut Url, path: &str) -> Result<String, Failure> {
+fn take_database(url: &mut Url, path: &str) -> Result<String, String> {
     let in_path = path.strip_prefix('/').unwrap_or(path);
     match url.take("db").map(|number| number.parse::<u32>()) {
         None => Ok(in_path.to_owned()),
         Some(Ok(number)) if in_path.is_empty() || in_path.parse() == Ok(number) => Ok(number.to_string()),
         Some(Ok(_)) => {
-            Err(Failure::usage("the URL of the store has one database in its path and another in `db`; remove one"))
+            Err("the URL of the store has one database in its path and another in `db`; remove one".to_owned())
         }
-        Some(Err(_)) => Err(Failure::usage("`db` in the URL of the store is no number; write ?db=1 or the path /1")),
+        Some(Err(_)) => Err("`db` in the URL of the store is no number; write ?db=1 or the path /1".to_owned()),
     }
 }

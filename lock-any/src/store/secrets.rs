@@ -1,4 +1,4 @@
-//! The password and the certificates of a store, which may be replaced while `hasp` runs.
+//! The password and the certificates of a store, which may be replaced while the program runs.
 
 use lock_core::{Login, Secrets};
 
@@ -6,17 +6,16 @@ use super::password::PasswordFile;
 use super::regular::is_regular;
 use super::tls::Files;
 use super::url::Url;
-use crate::failure::Failure;
 use crate::input;
 
 /// The password of `url`, and what `files` contain. Regular files are read again for each login.
-pub(super) fn read(url: &Url, files: &Files) -> Result<Secrets, Failure> {
+pub(super) fn read(url: &Url, files: &Files) -> Result<Secrets, String> {
     Ok(reloading(url, files, read_certificates(files)?))
 }
 
 /// The first step of [`read`], for URLs that share their files. A pipe can be read only once.
-pub(super) fn read_certificates(files: &Files) -> Result<Login, Failure> {
-    with_files(Login::new(), files).map_err(Failure::usage)
+pub(super) fn read_certificates(files: &Files) -> Result<Login, String> {
+    with_files(Login::new(), files)
 }
 
 /// The second step of [`read`].
@@ -24,7 +23,11 @@ pub(super) fn reloading(url: &Url, files: &Files, certificates: Login) -> Secret
     let login = if url.password.is_empty() { certificates } else { certificates.with_password(&url.password) };
     let secrets = Secrets::new(login.clone());
     let mut reader = Reader::new(url, files, login);
-    if reader.parts.is_empty() { secrets } else { secrets.with_reload(move || Ok(reader.read())) }
+    let secrets = if reader.parts.is_empty() { secrets } else { secrets.with_reload(move || Ok(reader.read())) };
+    match url.secrets.clone() {
+        Some(own) => own.with_fallback(secrets),
+        None => secrets,
+    }
 }
 
 struct Reader {
@@ -68,7 +71,7 @@ impl Part {
     fn read(&self, login: Login) -> Result<Login, String> {
         match self {
             Self::Password(file) => {
-                let password = file.read_again().map_err(|failure| failure.message)?;
+                let password = file.read_again()?;
                 let new = password.as_deref().filter(|password| Some(*password) != login.password());
                 if let Some(extras) = new.and_then(input::extras) {
                     tracing::warn!("the new password in its file {extras}; unless that is intended, correct the file");

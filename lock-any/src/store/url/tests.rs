@@ -1,10 +1,9 @@
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
+use proptest::test_runner::{Config, RngSeed};
 
 use super::*;
-use crate::failure::USAGE;
-use crate::tests::seeded;
 
 /// Mostly characters that have a meaning in a URL.
 const TEXT: &str = r"([:/?#@,&=%+ \[\]]|%41|[a-c]|\PC){0,8}";
@@ -25,8 +24,7 @@ fn urls() -> impl Strategy<Value = Url> {
 
 /// Everything that decides about the store and the login.
 fn parts(url: &Url) -> impl PartialEq {
-    let Url { scheme, is_tls, name, user, password, password_file: _, hosts, path, parameters, after_password: _ } =
-        url.clone();
+    let Url { scheme, is_tls, name, user, password, hosts, path, parameters, .. } = url.clone();
     (scheme, is_tls, name, user, password, hosts, path, parameters)
 }
 
@@ -37,7 +35,7 @@ impl std::fmt::Debug for Url {
 }
 
 proptest! {
-    #![proptest_config(seeded())]
+    #![proptest_config(Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() })]
 
     #[test]
     fn a_url_is_read_as_it_was_written(url in urls()) {
@@ -65,11 +63,12 @@ proptest! {
                 let again = Url::parse(&url.with_password());
                 prop_assert!(again.is_ok_and(|again| parts(&again) == parts(&url)), "{text}");
             }
-            Err(failure) => prop_assert!(failure.code == USAGE && failure.message.contains("; "), "{failure}"),
+            Err(failure) => prop_assert!(failure.contains("; "), "{failure}"),
         }
     }
 }
 
+#[cfg(feature = "postgres")]
 #[test]
 fn an_unusable_url_is_explained_without_its_password() {
     for (text, message) in [
@@ -105,6 +104,8 @@ fn an_unusable_url_is_explained_without_its_password() {
         ("host=a;user=u;password=hunter2", "separate parameters by"),
         ("postgres://a/db;password=hunter2", "separate parameters by"),
         ("redis://a?strategy=fair?password=hunter2", "separate parameters by"),
+        ("memory:?password=hunter2", "more than `memory:`"),
+        ("redis://a?password=my&hunter2=1&hunter2=2", "twice"),
         ("local:", "names no folder"),
         ("local:~/locks", "write local:$HOME/FOLDER"),
         ("local://locks", "has `//` before its folder"),
@@ -113,9 +114,8 @@ fn an_unusable_url_is_explained_without_its_password() {
         ("redis+unix://localhost/redis.sock", "path of a socket"),
     ] {
         let failure = Url::parse(text).expect_err(text);
-        assert_eq!(failure.code, USAGE);
-        assert!(failure.message.contains(message) && failure.message.contains("; "), "{text}: {failure}");
-        assert!(!failure.message.contains("hunter2"), "{text}: {failure}");
+        assert!(failure.contains(message) && failure.contains("; "), "{text}: {failure}");
+        assert!(!failure.contains("hunter2"), "{text}: {failure}");
     }
 }
 

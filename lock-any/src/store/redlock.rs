@@ -6,7 +6,6 @@ use lock_core::Result;
 use lock_core::backend::Backend;
 use lock_redlock::RedlockOptions;
 
-use crate::failure::Failure;
 use crate::store::Limits;
 use crate::store::redis::{self, Access};
 use crate::store::tls::Files;
@@ -14,21 +13,21 @@ use crate::store::url::Url;
 
 /// The nodes of a Redlock. Its parameters stand in the URL of the last node.
 #[derive(Clone)]
-pub(crate) struct Redlock {
+pub struct Redlock {
     /// URLs for lock-redis. They may contain passwords.
-    pub(crate) nodes: Vec<String>,
-    pub(crate) access: Access,
+    pub nodes: Vec<String>,
+    pub access: Access,
     is_fenced: bool,
     options: RedlockOptions,
 }
 
 impl Redlock {
-    pub(super) fn read(mut nodes: Vec<Url>, limits: Limits) -> Result<Self, Failure> {
+    pub(super) fn read(mut nodes: Vec<Url>, limits: Limits) -> Result<Self, String> {
         let (mut is_fenced, mut options, mut files) = (true, RedlockOptions::new(), Files::default());
         if let Some(last) = nodes.last_mut() {
             files = Files::take(last);
             is_fenced = last.take_strategy(&["fenced", "plain"], "redlock-")? == "fenced";
-            if let Some(retention) = last.take_duration("retention")? {
+            if let Some(retention) = redis::take_retention(last)? {
                 options = options.with_fence_outlives(retention);
             }
             if let Some(prefix) = last.take("prefix") {

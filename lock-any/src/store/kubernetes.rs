@@ -6,21 +6,20 @@ use lock_core::Result;
 use lock_core::backend::Backend;
 use lock_kubernetes::KubernetesOptions;
 
-use crate::failure::Failure;
 use crate::store::Limits;
 use crate::store::url::Url;
 
 /// A namespace, and how to find its cluster.
 #[derive(Clone)]
-pub(crate) struct Kubernetes {
+pub struct Kubernetes {
     namespace: String,
-    pub(crate) options: KubernetesOptions,
+    pub options: KubernetesOptions,
     /// For `hasp doctor`.
-    pub(crate) connected: Option<lock_kubernetes::Kubernetes>,
+    pub connected: Option<lock_kubernetes::Kubernetes>,
 }
 
 impl Kubernetes {
-    pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, String> {
         url.take_strategy(&["kubernetes"], "")?;
         let mut options = KubernetesOptions::new();
         if let Some(limit) = limits.request {

@@ -9,23 +9,22 @@ use lock_core::{Effect, Error, ErrorKind, Result};
 use lock_zookeeper::{Naming, ZooKeeperOptions};
 use zookeeper_client::Acls;
 
-use crate::failure::Failure;
 use crate::store::tls::Files;
 use crate::store::url::Url;
 use crate::store::{Limits, login};
 
 /// The servers of a ZooKeeper ensemble, and how the locks are named there.
 #[derive(Clone)]
-pub(crate) struct ZooKeeper {
+pub struct ZooKeeper {
     /// `host:port` of each.
-    pub(crate) hosts: Vec<String>,
+    pub hosts: Vec<String>,
     /// Empty, or with a slash at its beginning.
     chroot: String,
-    pub(crate) options: ZooKeeperOptions,
+    pub options: ZooKeeperOptions,
 }
 
 impl ZooKeeper {
-    pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: Limits) -> Result<Self, String> {
         url.take_strategy(&["zookeeper"], "")?;
         let mut options = ZooKeeperOptions::new().with_connect_limit(limits.connect);
         if let Some(limit) = limits.request {
@@ -40,28 +39,29 @@ impl ZooKeeper {
             Some(_) => {
                 let message = "the URL of the store has an unknown value of `naming`; write curator or kazoo, after \
                                the library that uses the same locks";
-                return Err(Failure::usage(message));
+                return Err(message.to_owned());
             }
         }
         let files = Files::take(&mut url);
         match url.take_word("acl").as_deref() {
             None | Some("open") => {}
-            Some("creator") if url.user.is_empty() && files.certificate.is_none() => {
+            Some("creator") if url.user.is_empty() && files.certificate.is_none() && url.secrets.is_none() => {
                 let message = "the URL of the store has acl=creator, but no login; add a user and a password, or a \
                                client certificate";
-                return Err(Failure::usage(message));
+                return Err(message.to_owned());
             }
             Some("creator") => options = options.with_acls(&Acls::creator_all()),
             Some(_) => {
                 let message = "the URL of the store has an unknown value of `acl`; write open, or creator to admit \
                                only clients with the same login";
-                return Err(Failure::usage(message));
+                return Err(message.to_owned());
             }
         }
         url.check_parameters(&[], "prefix, naming, acl, sslrootcert, sslcert, sslkey")?;
         url.check_login("zookeeper")?;
         files.check_scheme(url.is_tls, "zookeepers")?;
         options.secrets = login::read(&url, &files)?;
+        #[cfg(feature = "tls-no-provider")]
         if url.is_tls {
             options = options.with_tls();
         }
@@ -71,7 +71,7 @@ impl ZooKeeper {
     /// Asks for a session that can carry a lease of `ttl`, which is at most half of it.
     ///
     /// The session timeout is at least 10 s. A longer connect timeout raises this minimum, up to 30 s.
-    pub(crate) fn fit_session(&mut self, ttl: Duration) {
+    pub(super) fn fit_session(&mut self, ttl: Duration) {
         /// The protocol counts milliseconds in 31 bits.
         const LONGEST: Duration = Duration::from_secs(24 * 24 * 60 * 60);
 
@@ -86,7 +86,7 @@ impl ZooKeeper {
     }
 
     /// Tries once to connect to one of the servers.
-    pub(crate) async fn connect_to(&self, host: &str) -> Result<Arc<dyn Backend>> {
+    pub async fn connect_to(&self, host: &str) -> Result<Arc<dyn Backend>> {
         let mut one = Self { hosts: vec![host.to_owned()], ..self.clone() };
         one.options.connector = one.options.connector.with_fail_eagerly();
         one.connect().await

@@ -6,24 +6,23 @@ use std::path::Path;
 use percent_encoding::utf8_percent_encode;
 
 use super::{COMPONENT, Scheme, Url, refuse, with_port};
-use crate::failure::Failure;
 use crate::input;
 
 /// The parameters of a text like `host=db dbname=shop`, if it has that form.
 #[cfg(feature = "postgres")]
-pub(super) fn keywords(text: &str) -> Option<Result<Vec<(String, String)>, Failure>> {
+pub(super) fn keywords(text: &str) -> Option<Result<Vec<(String, String)>, String>> {
     lock_postgres::cli::has_keywords(text).then(|| lock_postgres::cli::keywords(text).or_else(refuse))
 }
 
 /// Only recognises the form, so that the error can name the missing feature.
 #[cfg(not(feature = "postgres"))]
-pub(super) fn keywords(text: &str) -> Option<Result<Vec<(String, String)>, Failure>> {
+pub(super) fn keywords(text: &str) -> Option<Result<Vec<(String, String)>, String>> {
     text.split(' ').any(|word| word.starts_with("host=") || word.starts_with("dbname=")).then(|| Ok(Vec::new()))
 }
 
 /// Sets the hosts and the database of `url`, so that it names the same server in any environment. `hosts` is that part
 /// of its text. As in `psql`, parameters replace the parts of the URL.
-pub(super) fn locate(url: &mut Url, hosts: &str) -> Result<(), Failure> {
+pub(super) fn locate(url: &mut Url, hosts: &str) -> Result<(), String> {
     let mut take = |name| url.take(name).filter(|value| !value.is_empty());
     let (host, mut address, port, database) = (take("host"), take("hostaddr"), take("port"), take("dbname"));
     if let Some(database) = database {
@@ -50,8 +49,8 @@ pub(super) fn locate(url: &mut Url, hosts: &str) -> Result<(), Failure> {
     };
     if ports == [""] && variable("PGPORT").is_some_and(|port| port != "5432") {
         tracing::warn!(
-            "PGPORT has no effect on a URL with a host, so hasp keeps its locks at port 5432, unlike psql and the \
-             library; write the port into the URL, the same for all clients"
+            "PGPORT has no effect on a URL with a host, so the locks are kept at port 5432, unlike with psql and \
+             lock-postgres; write the port into the URL, the same for all clients"
         );
     }
     let of_variables = || variable("PGHOSTADDR").or_else(|| variable("PGHOST")).filter(|_| !has_host);

@@ -1,6 +1,7 @@
 /// The kind of store that a URL begins with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scheme {
+pub enum Scheme {
+    Memory,
     Local,
     Redis,
     RedisSocket,
@@ -16,6 +17,7 @@ impl Scheme {
     /// The scheme, and whether it asks for TLS.
     pub(super) fn parse(name: &str) -> Option<(Self, bool)> {
         Some(match name {
+            "memory" => (Self::Memory, false),
             "local" => (Self::Local, false),
             "redis" | "valkey" => (Self::Redis, false),
             "rediss" | "valkeys" => (Self::Redis, true),
@@ -37,9 +39,22 @@ impl Scheme {
         })
     }
 
+    /// The feature of this store.
+    pub const fn feature(self) -> &'static str {
+        match self {
+            Self::Memory => "memory",
+            Self::Redis | Self::RedisSocket | Self::RedisCluster | Self::RedisSentinel => "redis",
+            Self::Local => "local",
+            Self::Etcd => "etcd",
+            Self::Postgres => "postgres",
+            Self::ZooKeeper => "zookeeper",
+            Self::Kubernetes => "kubernetes",
+        }
+    }
+
     pub(super) const fn default_port(self) -> u16 {
         match self {
-            Self::Local | Self::RedisSocket | Self::Kubernetes => 0,
+            Self::Memory | Self::Local | Self::RedisSocket | Self::Kubernetes => 0,
             Self::Redis | Self::RedisCluster => 6379,
             Self::RedisSentinel => 26379,
             Self::Etcd => 2379,

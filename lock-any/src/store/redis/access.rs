@@ -3,28 +3,29 @@
 use lock_core::{Login, Secrets};
 use lock_redis::ConnectionOptions;
 
-use crate::failure::Failure;
 use crate::store::tls::Files;
 use crate::store::url::Url;
 use crate::store::{Limits, secrets};
 
 #[derive(Clone)]
-pub(crate) struct Access {
-    pub(crate) limits: Limits,
+pub struct Access {
+    pub limits: Limits,
     files: Files,
     /// What the files contained at the start.
     certificates: Login,
 }
 
 impl Access {
-    pub(in crate::store) fn read(files: Files, is_tls: bool, limits: Limits) -> Result<Self, Failure> {
+    pub(in crate::store) fn read(files: Files, is_tls: bool, limits: Limits) -> Result<Self, String> {
         files.check_scheme(is_tls, "rediss")?;
         Ok(Self { limits, certificates: secrets::read_certificates(&files)?, files })
     }
 
     /// The options with the certificates of the start.
-    pub(crate) fn options(&self) -> ConnectionOptions {
-        let mut options = ConnectionOptions::new().with_quick_start(true).with_connect_limit(self.limits.connect);
+    pub fn options(&self) -> ConnectionOptions {
+        let mut options = ConnectionOptions::new()
+            .with_quick_start(self.limits.starts_quickly)
+            .with_connect_limit(self.limits.connect);
         if let Some(limit) = self.limits.request {
             options = options.with_request_limit(limit);
         }

@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::Backend;
-use lock_core::{Error, LockKey, Result};
+use lock_core::{Advice, Error, LockKey, Remedy, Result};
 use lock_postgres::cli::{parameter_names, remedy_if_unsupported};
 use lock_postgres::{Lease, LeaseOptions};
 use sqlx::postgres::PgSslMode;
 
 use self::migrating::Migrating;
-use crate::failure::Failure;
 use crate::input;
 use crate::store::tls::Files;
 use crate::store::url::Url;
@@ -26,14 +25,14 @@ const AFTER_A_SPACE: &str =
 
 /// A PostgreSQL server, and the names of our tables there.
 #[derive(Clone)]
-pub(crate) struct Postgres {
+pub struct Postgres {
     /// Has only the parameters of the client.
     url: Url,
-    pub(crate) options: LeaseOptions,
+    pub options: LeaseOptions,
 }
 
 impl Postgres {
-    pub(super) fn read(mut url: Url, limits: &mut Limits) -> std::result::Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: &mut Limits) -> std::result::Result<Self, String> {
         url.take_strategy(&["lease"], "postgres-")?;
         limits.connect = take_connect_limit(&mut url, limits.connect)?;
         let mut options = LeaseOptions::new().with_connect_limit(limits.connect);
@@ -55,10 +54,10 @@ impl Postgres {
                 None | Some("false") => {}
                 Some("true") => options = options.with_pooler(true),
                 Some(_) => {
-                    return Err(Failure::usage(format!(
+                    return Err(format!(
                         "the URL of the store has an unknown value of `{name}`; write true if PgBouncer or another \
                          pooler is in front of the server, or false"
-                    )));
+                    ));
                 }
             }
         }
@@ -72,27 +71,27 @@ impl Postgres {
         }
         clean_variables(&mut url);
         // The library reads the files for TLS, and `.pgpass`.
-        if url.password_file.is_some() {
+        if url.password_file.is_some() || url.secrets.is_some() {
             options = options.with_secrets(secrets::read(&url, &Files::default())?);
         }
         Ok(Self { url, options })
     }
 
     /// The URL for lock-postgres. It may contain a password.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         self.url.with_password()
     }
 
-    pub(crate) fn has_several_hosts(&self) -> bool {
+    pub fn has_several_hosts(&self) -> bool {
         self.url.hosts.len() > 1
     }
 
-    /// Connects, and creates the tables if they are missing: a user of `hasp` may have no other tool for this.
+    /// Connects, and creates the tables if they are missing: the user of a URL may have no other tool for this.
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
         let lease = Lease::connect_with(&self.url(), self.options.clone()).await?;
         let any = LockKey::new("hasp").expect("the name is short");
         match lease.inspect(&any).await {
-            Err(error) if lacks_tables(&error) => lease.migrate().await?,
+            Err(error) if lacks_tables(&error) => lease.migrate().await.map_err(explain_migration)?,
             found => drop(found?),
         }
         Ok(Arc::new(Migrating(lease)))
@@ -100,21 +99,21 @@ impl Postgres {
 }
 
 /// Removes `connect_timeout`, and returns it or `limit`, whichever is longer.
-fn take_connect_limit(url: &mut Url, limit: Duration) -> Result<Duration, Failure> {
+fn take_connect_limit(url: &mut Url, limit: Duration) -> Result<Duration, String> {
     match url.take("connect_timeout").map(|seconds| seconds.parse::<i32>()) {
         None => Ok(limit),
         Some(Ok(seconds)) => Ok(limit.max(Duration::from_secs(seconds.try_into().unwrap_or_default()))),
-        Some(Err(_)) => Err(Failure::usage("`connect_timeout` is no number; write whole seconds, such as 10")),
+        Some(Err(_)) => Err("`connect_timeout` is no number; write whole seconds, such as 10".to_owned()),
     }
 }
 
 /// Refuses the parameters of which the library would only warn. The same settings in `PG` variables cause only the
 /// library's warning.
-fn check_parameters(url: &Url) -> Result<(), Failure> {
+fn check_parameters(url: &Url) -> Result<(), String> {
     let mut rest = url.clone();
     for name in parameter_names() {
         if let Some(instead) = rest.take(name).and_then(|value| remedy_if_unsupported(name, &value)) {
-            return Err(Failure::usage(format!("hasp does not support this value of `{name}`; {instead}")));
+            return Err(format!("Hasp does not support this value of `{name}`; {instead}"));
         }
     }
     rest.check_parameters(&[], "prefix, schema, pooler, retention, and those of psql")
@@ -137,18 +136,29 @@ fn clean_variables(url: &mut Url) {
 }
 
 /// Removes a line end from the user.
-fn read_user(url: &mut Url) -> std::result::Result<(), Failure> {
+fn read_user(url: &mut Url) -> std::result::Result<(), String> {
     let user = if url.user.is_empty() { env::var("PGUSER").unwrap_or_default() } else { url.user.clone() };
     input::without_line_end(&user).clone_into(&mut url.user);
     if url.user.contains(char::is_control) {
-        return Err(Failure::usage("the user in the URL or in PGUSER contains a control character; remove it"));
+        return Err("the user in the URL or in PGUSER contains a control character; remove it".to_owned());
     }
     Ok(())
 }
 
 /// Whether the server knows no such table (42P01) or, through a pooler, no such function (42883).
 fn lacks_tables(error: &Error) -> bool {
+    has_code(error, &["42P01", "42883"])
+}
+
+/// The backend's advice for a missing privilege (42501) assumes that the tables exist.
+fn explain_migration(error: Error) -> Error {
+    let advice = "run {this program} once as a user that may create tables there, and give this user SELECT, INSERT, \
+                  UPDATE and DELETE on them";
+    if has_code(&error, &["42501"]) { error.with_advice(Advice::about(Remedy::Migration, advice)) } else { error }
+}
+
+fn has_code(error: &Error, codes: &[&str]) -> bool {
     let refusal = error.source().and_then(|source| source.downcast_ref::<sqlx::Error>());
     let code = refusal.and_then(sqlx::Error::as_database_error).and_then(sqlx::error::DatabaseError::code);
-    matches!(code.as_deref(), Some("42P01" | "42883"))
+    code.is_some_and(|code| codes.contains(&&*code))
 }

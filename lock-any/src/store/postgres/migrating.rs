@@ -24,7 +24,8 @@ impl Migrating {
             }
             let message = format!(
                 "the database lacks the functions for shared locks and permits, and this user cannot create them; run \
-                 this command once as the owner of the tables ({error})"
+                 this program once as the owner of the tables ({})",
+                error.problem()
             );
             Error::new(ErrorKind::Rejected, Effect::None, self.name(), "acquire", message).with_key(&claim.key)
         })

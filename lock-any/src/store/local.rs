@@ -7,20 +7,19 @@ use lock_core::Result;
 use lock_core::backend::Backend;
 use lock_local::Options;
 
-use crate::failure::Failure;
 use crate::store::Limits;
 use crate::store::url::Url;
 
 /// The folder, and how the locks are named there.
 #[derive(Clone)]
-pub(crate) struct Local {
+pub struct Local {
     /// `None` for the default folder.
-    pub(crate) folder: Option<PathBuf>,
+    pub folder: Option<PathBuf>,
     options: Options,
 }
 
 impl Local {
-    pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, Failure> {
+    pub(super) fn read(mut url: Url, limits: Limits) -> std::result::Result<Self, String> {
         url.take_strategy(&["local"], "")?;
         let mut options = Options::default();
         if let Some(limit) = limits.request {

@@ -7,14 +7,10 @@
 //! - A URL, its hosts, a duration and the name of a file are cleaned. The case of schemes and units is ignored.
 //! - A key, a prefix on Redis or etcd, a chroot, and a database or schema of PostgreSQL are part of a lock's name. Only
 //!   a final line end is removed from them, and not from a schema.
-//! - A password is tried as written. If the store rejects it, it is tried again cleaned, with a warning. ZooKeeper
-//!   accepts any password, so there `hasp` only warns.
+//! - A password is tried as written. If the store rejects it, `hasp` tries it again cleaned, with a warning.
+//!   ZooKeeper accepts any password, so there `hasp` only warns.
 //! - A password that changes in its file is cleaned if the first password needed that. Otherwise `hasp` warns.
-//!
-//! An error names the option or the `HASP_` variable that the value came from.
 
-use std::env;
-use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -25,7 +21,7 @@ const BOM: char = '\u{feff}';
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
 
 /// Whether a reader cannot see the character, or a terminal obeys it.
-pub(crate) fn is_invisible(char: char) -> bool {
+pub fn is_invisible(char: char) -> bool {
     char.is_whitespace()
         || char.is_control()
         // A soft hyphen, characters without a width, and those that change the direction of text.
@@ -33,17 +29,17 @@ pub(crate) fn is_invisible(char: char) -> bool {
         || matches!(char, '\u{2060}'..='\u{2069}' | BOM)
 }
 
-pub(crate) fn is_quote(char: char) -> bool {
+pub fn is_quote(char: char) -> bool {
     QUOTES.iter().any(|(opening, closing)| char == *opening || char == *closing)
 }
 
 /// The text without invisible characters and quotes around it.
-pub(crate) fn clean(text: &str) -> &str {
+pub fn clean(text: &str) -> &str {
     clean_start(text).trim_end_matches(is_invisible)
 }
 
 /// As [`clean`], but keeps what is invisible at the end of the value, because that may belong to a name.
-pub(crate) fn clean_start(mut text: &str) -> &str {
+pub fn clean_start(mut text: &str) -> &str {
     while let Some(inner) = unquoted(text.trim_matches(is_invisible)) {
         text = inner;
     }
@@ -51,7 +47,7 @@ pub(crate) fn clean_start(mut text: &str) -> &str {
 }
 
 /// For a name that may end with a space, but with no control character.
-pub(crate) fn without_line_end(text: &str) -> &str {
+pub fn without_line_end(text: &str) -> &str {
     text.trim_end_matches(['\r', '\n'])
 }
 
@@ -60,7 +56,7 @@ fn unquoted(text: &str) -> Option<&str> {
 }
 
 /// Describes what a text has beyond what it seems to be, such as "ends with a space".
-pub(crate) fn extras(text: &str) -> Option<String> {
+pub fn extras(text: &str) -> Option<String> {
     // Emoji and some scripts need the joiners.
     let is_odd = |char: &char| is_invisible(*char) && !matches!(char, ' ' | '\u{200c}' | '\u{200d}');
     if let Some(first) = text.chars().next().filter(|char| is_invisible(*char)) {
@@ -75,7 +71,7 @@ pub(crate) fn extras(text: &str) -> Option<String> {
 }
 
 /// Warns if a part of a lock's name is not what it seems to be. `what` is, for example, "the key".
-pub(crate) fn warn_of_extras(what: &str, text: &str) {
+pub fn warn_of_extras(what: &str, text: &str) {
     if let Some(extras) = extras(text) {
         tracing::warn!(
             "{what} `{text}` {extras}, so it selects another lock than it seems to; unless that is intended, correct \
@@ -85,7 +81,7 @@ pub(crate) fn warn_of_extras(what: &str, text: &str) {
 }
 
 /// The name of an invisible character or a quote.
-pub(crate) fn name_of(char: char) -> String {
+pub fn name_of(char: char) -> String {
     match char {
         ' ' => "a space".to_owned(),
         '\t' => "a tab".to_owned(),
@@ -96,13 +92,8 @@ pub(crate) fn name_of(char: char) -> String {
     }
 }
 
-/// Whether `value` came from the option or from the variable that stands in for it.
-pub(crate) fn source(value: impl AsRef<OsStr>, option: &'static str, variable: &'static str) -> &'static str {
-    if env::var_os(variable).is_some_and(|set| set == value.as_ref()) { variable } else { option }
-}
-
 /// Reads a file of text, but never more than `limit` bytes. If no file has this name, it tries the clean name.
-pub(crate) fn read_file(path: &Path, limit: usize) -> io::Result<String> {
+pub fn read_file(path: &Path, limit: usize) -> io::Result<String> {
     let file = File::open(path).or_else(|error| match path.to_str() {
         Some(name) if error.kind() == io::ErrorKind::NotFound => File::open(clean(name)),
         _ => Err(error),
@@ -116,29 +107,6 @@ pub(crate) fn read_file(path: &Path, limit: usize) -> io::Result<String> {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => io::Error::other("it is saved as UTF-16, and must be UTF-8"),
         _ => io::Error::other("it is not text in UTF-8"),
     })
-}
-
-/// The parts of a text that look like the password of a URL or a connection string, each with its replacement.
-pub(crate) fn passwords_in(text: &str) -> Vec<(String, String)> {
-    let mut found = Vec::new();
-    for url in text.split("://").skip(1) {
-        if let Some((_user, password)) = url.rsplit_once('@').and_then(|(login, _)| login.split_once(':')) {
-            found.push((format!(":{password}@"), ":***@".to_owned()));
-        }
-    }
-    let lower = text.to_ascii_lowercase();
-    for name in ["password=", "pass="] {
-        for (at, _) in lower.match_indices(name) {
-            // To the end, because the password may contain what separates the parameters.
-            found.push((text[at..].to_owned(), format!("{name}***")));
-        }
-    }
-    found
-}
-
-/// The text with `***` for each of these [passwords](passwords_in).
-pub(crate) fn masked(text: &str, passwords: &[(String, String)]) -> String {
-    passwords.iter().fold(text.to_owned(), |text, (password, mask)| text.replace(password, mask))
 }
 
 #[cfg(test)]
@@ -161,21 +129,6 @@ mod tests {
         assert_eq!(extras("a\u{200b}b").unwrap(), "contains the invisible character U+200B");
         for text in ["a b", "\"", "it's", "\"a", "größe", "👩\u{200d}🔧", ""] {
             assert_eq!((clean(text), extras(text)), (text, None));
-        }
-    }
-
-    #[test]
-    fn each_place_of_a_password_is_masked() {
-        for (text, expected) in [
-            ("redis://:hunter2@a", "redis://:***@a"),
-            ("psql postgres://u:hun/ter@2@a/db -c x", "psql postgres://u:***@a/db -c x"),
-            ("redlock:redis://:one@a,redis://:two@b", "redlock:redis://:***@a,redis://:***@b"),
-            ("unix:/a?pass=hun&ter2", "unix:/a?pass=***"),
-            ("host=a Password='hunter 2'", "host=a password=***"),
-            ("jobs:alice@example.org", "jobs:alice@example.org"),
-            ("redis://user@a:1", "redis://user@a:1"),
-        ] {
-            assert_eq!(masked(text, &passwords_in(text)), expected);
         }
     }
 }

@@ -5,16 +5,14 @@
 mod libpq;
 mod scheme;
 
-use std::ffi::OsString;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{self, PathBuf};
 use std::time::Duration;
 
+use lock_core::Secrets;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode, utf8_percent_encode};
 
-pub(crate) use self::scheme::Scheme;
+pub use self::scheme::Scheme;
 use super::password::PasswordFile;
-use crate::failure::Failure;
 use crate::{duration, input};
 
 /// What a URL may contain unchanged in a user, a password and a parameter (RFC 3986, "unreserved").
@@ -22,7 +20,7 @@ const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(
 const PARAMETER: &AsciiSet = &COMPONENT.remove(b':').remove(b'/');
 
 const ENCODE: &str = "percent-encode special characters in the password (`%23` for `#`, `%26` for `&`, `%2C` for `,`, \
-                      `%2F` for `/`, `%3F` for `?`, `%40` for `@`), or use --password-file";
+                      `%2F` for `/`, `%3F` for `?`, `%40` for `@`), or keep it out of the URL";
 
 const FORMS: &str = "write redis://HOST, redis+unix:///PATH, redis-cluster://HOST,HOST, \
                      redis-sentinel://HOST,HOST/MASTER, redlock:URL,URL,URL, etcd://HOST,HOST, \
@@ -42,20 +40,22 @@ const PASSWORDS: [&str; 2] = [PASSWORD, "password"];
 
 /// `scheme://user:password@host:port,host:port/path?name=value`, or `scheme:///path?name=value` for a socket.
 #[derive(Clone)]
-pub(crate) struct Url {
-    pub(crate) scheme: Scheme,
-    pub(crate) is_tls: bool,
+pub struct Url {
+    pub scheme: Scheme,
+    pub is_tls: bool,
     /// The scheme as it is written again.
     name: String,
     /// Empty without a user, and so is the password.
-    pub(crate) user: String,
-    pub(crate) password: String,
+    pub user: String,
+    pub password: String,
     /// Where the password came from, if it can be read there again.
-    pub(super) password_file: Option<PasswordFile>,
+    pub password_file: Option<PasswordFile>,
+    /// The program's own, whose parts replace those of the URL.
+    pub secrets: Option<Secrets>,
     /// Host and port of each server; none for a socket of Redis and for a folder.
-    pub(crate) hosts: Vec<String>,
+    pub hosts: Vec<String>,
     /// With the slash at its beginning, if there is a path. It is not decoded. For Kubernetes, the namespace.
-    pub(crate) path: String,
+    pub path: String,
     parameters: Vec<(String, String)>,
     /// The names of the parameters that follow one with a password. They may be the rest of that password.
     after_password: Vec<String>,
@@ -63,7 +63,7 @@ pub(crate) struct Url {
 
 impl Url {
     /// Reads one URL or the nodes of a Redlock, and returns whether it is a Redlock.
-    pub(super) fn parse_list(text: &str) -> Result<(Vec<Self>, bool), Failure> {
+    pub fn parse_list(text: &str) -> Result<(Vec<Self>, bool), String> {
         match input::clean_start(text).split_once(':') {
             Some((name, nodes)) if name.eq_ignore_ascii_case("redlock") => {
                 Ok((nodes.split(',').map(Self::parse).collect::<Result<_, _>>()?, true))
@@ -72,7 +72,7 @@ impl Url {
         }
     }
 
-    fn parse(text: &str) -> Result<Self, Failure> {
+    fn parse(text: &str) -> Result<Self, String> {
         // Free text, and the passwords themselves.
         const ANY: [&str; 5] = ["prefix", "schema", "options", "application_name", SENTINEL_PASSWORD];
 
@@ -91,7 +91,7 @@ impl Url {
         Ok(url)
     }
 
-    fn split(text: &str) -> Result<Self, Failure> {
+    fn split(text: &str) -> Result<Self, String> {
         let text = input::clean_start(text);
         let (name, rest) = text.split_at(text.find([':', '?']).unwrap_or(text.len()));
         let name = input::clean(name).to_ascii_lowercase();
@@ -106,6 +106,10 @@ impl Url {
         let Some((scheme, is_tls)) = Scheme::parse(&name) else { return refuse(&unknown_form(&name)) };
         let (address, query) = rest.split_once('?').unwrap_or((rest, ""));
         let mut url = Self::new(scheme, is_tls, &name);
+        if scheme == Scheme::Memory {
+            let is_bare = matches!(input::clean(rest), "" | ":" | "://");
+            return if is_bare { Ok(url) } else { refuse("has more than `memory:`; remove the rest") };
+        }
         if scheme == Scheme::Local {
             url.path = folder(input::clean(address))?;
             return url.read_query(query).map(|()| url);
@@ -152,12 +156,12 @@ impl Url {
             _ => name,
         };
         let [user, password, path] = Default::default();
-        let (password_file, hosts, parameters, after_password) = Default::default();
+        let (password_file, secrets, hosts, parameters, after_password) = Default::default();
         let name = name.to_owned();
-        Self { scheme, is_tls, name, user, password, password_file, hosts, path, parameters, after_password }
+        Self { scheme, is_tls, name, user, password, password_file, secrets, hosts, path, parameters, after_password }
     }
 
-    fn read_query(&mut self, query: &str) -> Result<(), Failure> {
+    fn read_query(&mut self, query: &str) -> Result<(), String> {
         for pair in query.split('&').filter(|pair| !input::clean(pair).is_empty()) {
             // A parameter without `=` may be the rest of a password, so it is not shown.
             let Some((name, value)) = pair.split_once('=') else {
@@ -177,8 +181,9 @@ impl Url {
         Ok(())
     }
 
-    fn add(&mut self, name: String, value: String) -> Result<(), Failure> {
+    fn add(&mut self, name: String, value: String) -> Result<(), String> {
         if self.has(&name) {
+            let name = if self.after_password.contains(&name) { "***" } else { &name };
             return refuse(&format!("has the parameter `{name}` twice; remove one"));
         }
         if self.parameters.iter().any(|(earlier, _)| earlier.contains("pass")) {
@@ -189,7 +194,7 @@ impl Url {
     }
 
     /// Moves the user and the password from the parameters to their fields.
-    fn take_login(&mut self) -> Result<(), Failure> {
+    fn take_login(&mut self) -> Result<(), String> {
         for name in USERS.into_iter().chain(PASSWORDS) {
             let Some(value) = self.take(name) else { continue };
             let field = if USERS.contains(&name) { &mut self.user } else { &mut self.password };
@@ -214,7 +219,7 @@ impl Url {
         }
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub fn has(&self, name: &str) -> bool {
         self.parameters.iter().any(|(known, _)| known == name)
     }
 
@@ -236,24 +241,24 @@ impl Url {
     }
 
     /// Removes a parameter and returns its value as a duration.
-    pub(super) fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, Failure> {
+    pub(super) fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, String> {
         let read = self.take(name).map(|text| duration::parse(&text)).transpose();
-        read.map_err(|message| Failure::usage(format!("`{name}` in the URL of the store is no duration; {message}")))
+        read.map_err(|message| format!("`{name}` in the URL of the store is no duration; {message}"))
     }
 
     /// Removes the parameter `strategy`, and returns the strategy with that name. Accepts the names with `prefix`, too,
     /// which the comparison uses. The first strategy is the default.
-    pub(super) fn take_strategy(&mut self, known: &[&'static str], prefix: &str) -> Result<&'static str, Failure> {
+    pub(super) fn take_strategy(&mut self, known: &[&'static str], prefix: &str) -> Result<&'static str, String> {
         let Some(name) = self.take_word("strategy") else { return Ok(known[0]) };
         let name = name.strip_prefix(prefix).unwrap_or(&name);
         known.iter().find(|known| **known == name).copied().ok_or_else(|| {
             let known = known.join(", ");
-            Failure::usage(format!("this store has no strategy `{name}`; write ?strategy=NAME with one of: {known}"))
+            format!("this store has no strategy `{name}`; write ?strategy=NAME with one of: {known}")
         })
     }
 
     /// Fails if there is another parameter than those in `left`. `known` are the names that the error suggests.
-    pub(super) fn check_parameters(&self, left: &[&str], known: &str) -> Result<(), Failure> {
+    pub(super) fn check_parameters(&self, left: &[&str], known: &str) -> Result<(), String> {
         let Some((name, _)) = self.parameters.iter().find(|(name, _)| !left.contains(&&**name)) else { return Ok(()) };
         if self.after_password.contains(name) {
             return refuse(&format!("has an unknown parameter after its password; use one of: {known}, and {ENCODE}"));
@@ -262,7 +267,7 @@ impl Url {
     }
 
     /// Fails if there is a password without a user, for a store that has no default user.
-    pub(super) fn check_login(&self, scheme: &str) -> Result<(), Failure> {
+    pub(super) fn check_login(&self, scheme: &str) -> Result<(), String> {
         if self.user.is_empty() && !self.password.is_empty() {
             return refuse(&format!("names no user for the password; write {scheme}://USER@HOST"));
         }
@@ -270,26 +275,26 @@ impl Url {
     }
 
     /// Whether the store may need a password that the URL does not have.
-    pub(super) fn lacks_password(&self) -> bool {
+    pub fn lacks_password(&self) -> bool {
         self.password.is_empty() && !matches!(self.scheme, Scheme::Local | Scheme::Kubernetes)
     }
 
     /// Whether it is `redis://WORD@HOST`. redis-cli takes that word for the password, and our client ignores it.
-    pub(super) fn may_have_password_as_user(&self) -> bool {
+    pub fn may_have_password_as_user(&self) -> bool {
         let is_redis = matches!(self.scheme, Scheme::Redis | Scheme::RedisCluster | Scheme::RedisSentinel);
         is_redis && self.password.is_empty() && !self.user.is_empty()
     }
 
     /// The password, and then the other parts of the logins.
-    pub(super) fn login(&mut self) -> impl Iterator<Item = &mut String> {
+    pub fn login(&mut self) -> impl Iterator<Item = &mut String> {
         let of_sentinels =
             self.parameters.iter_mut().filter(|(name, _)| [SENTINEL_USER, SENTINEL_PASSWORD].contains(&&**name));
         [&mut self.password, &mut self.user].into_iter().chain(of_sentinels.map(|(_, value)| value))
     }
 
     /// The folder of a local store, unless it is the default one.
-    pub(super) fn folder(&self) -> Option<PathBuf> {
-        (!self.path.is_empty()).then(|| OsString::from_vec(percent_decode_str(&self.path).collect()).into())
+    pub fn folder(&self) -> Option<PathBuf> {
+        (!self.path.is_empty()).then(|| decoded_path(&self.path))
     }
 
     /// The URL of one Redis, with the same login.
@@ -312,7 +317,7 @@ impl Url {
     }
 
     /// The URL without anything that may be a password.
-    pub(super) fn for_display(&self) -> String {
+    pub fn for_display(&self) -> String {
         let mut url = self.clone();
         if url.may_have_password_as_user() {
             url.user.clear();
@@ -321,7 +326,7 @@ impl Url {
     }
 
     /// The URL for a process with the same options. It has the password, unless that process can read its file.
-    pub(super) fn for_child(&self) -> String {
+    pub fn for_child(&self) -> String {
         let mut url = self.clone();
         if url.password_file.is_some() {
             url.password.clear();
@@ -330,7 +335,7 @@ impl Url {
     }
 
     /// The URL without the password, and valid in any working directory.
-    pub(super) fn for_command(&self) -> String {
+    pub fn for_command(&self) -> String {
         let mut url = self.clone();
         let files = url
             .parameters
@@ -345,7 +350,7 @@ impl Url {
     }
 
     /// The whole URL. It may contain a password.
-    pub(super) fn with_password(&self) -> String {
+    pub fn with_password(&self) -> String {
         let encoded = |text| utf8_percent_encode(text, COMPONENT);
         let login = match (&*self.user, &*self.password) {
             _ if self.hosts.is_empty() => String::new(),
@@ -371,8 +376,8 @@ impl Url {
     }
 }
 
-fn refuse<T>(message: &str) -> Result<T, Failure> {
-    Err(Failure::usage(format!("the URL of the store {message}")))
+fn refuse<T>(message: &str) -> Result<T, String> {
+    Err(format!("the URL of the store {message}"))
 }
 
 /// Says what is wrong with a text that has `name` before its first colon. It may be anything, so it is not shown.
@@ -399,7 +404,7 @@ fn as_written<'a>(what: &str, text: &'a str) -> &'a str {
 }
 
 /// The absolute path for what follows `local`, because the command of `hasp run` may change its working directory.
-fn folder(address: &str) -> Result<String, Failure> {
+fn folder(address: &str) -> Result<String, String> {
     let Some(folder) = address.strip_prefix(':').map(input::clean) else { return Ok(String::new()) };
     if folder.is_empty() {
         return refuse("names no folder after `local:`; write local:FOLDER, or local for the default one");
@@ -410,14 +415,14 @@ fn folder(address: &str) -> Result<String, Failure> {
     if folder.strip_prefix("//").is_some_and(|rest| !rest.starts_with('/')) {
         return refuse("has `//` before its folder; write local:/PATH, or local:FOLDER in the working directory");
     }
-    match path::absolute(OsString::from_vec(percent_decode_str(folder).collect())) {
-        Ok(folder) => Ok(percent_encode(folder.as_os_str().as_bytes(), PARAMETER).to_string()),
+    match path::absolute(decoded_path(folder)) {
+        Ok(folder) => Ok(percent_encode(folder.as_os_str().as_encoded_bytes(), PARAMETER).to_string()),
         Err(error) => refuse(&format!("has a folder that cannot be found ({error}); write local:/PATH")),
     }
 }
 
 /// What follows `kubernetes`. There is no default, because machines with different contexts would use different locks.
-fn namespace(address: &str) -> Result<String, Failure> {
+fn namespace(address: &str) -> Result<String, String> {
     match address.strip_prefix(':').map(input::clean).unwrap_or_default() {
         "" => refuse("names no namespace; write kubernetes:NAMESPACE"),
         other if other.contains(['/', '@', ':']) => {
@@ -427,7 +432,15 @@ fn namespace(address: &str) -> Result<String, Failure> {
     }
 }
 
-fn decoded(text: &str) -> Result<String, Failure> {
+fn decoded_path(text: &str) -> PathBuf {
+    #[cfg(unix)]
+    let path: std::ffi::OsString = std::os::unix::ffi::OsStringExt::from_vec(percent_decode_str(text).collect());
+    #[cfg(not(unix))]
+    let path = percent_decode_str(text).decode_utf8_lossy().into_owned();
+    path.into()
+}
+
+fn decoded(text: &str) -> Result<String, String> {
     match percent_decode_str(text).decode_utf8() {
         Ok(text) => Ok(text.into_owned()),
         Err(_) => refuse("contains a percent-encoded part that is not UTF-8; write `%25` for `%`"),
@@ -435,7 +448,7 @@ fn decoded(text: &str) -> Result<String, Failure> {
 }
 
 /// Adds the default port of the store, if the host has none.
-fn with_port(address: &str, scheme: Scheme) -> Result<String, Failure> {
+fn with_port(address: &str, scheme: Scheme) -> Result<String, String> {
     // The colons of an IPv6 address do not separate a port.
     let after_address = address.rfind(']').unwrap_or(0);
     let colon = address[after_address..].find(':').map_or(address.len(), |at| after_address + at);

@@ -1,0 +1,93 @@
+//! Advice for a reader who has written a URL, and not the options of a backend.
+
+use lock_core::{Advice, Error, Remedy};
+
+use crate::input;
+use crate::store::url::Url;
+
+/// What to do about the server's certificate, by the words of rustls. The clients pass on only its text.
+const SERVER_CERTIFICATE: &[(&str, &str)] = &[
+    (
+        "UnknownIssuer",
+        "its authority is unknown, so name a file with the authority's certificate in ?sslrootcert=FILE or in \
+         SSL_CERT_FILE",
+    ),
+    ("BadSignature", "another authority of the same name has signed it, so correct ?sslrootcert=FILE"),
+    ("not valid for name", "write a host that the certificate names, or add this one to its subjectAltName"),
+    ("expired", "renew the server's certificate, or correct the clock of this machine"),
+    ("not valid yet", "correct the clock of this machine, or wait"),
+    (
+        "CaUsedAsEndEntity",
+        "it is the certificate of an authority, so name it in ?sslrootcert=FILE, or issue one with CA:FALSE for the \
+         server",
+    ),
+    ("UnsupportedSignatureAlgorithm", "have it signed with RSA, Ed25519, or ECDSA with SHA-256 or SHA-384"),
+    ("UnsupportedCertVersion", "it is of X.509 version 1, so issue it again with a subjectAltName"),
+];
+
+/// What the advice of `error` is about.
+pub fn remedy(error: &Error) -> Option<Remedy> {
+    error.advice()?.remedy()
+}
+
+/// Puts `name`, if there is one, in place of the option that the advice names.
+pub fn renamed(error: Error, name: Option<&'static str>) -> Error {
+    match error.advice().cloned().zip(name) {
+        Some((advice, name)) => error.with_advice(advice.with_name(name)),
+        None => error,
+    }
+}
+
+/// How a URL writes the option that the advice names.
+pub fn name_in_url(error: &Error) -> Option<&'static str> {
+    Some(match remedy(error)? {
+        Remedy::Address if error.backend() == "etcd" => "etcds:// if the port expects TLS, otherwise etcd://",
+        Remedy::Address => "redis-cluster://HOST,HOST for a cluster, otherwise redis://HOST",
+        Remedy::Login => "USER:PASSWORD@HOST",
+        Remedy::Authority => "?sslrootcert=FILE",
+        Remedy::Certificate => "?sslcert=FILE&sslkey=FILE",
+        Remedy::Prefix => "?prefix=TEXT",
+        Remedy::Schema => "?schema=NAME",
+        Remedy::Pooler => "?pooler=true",
+        Remedy::Code => "",
+        _ => return None,
+    })
+}
+
+/// Explains why the store at `urls` cannot be connected.
+pub fn for_urls(error: Error, urls: &[Url]) -> Error {
+    let name = name_in_url(&error);
+    match particular(&error, urls) {
+        Some(advice) => error.with_advice(advice),
+        None => renamed(error, name),
+    }
+}
+
+/// The advice that depends on what the URLs contain.
+fn particular(error: &Error, urls: &[Url]) -> Option<Advice> {
+    let (remedy, is_tls) = (remedy(error)?, urls.iter().any(|url| url.is_tls));
+    let has = |parameter| urls.iter().any(|url| url.has(parameter));
+    let text = match remedy {
+        Remedy::Authority if has("sslrootcert") && error.problem().contains("UnknownIssuer") => {
+            "its authority is unknown, so name the right one in ?sslrootcert=FILE"
+        }
+        Remedy::Authority => SERVER_CERTIFICATE.iter().find(|(words, _)| error.problem().contains(words))?.1,
+        Remedy::Certificate if has("sslcert") => {
+            "check the authority, the dates and the name of the client certificate in `sslcert`"
+        }
+        Remedy::Certificate => "name a client certificate with ?sslcert=FILE&sslkey=FILE",
+        // With TLS 1.3 the server's reason is often lost with the connection.
+        Remedy::Network if is_tls && has("sslcert") => {
+            "check the network, the server's log, and that the port expects TLS and accepts the client certificate"
+        }
+        Remedy::Network if is_tls => {
+            "check the network, the server's log and that the port expects TLS, and if the server demands one, name a \
+             client certificate with ?sslcert=FILE&sslkey=FILE"
+        }
+        Remedy::Login if urls.iter().any(|url| input::clean(&url.password) != url.password) => {
+            "check the user, and the password, which has a space, a line end or quotes around it"
+        }
+        _ => return None,
+    };
+    Some(Advice::about(remedy, text))
+}

@@ -1,0 +1,66 @@
+//! The files for TLS. Their parameters have PostgreSQL's names on every store.
+
+#[cfg(feature = "tls-no-provider")]
+mod pem;
+
+use super::url::Url;
+
+pub(super) const AUTHORITY: &str = "sslrootcert";
+pub(super) const CERTIFICATE: &str = "sslcert";
+pub(super) const KEY: &str = "sslkey";
+
+/// The value of [`AUTHORITY`] for the authorities that the system trusts.
+pub(super) const SYSTEM: &str = "system";
+
+/// The names of the files.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Files {
+    pub(super) authority: Option<String>,
+    pub(super) certificate: Option<String>,
+    pub(super) key: Option<String>,
+}
+
+/// What the files contain, in PEM.
+pub(super) struct Certificates {
+    /// The authorities to trust instead of the system's.
+    pub(super) authority: Option<String>,
+    /// The certificate of the client, and its key.
+    pub(super) client: Option<(String, String)>,
+}
+
+impl Files {
+    /// Removes the parameters from `url`.
+    pub(super) fn take(url: &mut Url) -> Self {
+        let mut take = |name| url.take(name).filter(|file| !file.is_empty());
+        Self { authority: take(AUTHORITY), certificate: take(CERTIFICATE), key: take(KEY) }
+    }
+
+    /// Fails if there are files, but the URL's scheme is not `scheme`, the one with TLS. It reads nothing.
+    pub(super) fn check_scheme(&self, is_tls: bool, scheme: &str) -> Result<(), String> {
+        if !is_tls && *self != Self::default() {
+            return Err(format!(
+                "the URL of the store names files for TLS, but does not ask for TLS; begin it with {scheme}://"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Reads and checks the files, because the errors of the clients name neither the file nor the cause.
+    #[cfg(feature = "tls-no-provider")]
+    pub(super) fn read(&self) -> Result<Certificates, String> {
+        let authority =
+            self.authority.as_deref().filter(|file| *file != SYSTEM).map(pem::read_authority).transpose()?;
+        let client = match (&self.certificate, &self.key) {
+            (None, None) => None,
+            (None, Some(_)) => return Err(format!("`{KEY}` needs a certificate; add {CERTIFICATE}=FILE")),
+            (Some(certificate), key) => Some(pem::read_client(certificate, key.as_deref())?),
+        };
+        Ok(Certificates { authority, client })
+    }
+
+    /// Without TLS, a URL with files has been refused already.
+    #[cfg(not(feature = "tls-no-provider"))]
+    pub(super) fn read(&self) -> Result<Certificates, String> {
+        Ok(Certificates { authority: None, client: None })
+    }
+}

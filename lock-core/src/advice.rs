@@ -1,0 +1,98 @@
+use std::borrow::Cow;
+use std::fmt;
+
+/// What to do about an [`Error`](crate::Error). `Display` is the end of that error's message.
+///
+/// Advice often names an option of a library. A program whose users set that option in another way can put its own
+/// name there.
+///
+/// # Examples
+///
+/// ```
+/// use lock_core::{Advice, Remedy};
+///
+/// let advice = Advice::about(Remedy::RequestLimit, "raise {the request limit}, or check the server");
+/// assert_eq!(advice.to_string(), "raise the request limit, or check the server");
+/// assert_eq!(advice.with_name("LOCK_TIMEOUT").to_string(), "raise LOCK_TIMEOUT, or check the server");
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advice {
+    text: Cow<'static, str>,
+    remedy: Option<Remedy>,
+    name: Option<&'static str>,
+}
+
+impl Advice {
+    /// Creates advice about `remedy`. If `text` names the option or the call for it, those words stand in braces.
+    #[must_use]
+    pub const fn about(remedy: Remedy, text: &'static str) -> Self {
+        Self { text: Cow::Borrowed(text), remedy: Some(remedy), name: None }
+    }
+
+    /// Returns what the advice is about. Decide by this, because the words may change in any release.
+    #[must_use]
+    pub const fn remedy(&self) -> Option<Remedy> {
+        self.remedy
+    }
+
+    /// Gives the option or the call another name. Advice that names none stays as it is.
+    #[must_use]
+    pub fn with_name(self, name: &'static str) -> Self {
+        Self { name: Some(name), ..self }
+    }
+}
+
+/// Advice that is only text. Braces have no meaning in it.
+impl<T: Into<Cow<'static, str>>> From<T> for Advice {
+    fn from(text: T) -> Self {
+        Self { text: text.into(), remedy: None, name: None }
+    }
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.remedy.is_some()
+            && let Some((before, rest)) = self.text.split_once('{')
+            && let Some((name, after)) = rest.split_once('}')
+        {
+            return write!(f, "{before}{}{after}", self.name.unwrap_or(name));
+        }
+        f.write_str(&self.text)
+    }
+}
+
+/// What [`Advice`] asks the reader to check, change or call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Remedy {
+    /// The form of the address, which selects TLS or the kind of server.
+    Address,
+    /// The network, because a connection has ended without a reason.
+    Network,
+    /// The user and the password.
+    Login,
+    /// The server's certificate, and the authorities that the client trusts.
+    Authority,
+    /// The client's certificate.
+    Certificate,
+    /// The connect timeout.
+    ConnectLimit,
+    /// The request timeout.
+    RequestLimit,
+    /// How long the caller waits for a lock.
+    WaitLimit,
+    /// The length of the lease.
+    Ttl,
+    /// The prefix of the keys.
+    Prefix,
+    /// The schema of the tables.
+    Schema,
+    /// The option for a pooler in front of the server.
+    Pooler,
+    /// The call that creates or updates the tables.
+    Migration,
+    /// The call that takes a lock away from its holder.
+    ForcedRelease,
+    /// Something that only code can do. The advice still makes sense with an empty name.
+    Code,
+}

@@ -1,0 +1,16 @@
+//! What the program `hasp` needs to connect as the locks do. A released `hasp` may be built with a later version of
+//! this crate, so these items stay, although they are not meant for other programs.
+
+use etcd_client::{Client, Error};
+
+use crate::EtcdOptions;
+use crate::endpoints::login;
+use crate::error::{Failure, explain};
+
+/// Creates a client of one member for the questions of `hasp doctor`, with the secrets of `options`.
+pub async fn connect(url: &str, options: &EtcdOptions) -> Result<Client, Error> {
+    login::connect(url, options.client.clone(), options.secrets.as_ref()).await.map_err(|failure| match failure {
+        Failure::Connect(error) => error,
+        other => Error::InvalidArgs(explain(other, "connect").problem().to_owned()),
+    })
+}
