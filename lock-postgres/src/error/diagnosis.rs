@@ -104,7 +104,7 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
         SqlError::Protocol(message) if message.contains("iteration count exceeds") => Diagnosis::new(
             ErrorKind::Rejected,
             Effect::None,
-            "with channel binding, this client allows SCRAM at most 100000 iterations",
+            "with channel binding or without TLS in sqlx, this client allows SCRAM at most 100000 iterations",
             "lower scram_iterations, and set the role's secret again",
         ),
         SqlError::Configuration(error) => Diagnosis::new(

@@ -97,12 +97,16 @@ impl Attempt {
             }
             return self.leave_to_sqlx(mode, password, profile).await;
         }
+        // With `prefer`, an sqlx without TLS would silently connect in plain text.
+        let loses_tls = cfg!(feature = "tls-no-provider")
+            && !sqlx_core::net::tls::available()
+            && !matches!(mode, PgSslMode::Disable);
         match self.with_mode(mode, self.config(password, profile)).await {
             Ok(mut driven) => {
                 driven.set_listens(profile.listens);
                 Ok(Client { library: Library::Tokio(driven.into()), user: self.user.clone() })
             }
-            Err(failure) if failure.says("iteration count exceeds") && !is_bound => {
+            Err(failure) if failure.says("iteration count exceeds") && !is_bound && !loses_tls => {
                 let is_checked = has_authority && security.needs_tls() && !self.host.is_socket();
                 if is_first && is_checked {
                     tracing::warn!(
