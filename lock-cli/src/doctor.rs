@@ -101,7 +101,7 @@ async fn check_servers(
         #[cfg(feature = "redis")]
         Kind::Redlock(kind) => (redis::check_redlock(&kind.nodes, &kind.access).await, redis::REDLOCK_STRATEGIES),
         #[cfg(feature = "etcd")]
-        Kind::Etcd(kind) => (etcd::check(&kind.endpoints, &kind.options().await).await, etcd::STRATEGIES),
+        Kind::Etcd(kind) => (etcd::check(&kind.endpoints, &kind.options).await, etcd::STRATEGIES),
         #[cfg(feature = "postgres")]
         Kind::Postgres(kind) => (postgres::check(kind).await, postgres::STRATEGIES),
         #[cfg(feature = "zookeeper")]

@@ -118,7 +118,8 @@ impl EtcdOptions {
     /// next secrets may be on their way.
     ///
     /// Set user and password together. A certificate or an authority needs `https://` endpoints and the feature `tls`.
-    /// [`client`](Self::client) must then have no `TlsOptions`. Without an authority, the system's are trusted.
+    /// [`client`](Self::client) must then have no `TlsOptions` beyond `with_enabled_roots`. The system's authorities
+    /// are trusted only while the secrets have none.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = Some(secrets);

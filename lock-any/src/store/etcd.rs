@@ -14,8 +14,7 @@ use crate::store::{Limits, login};
 #[derive(Clone)]
 pub struct Etcd {
     pub endpoints: Vec<String>,
-    is_tls: bool,
-    options: EtcdOptions,
+    pub options: EtcdOptions,
 }
 
 impl Etcd {
@@ -49,25 +48,17 @@ impl Etcd {
         if !url.user.is_empty() {
             options.client = options.client.with_user(&url.user, &url.password);
         }
+        #[cfg(feature = "tls-no-provider")]
+        if url.is_tls {
+            // Without this the client trusts no certificate at all. An authority in the secrets replaces it.
+            options.client = options.client.with_tls(etcd_client::TlsOptions::new().with_enabled_roots());
+        }
         let scheme = if url.is_tls { "https" } else { "http" };
         let endpoints = url.hosts.iter().map(|host| format!("{scheme}://{host}")).collect();
-        Ok(Self { endpoints, is_tls: url.is_tls, options })
-    }
-
-    /// The options, which trust the system's authorities unless the secrets decide on TLS.
-    pub async fn options(&self) -> EtcdOptions {
-        let mut options = self.options.clone();
-        #[cfg(feature = "tls-no-provider")]
-        if self.is_tls {
-            let login = if let Some(secrets) = &options.secrets { Some(secrets.reload().await) } else { None };
-            if login.is_none_or(|login| login.authority().is_none() && login.certificate().is_none()) {
-                options.client = options.client.with_tls(etcd_client::TlsOptions::new().with_enabled_roots());
-            }
-        }
-        options
+        Ok(Self { endpoints, options })
     }
 
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
-        Ok(Arc::new(lock_etcd::Etcd::connect_with(self.endpoints.clone(), self.options().await).await?))
+        Ok(Arc::new(lock_etcd::Etcd::connect_with(self.endpoints.clone(), self.options.clone()).await?))
     }
 }

@@ -66,8 +66,10 @@ fn with_certificates(options: ConnectOptions, login: &Login) -> Result<(ConnectO
     use etcd_client::{Certificate, Identity, TlsOptions};
     use lock_core::tls::{certificates, verifier};
 
-    // Only `Debug` shows whether the options have TLS. Its parts cannot be read, and so cannot be kept.
-    if !format!("{:?}", options.clone().with_user("", "")).contains(" tls: None") {
+    // Only `Debug` shows the options for TLS. Their parts cannot be kept, so they may only trust the system.
+    let shown = |options: ConnectOptions| format!("{:?}", options.with_user("", ""));
+    let (own, system) = (shown(options.clone()), TlsOptions::new().with_enabled_roots());
+    if own != shown(options.clone().with_tls(system)) && !own.contains(" tls: None") {
         return Err(Failure::Secrets(
             "have certificates that would replace all of the client's options for TLS",
             "remove those options, and put the authority and the certificate into the secrets",
