@@ -12,10 +12,11 @@ platforms() {
     setup protoc
     has_targets rustc || use_conda_rust
     # A dependency of kube has assembly code, whose build cannot be left out.
-    for crate in $(published_libraries | grep -vx lock-kubernetes); do crates+=(-p "$crate"); done
+    for crate in $(published_libraries | grep -vx -e lock-any -e lock-kubernetes); do crates+=(-p "$crate"); done
     for platform in "${PLATFORMS[@]}"; do
         echo "$platform"
         step "  libraries and examples" type_check "$platform" "${crates[@]}" --all-features --lib --examples
+        step "  lock-any" type_check "$platform" -p lock-any --features etcd,local,postgres,redis,zookeeper,tls
         step "  plain cargo test" type_check "$platform" --tests --examples
     done
 }

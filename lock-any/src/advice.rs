@@ -23,6 +23,7 @@ const SERVER_CERTIFICATE: &[(&str, &str)] = &[
     ),
     ("UnsupportedSignatureAlgorithm", "have it signed with RSA, Ed25519, or ECDSA with SHA-256 or SHA-384"),
     ("UnsupportedCertVersion", "it is of X.509 version 1, so issue it again with a subjectAltName"),
+    ("invalid peer certificate", "correct the server's certificate"),
 ];
 
 /// What the advice of `error` is about.
@@ -42,7 +43,6 @@ pub fn renamed(error: Error, name: Option<&'static str>) -> Error {
 pub fn name_in_url(error: &Error) -> Option<&'static str> {
     Some(match remedy(error)? {
         Remedy::Address if error.backend() == "etcd" => "etcds:// if the port expects TLS, otherwise etcd://",
-        Remedy::Address => "redis-cluster://HOST,HOST for a cluster, otherwise redis://HOST",
         Remedy::Login => "USER:PASSWORD@HOST",
         Remedy::Authority => "?sslrootcert=FILE",
         Remedy::Certificate => "?sslcert=FILE&sslkey=FILE",
@@ -72,6 +72,10 @@ fn particular(error: &Error, urls: &[Url]) -> Option<Advice> {
             "its authority is unknown, so name the right one in ?sslrootcert=FILE"
         }
         Remedy::Authority => SERVER_CERTIFICATE.iter().find(|(words, _)| error.problem().contains(words))?.1,
+        Remedy::Certificate | Remedy::Network if error.problem().contains("HandshakeFailure") => {
+            "give the server a key of RSA, P-256, P-384 or Ed25519, and if it demands one, name a client certificate \
+             with ?sslcert=FILE&sslkey=FILE"
+        }
         Remedy::Certificate if has("sslcert") => {
             "check the authority, the dates and the name of the client certificate in `sslcert`"
         }

@@ -93,7 +93,8 @@ impl Connector {
     }
 
     fn read(&self) -> Result<(Kind, Vec<Url>)> {
-        let invalid = |message| Error::new(ErrorKind::InvalidInput, Effect::None, "store", "connect", message);
+        let invalid =
+            |message| without_password(Error::new(ErrorKind::InvalidInput, Effect::None, "store", "connect", message));
         let (mut urls, is_redlock) = Url::parse_list(&self.url).map_err(invalid)?;
         for url in &mut urls {
             url.secrets.clone_from(&self.secrets);
@@ -114,5 +115,16 @@ impl fmt::Debug for Connector {
 }
 
 async fn open((mut kind, urls): (Kind, Vec<Url>)) -> Result<Arc<dyn Backend>> {
-    kind.connect().await.map_err(|error| advice::for_urls(error, &urls))
+    kind.connect().await.map_err(|error| without_password(advice::for_urls(error, &urls)))
+}
+
+/// After a wrong separator, a password is part of another value, which `error` and its source may quote.
+fn without_password(error: Error) -> Error {
+    let text = error.problem().to_ascii_lowercase();
+    let starts =
+        ["pass=", "password="].iter().flat_map(|name| text.match_indices(name)).map(|(at, name)| at + name.len());
+    let Some(start) = starts.min() else { return error };
+    let problem = format!("{}***", &error.problem()[..start]);
+    Error::new(ErrorKind::InvalidInput, Effect::None, error.backend(), error.operation(), problem)
+        .with_advice("begin the parameters with `?`, and separate them by `&`")
 }

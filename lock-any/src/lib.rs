@@ -23,7 +23,7 @@
 //! | `etcd` | `etcd://HOST,HOST` |
 //! | `zookeeper` | `zookeeper://HOST,HOST/CHROOT` |
 //! | `postgres` | `postgres://HOST/DATABASE`, `host=HOST dbname=DATABASE` |
-//! | `kubernetes` | `kubernetes:NAMESPACE` |
+//! | `kubernetes` | `kubernetes:NAMESPACE`, always with ring |
 //! | `tls` | `rediss://`, `etcds://`, `zookeepers://` and `?sslmode=verify-full`, with rustls and ring |
 //! | `tls-no-provider` | the same without ring, for a program that has its own provider for rustls |
 

@@ -140,6 +140,8 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
             if reason == LossReason::MaxHold {
                 // Others may wait for it, so it must not stay in the store until its lease ends.
                 acquire::shut_down(locks).await;
+                let message = format!("`{key}` is lost: it was held for the maximum time, --max-hold; stop the work");
+                return Err(Failure::new(LOST, message));
             }
             return lost(reason);
         }

@@ -65,7 +65,7 @@ impl fmt::Display for Advice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Remedy {
-    /// The form of the address, which selects TLS or the kind of server.
+    /// The form of the address, which selects TLS.
     Address,
     /// The network, because a connection has ended without a reason.
     Network,

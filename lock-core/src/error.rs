@@ -155,20 +155,16 @@ impl Error {
     pub(crate) fn follows_wait(&self) -> bool {
         self.0.follows_wait
     }
-
-    /// The message without backend, operation and key, for an error that quotes this one.
-    pub(crate) fn message(&self) -> String {
-        self.advice().map_or_else(|| self.problem().to_owned(), |advice| format!("{}; {advice}", self.problem()))
-    }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Inner { backend, operation, key, .. }, message) = (&*self.0, self.message());
+        let Inner { backend, operation, key, message, advice, .. } = &*self.0;
         match key {
-            Some(key) => write!(f, "{backend}: {operation} `{key}`: {message}"),
-            None => write!(f, "{backend}: {operation}: {message}"),
+            Some(key) => write!(f, "{backend}: {operation} `{key}`: {message}")?,
+            None => write!(f, "{backend}: {operation}: {message}")?,
         }
+        advice.iter().try_for_each(|advice| write!(f, "; {advice}"))
     }
 }
 
@@ -301,8 +297,8 @@ mod tests {
     fn the_message_can_be_quoted_without_its_prefix() {
         let key = LockKey::new("orders/42").unwrap();
         let error = Error::new(ErrorKind::Unavailable, Effect::None, "redis", "acquire", "no; do this").with_key(&key);
-        assert_eq!(error.message(), "no; do this");
-        assert_eq!(error.to_string(), format!("redis: acquire `orders/42`: {}", error.message()));
+        assert_eq!(error.problem(), "no; do this");
+        assert_eq!(error.to_string(), format!("redis: acquire `orders/42`: {}", error.problem()));
     }
 
     #[test]
@@ -311,7 +307,7 @@ mod tests {
         let error = Error::new(ErrorKind::Lost, Effect::None, "redis", "renew", "{ttl}; no").with_advice(advice);
         assert_eq!(error.to_string(), "redis: renew: {ttl}; no; use a longer ttl than this ttl");
         let renamed = error.advice().unwrap().clone().with_name("--ttl");
-        assert_eq!(error.with_advice(renamed).message(), "{ttl}; no; use a longer --ttl than this ttl");
+        assert_eq!(error.with_advice(renamed).to_string(), "redis: renew: {ttl}; no; use a longer --ttl than this ttl");
         assert_eq!(Advice::from("delete {key}").with_name("--ttl").to_string(), "delete {key}");
     }
 

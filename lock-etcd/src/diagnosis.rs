@@ -160,7 +160,10 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
         Code::Unavailable if chain(status).any(<dyn std::error::Error>::is::<ConnectError>) => Diagnosis::outage(
             E::None,
             format!("{server} ended the TLS handshake ({})", cause(status)),
-            Advice::about(Remedy::Network, "check the network, the member's log, and whether the port expects TLS"),
+            Advice::about(
+                Remedy::Network,
+                "check the network and the member's log, and write http:// if the port expects no TLS",
+            ),
         ),
         _ if is_foreign(status) => Diagnosis::of_endpoint(
             K::Backend,

@@ -203,10 +203,8 @@ impl Failure {
         let mut diagnosis = self.cause.diagnose(server);
         if self.awaits_secrets {
             diagnosis.kind = ErrorKind::Unavailable;
-            diagnosis.remedy = Advice::about(
-                Remedy::Code,
-                "give this client a login that is valid for this server{, through its `Secrets`}",
-            );
+            diagnosis.remedy =
+                Advice::about(Remedy::Login, "give this client a valid login ({its `Secrets`}) and valid certificates");
         }
         if self.unsent {
             diagnosis.effect = Effect::None;

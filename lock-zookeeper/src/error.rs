@@ -294,13 +294,15 @@ fn advice(failure: &Failure) -> Option<Advice> {
             (Remedy::RequestLimit, "check that the server in use is up and reachable, or raise {the request limit}")
         }
         Failure::Client(error) | Failure::Connect(error, _) => match error {
-            ClientError::NoAuth => {
-                (Remedy::Login, "set its credentials with {`Connector::with_auth`}, or correct the ACLs of the path")
-            }
-            ClientError::AuthFailed => (Remedy::Login, "check those of {`Connector::with_auth`}"),
-            ClientError::InvalidAcl => {
-                (Remedy::Login, "ACLs for the creator need a session with credentials ({`Connector::with_auth`})")
-            }
+            ClientError::NoAuth => (
+                Remedy::Login,
+                "set its credentials with {`with_secrets` or `Connector::with_auth`}, or correct the ACLs of the path",
+            ),
+            ClientError::AuthFailed => (Remedy::Login, "check those of {`with_secrets` or `Connector::with_auth`}"),
+            ClientError::InvalidAcl => (
+                Remedy::Login,
+                "an ACL for the creator needs a session with credentials ({`with_secrets` or `Connector::with_auth`})",
+            ),
             _ => return None,
         },
         _ => return None,
@@ -419,10 +421,10 @@ mod tests {
             (Failure::Client(C::Throttled), K::Unavailable, E::None, "try again"),
             (Failure::Client(C::NoAuth), K::Rejected, E::None, "with_auth"),
             (Failure::Client(C::AuthFailed), K::Rejected, E::None, "with_auth"),
-            (Failure::Client(C::InvalidAcl), K::Rejected, E::None, "creator_all"),
+            (Failure::Client(C::InvalidAcl), K::Rejected, E::None, "an ACL for the creator"),
             (Failure::Client(C::QuotaExceeded), K::Rejected, E::None, "raise it"),
             (Failure::Client(C::NoChildrenForEphemerals), K::Rejected, E::None, "another prefix"),
-            (Failure::Client(C::BadArguments(&"path")), K::InvalidInput, E::None, "correct the options"),
+            (Failure::Client(C::BadArguments(&"path")), K::InvalidInput, E::None, "correct the prefix"),
             (Failure::Client(C::BadVersion), K::Backend, E::None, "report it"),
             (Failure::Client(C::MarshallingError), K::Unavailable, E::Unknown, "the server's log"),
             (Failure::Client(C::UnexpectedErrorCode(-7)), K::Unavailable, E::Unknown, "-7"),

@@ -126,7 +126,7 @@ mod tests {
             ("zk1:2181,,zk2:2181", "server 2 of 3 in the connect string has no host"),
             (":2181", "has no host"),
             ("/path", "has no host"),
-            ("http://127.0.0.1:2181", "is a URL, so leave out the part before the host"),
+            ("http://127.0.0.1:2181", "or leave out the part before the host"),
             ("redis://:hunter2@127.0.0.1", "is a URL"),
             ("app:hunter2@zk1:2181", "set them with `Connector::with_auth`"),
             ("zk1:port", "has no port (a number from 1 to 65535)"),

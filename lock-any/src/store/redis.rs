@@ -88,7 +88,7 @@ impl Server {
                 let database = take_database(&mut url, &path)?;
                 url.check_parameters(&[], PARAMETERS)?;
                 if !matches!(&*database, "" | "0") {
-                    let message = "a Redis Cluster has only the database 0; remove the path from the URL of the store";
+                    let message = "a Redis Cluster has only the database 0; remove the other from the URL of the store";
                     return Err(message.to_owned());
                 }
                 Ok(Self::Cluster(url.hosts.iter().map(|host| url.of_redis(host, "").with_password()).collect()))

@@ -20,7 +20,8 @@ const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(
 const PARAMETER: &AsciiSet = &COMPONENT.remove(b':').remove(b'/');
 
 const ENCODE: &str = "percent-encode special characters in the password (`%23` for `#`, `%26` for `&`, `%2C` for `,`, \
-                      `%2F` for `/`, `%3F` for `?`, `%40` for `@`), or keep it out of the URL";
+                      `%2F` for `/`, `%3F` for `?`, `%40` for `@`), or keep it out of the URL (`hasp` has \
+                      --password-file)";
 
 const FORMS: &str = "write redis://HOST, redis+unix:///PATH, redis-cluster://HOST,HOST, \
                      redis-sentinel://HOST,HOST/MASTER, redlock:URL,URL,URL, etcd://HOST,HOST, \
@@ -84,7 +85,7 @@ impl Url {
             |text: &String| percent_decode_str(text).decode_utf8_lossy().to_ascii_lowercase().contains("password=");
         if values.chain(&url.hosts).chain(path).any(has_password) || has_password(&url.user) {
             return refuse(
-                "has `password=` inside another value; separate parameters by `&`, or by spaces after host=HOST, and \
+                "has a password inside another value; separate parameters by `&`, or by spaces after host=HOST, and \
                  leave out those that are empty",
             );
         }

@@ -3,7 +3,7 @@
 use std::env;
 
 use lock_any::advice::{for_urls, remedy};
-use lock_any::store::url::Url;
+use lock_any::store::url::{Scheme, Url};
 use lock_core::{Error, ErrorKind, Remedy};
 
 use super::Store;
@@ -34,7 +34,8 @@ fn about_login(store: &Store, error: &Error) -> Option<String> {
     } else if store.urls.iter().all(|url| !url.password.is_empty()) {
         let (url, password) = (&store.sources.url, &store.sources.password);
         let extras = store.login_extras().map(|(_, extras)| format!(" ({extras})")).unwrap_or_default();
-        format!("check the user in {url}, and the password in {password}{extras}")
+        let other = if store.urls[0].scheme == Scheme::RedisSentinel { ", or ?sentinel-password" } else { "" };
+        format!("check the user in {url}, and the password in {password}{extras}{other}")
     } else {
         return None;
     })

@@ -208,7 +208,7 @@ fn after_max_hold_the_lock_is_free_for_others() {
     let (holder, _input) = Running::hold(&server.url(), "k --max-hold 3s");
     let ended = holder.end();
     assert_eq!(ended.code, 76);
-    assert!(ended.messages.contains("maximum time"), "{}", ended.messages);
+    assert!(ended.messages.contains("maximum time, --max-hold"), "{}", ended.messages);
     assert_eq!(status(&server.url(), "k")["held"], false);
 }
 

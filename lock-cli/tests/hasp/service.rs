@@ -81,6 +81,18 @@ async fn a_lazy_start_checks_the_url_and_outlasts_a_store_that_is_down() {
 }
 
 #[tokio::test]
+async fn a_password_after_a_wrong_separator_is_not_shown() {
+    for url in [
+        "redis://a?strategy=fair;pass=hunter2",
+        "redis+unix:///no/such/socket&pass=hunter2",
+        "postgres://a/db?prefix=jobs;password=hunter2",
+    ] {
+        let error = format!("{:#?}", lock_any::connect(url).await.unwrap_err());
+        assert!(error.contains("separate them by `&`") && !error.contains("hunter2"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_service_learns_of_a_missing_permission_at_its_start() {
     let server = RedisServer::start().unwrap();
     server.command::<()>(&["ACL", "SETUSER", "app", "on", ">hunter2", "~*", "&*", "+@all", "-set"]).unwrap();

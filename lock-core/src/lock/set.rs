@@ -267,7 +267,7 @@ impl LockSet {
         let count = self.locks.len();
         let message = format!("the lock was lost before all {count} were acquired");
         let lost = self.locks[0].handle.driver.error(ErrorKind::Lost, "acquire", message).with_key(&key);
-        lost.with_advice(Advice::about(Remedy::Ttl, "try again, or use a longer {ttl}")).with_source(error)
+        lost.with_advice(Advice::about(Remedy::Ttl, "try again, or use a longer {lease}")).with_source(error)
     }
 }
 

@@ -32,7 +32,7 @@ fn a_name_is_a_key_as_it_is_or_is_refused_with_its_fault() {
         match (name.parse::<LockKey>(), fault) {
             (Ok(key), None) => prop_assert_eq!((key.as_str(), &key.to_string()), (&*name, &name)),
             (Err(error), Some(fault)) => {
-                prop_assert!(error.kind() == ErrorKind::InvalidInput && error.message().contains(&fault), "{}", error);
+                prop_assert!(error.kind() == ErrorKind::InvalidInput && error.problem().contains(&fault), "{}", error);
             }
             (parsed, fault) => prop_assert!(false, "{:?}, but the fault is {:?}", parsed, fault),
         }
@@ -70,7 +70,7 @@ fn a_ttl_is_rounded_up_to_the_next_step_or_is_refused() {
             Err(error) => {
                 prop_assert!(ttl < min || Lease::MAX_TTL < ttl);
                 let fault = if ttl < min { format!("below the minimum of {min:?}") } else { "365 days".to_owned() };
-                prop_assert!(error.message().contains(&fault), "{}", error);
+                prop_assert!(error.problem().contains(&fault), "{}", error);
                 prop_assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None));
                 prop_assert_eq!((error.backend(), error.operation()), ("store", "renew"));
             }

@@ -30,7 +30,7 @@ pub(crate) fn parse_all(urls: Vec<String>) -> Result<Vec<Endpoint>> {
 
 /// Returns host and port. The client reads an endpoint without a scheme as http://, unless it has TLS options.
 fn name(url: &str) -> std::result::Result<String, &'static str> {
-    const FORM: &str = "cannot be read as an address; correct its host";
+    const FORM: &str = "cannot be read as an address; write it as http://host:2379, or https://host:2379 with TLS";
 
     if url.is_empty() {
         return Err("is empty; write it as http://host:2379, or https://host:2379 with TLS");

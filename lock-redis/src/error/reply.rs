@@ -45,8 +45,9 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
             "the key holds data of another program, so use another name or prefix, or delete that key",
         ),
         "MOVED" | "ASK" | "CROSSSLOT" => {
-            let text = "it is a node of a Redis Cluster, so use {`Connection::connect_cluster`}";
-            return about(ErrorKind::Unsupported, Remedy::Address, text);
+            let text = "it is a node of a Redis Cluster, so use {`Connection::connect_cluster`, or with lock-any \
+                        }redis-cluster://HOST,HOST";
+            return about(ErrorKind::Unsupported, Remedy::Code, text);
         }
         "ERR" if is_unknown_command(detail) => {
             (ErrorKind::Unsupported, "the server or a proxy in front of it lacks this command, so use one that has it")
@@ -56,8 +57,8 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
             (ErrorKind::Unsupported, "shared locks and semaphores need Redis 6.2 or newer, so upgrade it")
         }
         "ERR" if detail.contains("cluster support disabled") => {
-            let text = "it is not a node of a Redis Cluster, so use {`Connection::connect`}";
-            return about(ErrorKind::Unsupported, Remedy::Address, text);
+            let text = "it is not a node of a Redis Cluster, so use {`Connection::connect` with }redis://HOST";
+            return about(ErrorKind::Unsupported, Remedy::Code, text);
         }
         _ => (ErrorKind::Backend, "this reply is unexpected, so look it up, or report it as a bug"),
     };
