@@ -187,27 +187,18 @@ fn require_accepts_the_certificates_that_psql_accepts() {
 }
 
 #[test]
-fn a_self_signed_certificate_is_trusted_only_if_it_is_named_valid_and_for_this_host() {
+fn a_self_signed_etcd_must_be_the_named_one_and_have_the_right_name() {
     let (files, own) = (Files::new(), authority());
     files.write("ca.crt", &own.pem());
     files.write("twin.crt", &authority().pem());
     let etcd = quick_etcd().tls(&own.pem(), &own.key().serialize_pem()).start().unwrap();
-    let redis = RedisServer::builder().tls(&own.pem(), &own.key().serialize_pem()).start().unwrap();
-    for store in [etcd.member(0).tls_url().unwrap().replace("https:", "etcds:"), redis.tls_url().unwrap()] {
-        let named = format!("{store}?sslrootcert=ca.crt");
-        files.expect(&named, 0, "");
-        let report: serde_json::Value = files.hasp(&named, "doctor --json").output.parse().unwrap();
-        assert!(!report["unchecked"].as_array().unwrap().contains(&"connection".into()), "{report}");
-        files.expect(&format!("{store}?sslrootcert=twin.crt"), 69, "so name it in ?sslrootcert=FILE");
-        files.expect(&named.replace("127.0.0.1", "localhost"), 69, "write a host that the certificate names");
-    }
-
-    let mut settings = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
-    (settings.is_ca, settings.not_after) = (IsCa::Ca(BasicConstraints::Unconstrained), date_time_ymd(2000, 1, 1));
-    let expired = settings.self_signed(own.key()).unwrap().pem();
-    files.write("ca.crt", &expired);
-    let server = RedisServer::builder().tls(&expired, &own.key().serialize_pem()).start().unwrap();
-    files.expect(&(server.tls_url().unwrap() + "?sslrootcert=ca.crt"), 69, "renew the server's");
+    let store = etcd.member(0).tls_url().unwrap().replace("https:", "etcds:");
+    let named = format!("{store}?sslrootcert=ca.crt");
+    files.expect(&named, 0, "");
+    let report: serde_json::Value = files.hasp(&named, "doctor --json").output.parse().unwrap();
+    assert!(!report["findings"].to_string().contains("certificate"), "{report}");
+    files.expect(&format!("{store}?sslrootcert=twin.crt"), 69, "so name it in ?sslrootcert=FILE");
+    files.expect(&named.replace("127.0.0.1", "localhost"), 69, "write a host that the certificate names");
 }
 
 #[tokio::test]

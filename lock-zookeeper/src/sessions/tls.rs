@@ -1,6 +1,7 @@
 //! Opens connections with TLS, each with the current certificates.
 
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
@@ -19,8 +20,8 @@ use crate::servers::Server;
 
 pub(super) struct Tls {
     secrets: Secrets,
-    /// Trusts the system's authorities.
-    system: OnceLock<Option<Arc<dyn ServerCertVerifier>>>,
+    /// Trusts the system's authorities. It never changes, so a panic cannot damage it.
+    system: AssertUnwindSafe<OnceLock<Option<Arc<dyn ServerCertVerifier>>>>,
     /// Whether a server has ever sent a reply.
     pub(super) has_worked: AtomicBool,
 }
@@ -30,7 +31,7 @@ impl Tls {
     pub(super) fn new(secrets: Option<Secrets>) -> Result<Arc<Self>, String> {
         tls::provider().ok_or(tls::NO_PROVIDER)?;
         let secrets = secrets.unwrap_or_else(|| Secrets::new(Login::new()));
-        let tls = Self { secrets, system: OnceLock::new(), has_worked: AtomicBool::new(false) };
+        let tls = Self { secrets, system: AssertUnwindSafe::default(), has_worked: AtomicBool::new(false) };
         tls.config(&tls.secrets.current()).map_err(|fault| {
             format!("{fault}; give each part in PEM, and the certificate's key without a passphrase")
         })?;
