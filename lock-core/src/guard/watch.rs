@@ -142,7 +142,10 @@ impl Watch {
         let driver = self.driver.upgrade();
         let backend = driver.as_ref().map_or("lock-core", |driver| driver.backend.name());
         let cause = self.held.renewal_error().filter(|_| reason == LossReason::Expired);
-        let cause = cause.map(|error| format!(" (the last one failed: {})", error.problem())).unwrap_or_default();
+        let cause = cause.map_or_else(String::new, |error| match error.advice() {
+            Some(advice) => format!(" (the last one failed: {}; {advice})", error.problem()),
+            None => format!(" (the last one failed: {})", error.problem()),
+        });
         let message = format!("the lock is lost: {reason}{cause}; stop the work that it guards");
         let kind = if reason == LossReason::ShutDown { ErrorKind::ShutDown } else { ErrorKind::Lost };
         Error::new(kind, Effect::None, backend, operation, message).with_key(&self.held.grant.claim.key)
