@@ -142,6 +142,8 @@ mod tests {
             "redlock: acquire: 1 of 3 nodes answered and 2 are needed: 10.0.0.1:6379 refused the connection, \
              10.0.0.2:6379 did not answer within 50ms; check that the nodes are up and reachable"
         );
+        let late = (2, nodes(3)[2].not_within(Duration::from_millis(50)));
+        assert_eq!(message(vec![refused(1), late], vec![]), message(vec![refused(1)], vec![2]));
         assert_eq!(
             message(vec![(0, failure(Rejected, None)), (2, failure(Rejected, None))], vec![]),
             "redlock: acquire: 1 of 3 nodes answered and 2 are needed: 10.0.0.0:6379: it said no, \

@@ -155,9 +155,9 @@ impl Node {
             },
         };
         connection.reconnect();
-        let message =
-            format!("{} is the same server as {other}, and each server has one vote; list each server once", self.name);
-        Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", "connect", message))
+        let message = format!("{} is the same server as {other}, and each server has one vote", self.name);
+        Err(Error::new(ErrorKind::InvalidInput, Effect::None, "redis", "connect", message)
+            .with_advice("list each server once"))
     }
 
     /// Opens the connection unless the program has passed one, and sends no request about a lock.
@@ -194,8 +194,9 @@ impl Node {
 
     /// The error of a node that has not let the client log in within `limit`.
     pub(crate) fn not_within(&self, limit: Duration) -> Error {
-        let message = format!("{} did not answer within {limit:?}; check that it is up and reachable", self.name);
+        let message = format!("{} did not answer within {limit:?}", self.name);
         Error::new(ErrorKind::Unavailable, Effect::None, "redis", "connect", message)
+            .with_advice("check that it is up and reachable")
     }
 
     /// Fails if the connection has changed to another server since the request was sent. That server may belong to
@@ -209,8 +210,8 @@ impl Node {
             // Without a run id, only the address is known to be the same.
             return self.check_alone(connection, &answered).await.map_err(|error| error.with_effect(Effect::Unknown));
         }
-        let message = format!("the server behind {} changed during the request; try again", self.name);
-        Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, "redis", "connect", message))
+        let message = format!("the server behind {} changed during the request", self.name);
+        Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, "redis", "connect", message).with_advice("try again"))
     }
 
     /// Asks for the node's vote. With fencing, a vote includes the fence and the node's clock.
@@ -237,9 +238,9 @@ impl Node {
         let call = Call { keys: &keys, args: &args };
         let answer: (Vec<u64>, Option<Vec<u8>>) = connection.run_script("acquire", &scripts::ACQUIRE, &call).await?;
         parse_vote(&answer.0, answer.1.as_deref()).ok_or_else(|| {
-            let message =
-                format!("a script on {} returned {answer:?}; this is a bug in lock-redlock, report it", self.name);
+            let message = format!("a script on {} returned {answer:?}", self.name);
             Error::new(ErrorKind::Backend, Effect::Unknown, "redis", "acquire", message)
+                .with_advice("this is a bug in lock-redlock, report it")
         })
     }
 

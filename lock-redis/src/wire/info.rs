@@ -26,9 +26,9 @@ pub(crate) fn check_version(info: &str, server: &str) -> Result<(u32, u32)> {
     if version_pair >= MIN_VERSION {
         return Ok(version_pair);
     }
-    let message = match field(info, "kvrocks_version") {
-        Some(version) => format!("{server} is Kvrocks {version}, which is not supported; use Redis or Valkey"),
-        None => format!("{server} is Redis {version}, and 6.0 or newer is needed; upgrade it"),
+    let (message, advice) = match field(info, "kvrocks_version") {
+        Some(version) => (format!("{server} is Kvrocks {version}, which is not supported"), "use Redis or Valkey"),
+        None => (format!("{server} is Redis {version}, and 6.0 or newer is needed"), "upgrade it"),
     };
-    Err(Error::new(ErrorKind::Unsupported, Effect::None, "redis", CONNECT, message))
+    Err(Error::new(ErrorKind::Unsupported, Effect::None, "redis", CONNECT, message).with_advice(advice))
 }
