@@ -86,6 +86,8 @@ mod advice;
 pub mod backend;
 #[cfg(feature = "blocking")]
 pub mod blocking;
+#[doc(hidden)]
+pub mod cli;
 mod clock;
 mod deprecated;
 mod driver;

@@ -1,5 +1,5 @@
 mod election;
-mod once;
+pub(crate) mod once;
 mod set;
 
 use std::fmt;

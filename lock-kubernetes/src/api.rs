@@ -8,6 +8,7 @@ use http::{Method, StatusCode};
 use k8s_openapi::List;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::core::params::ListParams;
+use lock_core::cli::NO_DANGER;
 use lock_core::{Effect, ErrorKind, Moment};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -144,7 +145,10 @@ impl Api {
                 // A policy may refuse it, too.
                 Err(problem) if problem.kind == ErrorKind::Rejected && problem.effect == Effect::None => {
                     if problem.is_forbidden && self.may_delete.swap(false, Ordering::Relaxed) {
-                        tracing::warn!("the right `delete` on Leases is missing, so the Leases of free locks stay");
+                        tracing::warn!(
+                            name: NO_DANGER,
+                            "the right `delete` on Leases is missing, so the Leases of free locks stay"
+                        );
                     }
                 }
                 deleted => return deleted,

@@ -13,6 +13,7 @@ use kube::core::params::ListParams;
 use lock_core::Moment;
 use lock_core::backend::timeout;
 use lock_core::backend::wait::{FLOOR, PROOF_INTERVAL, Signal};
+use lock_core::cli::NO_DANGER;
 use tokio::time::sleep;
 
 use crate::api::Api;
@@ -48,7 +49,9 @@ impl Watch {
                 Ok(None) if is_resumed => continue,
                 // A server that is starting refuses a watch too, which the list finds out.
                 Err(problem) if problem.is_forbidden && !is_resumed => {
-                    refused.call_once(|| tracing::warn!("the right `watch` or `list` is missing, so waiters poll"));
+                    refused.call_once(
+                        || tracing::warn!(name: NO_DANGER, "the right `watch` or `list` is missing, so waiters poll"),
+                    );
                     sleep(AFTER_REFUSAL).await;
                 }
                 Ok(None) | Err(_) => self.signal.doubt(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use http::Method;
 use lock_core::Moment;
+use lock_core::cli::NO_DANGER;
 
 /// Which requests the server has allowed lately. If it refuses one of them, a deploy is probably replacing a Role or a
 /// policy. Any other refusal is a mistake in the set-up.
@@ -51,7 +52,10 @@ impl Worked {
         let next = &mut self.state().next_warning;
         if next.is_none_or(|next| next <= Moment::now()) {
             *next = Some(Moment::now().saturating_add(Duration::from_secs(60)));
-            tracing::warn!("this client has lost a right on Leases, which counts as an outage; check its RoleBinding");
+            tracing::warn!(
+                name: NO_DANGER,
+                "this client has lost a right on Leases, which counts as an outage; check its RoleBinding"
+            );
         }
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt};
 use lock_core::backend::WakeUp;
+use lock_core::cli::NO_DANGER;
 use lock_core::{Effect, Moment, Result};
 use tokio::time::Instant;
 
@@ -190,7 +191,11 @@ impl Nodes {
             if !error.is_temporary() {
                 return Err(error);
             }
-            tracing::warn!(%error, "a Redlock node is down; it is connected on first use after it is back");
+            tracing::warn!(
+                name: NO_DANGER,
+                %error,
+                "a Redlock node is down; it is connected on first use after it is back"
+            );
             failures.push((node, error));
         }
         let connected = self.len() - failures.len();

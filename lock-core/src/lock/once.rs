@@ -13,7 +13,7 @@ use crate::{Effect, Error, ErrorKind, Lease, LockGuard, LockKey, Moment, Release
 
 /// Stands between the key and the id. A bare `#` would make the run 42 of `issue` the lock `issue#42`. No id contains
 /// it, so each record belongs to one key and one id.
-pub(super) const SEPARATOR: &str = "#hasp-once:";
+pub(crate) const SEPARATOR: &str = "#hasp-once:";
 
 /// One run of a scheduled job, from [`Lock::once`].
 ///

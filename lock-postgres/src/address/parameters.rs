@@ -2,6 +2,7 @@
 
 use std::env;
 
+use lock_core::cli::NO_DANGER;
 use percent_encoding::percent_decode_str;
 use url::Url;
 
@@ -54,7 +55,9 @@ impl Parameters {
 
     pub(super) fn positive(&self, name: &'static str) -> Option<u32> {
         let number = self.written(name)?.trim().parse::<i32>();
-        let number = number.inspect_err(|_| tracing::warn!("`{name}` has no effect; write a whole number")).ok()?;
+        let number = number
+            .inspect_err(|_| tracing::warn!(name: NO_DANGER, "`{name}` has no effect; write a whole number"))
+            .ok()?;
         u32::try_from(number).ok().filter(|number| *number > 0)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_core::cli::NO_DANGER;
 
 use super::statements::Statements;
 use crate::error::Failure;
@@ -68,6 +69,7 @@ impl Upkeep {
             let (pid, client): (i32, String) = (row.try_get("pid")?, row.try_get("client")?);
             let (age, megabytes): (String, i64) = (row.try_get("age")?, row.try_get("megabytes")?);
             tracing::warn!(
+                name: NO_DANGER,
                 pid,
                 client,
                 age,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, Either, join, join3};
 use lock_core::backend::wait::{self, Attempt};
 use lock_core::backend::{Grant, Stop, WakeUp};
+use lock_core::cli::NO_DANGER;
 use lock_core::{ErrorKind, Release, Result};
 
 use crate::connection::Connection;
@@ -97,6 +98,7 @@ impl Channel {
     pub fn released(&self, answer: i64) -> Release {
         if answer == REFUSED && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
+                name: NO_DANGER,
                 "the user has lost the right to publish, so waiters notice releases late; grant PUBLISH and the channel"
             );
         }
@@ -216,6 +218,7 @@ fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) ->
             };
         if subscribe && transport.has_pubsub() && matches!(subscribers, Ok(0)) {
             tracing::warn!(
+                name: NO_DANGER,
                 "waiters poll, because the client for pub/sub leads to another server; check the URL in `with_pubsub`"
             );
             return Ok(Rights { publish: true, subscribe: false });
@@ -223,6 +226,7 @@ fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) ->
         let publish = permitted(subscribers.map(drop), backend)?;
         if !publish || (connection.has_pushes() && !subscribe) {
             tracing::warn!(
+                name: NO_DANGER,
                 channel,
                 publish,
                 subscribe,

@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use lock_core::Moment;
+use lock_core::cli::NO_DANGER;
 use redis::{Cmd, FromRedisValue, Pipeline, Value};
 use tokio::runtime::Handle;
 
@@ -151,11 +152,13 @@ impl Transport {
             if let Some(policy) = info::field(&info, "maxmemory_policy")
                 && policy != "noeviction"
             {
-                tracing::warn!(
-                    policy,
-                    "this Redis may evict locks while they are held: set maxmemory-policy to noeviction, or use \
-                     another server"
-                );
+                const MESSAGE: &str = "this Redis may evict locks while they are held: set maxmemory-policy to \
+                                       noeviction, or use another server";
+                match info::field(&info, "maxmemory") {
+                    // It evicts nothing until somebody sets a limit.
+                    Some("0") => tracing::warn!(name: NO_DANGER, policy, "{MESSAGE}"),
+                    _ => tracing::warn!(policy, "{MESSAGE}"),
+                }
             }
             Ok(())
         })

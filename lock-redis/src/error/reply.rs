@@ -1,5 +1,6 @@
 //! The error replies of Redis 6.0 to 8.8 and of Valkey up to 9.1.
 
+use lock_core::cli::NO_DANGER;
 use lock_core::{Advice, Error, ErrorKind, Remedy};
 use redis::RedisError;
 
@@ -83,6 +84,7 @@ pub(crate) fn is_acceptable(error: &Error, is_prefixed: bool) -> bool {
         // The user may still have rights to the keys of real locks.
         Some("NOPERM") if !is_prefixed && refusal.is_some_and(is_forbidden_key) => {
             tracing::warn!(
+                name: NO_DANGER,
                 "the user's rights were not tested, because they do not include the test key; grant ~hasp-probe-*"
             );
             true

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lock_core::Moment;
 use lock_core::backend::RequestLimit;
+use lock_core::cli::NO_DANGER;
 use redis::Client;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -94,7 +95,11 @@ impl Link {
         if self.health.send_replace(Health::Silent) == Health::Silent {
             return;
         }
-        tracing::warn!(server = &*self.server, "the connection to Redis does not answer; replacing it");
+        tracing::warn!(
+            name: NO_DANGER,
+            server = &*self.server,
+            "the connection to Redis does not answer; replacing it"
+        );
         let (mut connection, health) = (self.session.connection.clone(), self.health.clone());
         let (limit, since) = (limit.clone(), Instant::now());
         *probe = JoinSet::new();

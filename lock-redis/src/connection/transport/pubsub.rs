@@ -2,6 +2,7 @@
 //! so it works with every server that has pub/sub.
 
 use lock_core::backend::timeout;
+use lock_core::cli::NO_DANGER;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -82,7 +83,11 @@ impl PubSub {
                 })
                 .await;
                 if reply.is_err() && link.liveness.answers() == answers {
-                    tracing::warn!(?limit, "the pub/sub connection to Redis does not answer; replacing it");
+                    tracing::warn!(
+                        name: NO_DANGER,
+                        ?limit,
+                        "the pub/sub connection to Redis does not answer; replacing it"
+                    );
                     self.shared.discard(&link);
                 }
                 reply.unwrap_or_else(|_elapsed| Err(Cause::Limit(limit).into()))
