@@ -41,7 +41,8 @@ pub struct Limits {
     pub is_connect_set: bool,
     /// `None` for the default of the strategy.
     pub request: Option<Duration>,
-    /// Whether Redis gets no test lock and no batches, because the program takes one lock and ends.
+    /// Whether the program takes one lock and ends. Then Redis gets no test lock and no batches, and `close` logs out
+    /// of PostgreSQL.
     pub starts_quickly: bool,
 }
 

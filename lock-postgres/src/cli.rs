@@ -5,14 +5,25 @@ use std::fmt;
 
 use lock_core::backend::RequestLimit;
 
-use crate::LeaseOptions;
 pub use crate::address::parameters::{has_keywords, keywords};
 pub use crate::address::unsupported::{parameter_names, remedy_if_unsupported};
-use crate::error::{NAME, explain_connect};
+use crate::error::{NAME, explain, explain_connect};
 use crate::wire::client::Client;
 pub use crate::wire::client::row::{Column, Row};
 use crate::wire::login::Profile;
 use crate::wire::server::{Server, Source};
+use crate::{Lease, LeaseOptions};
+
+/// The names of the tables and functions that [`Lease::migrate`] would create or replace, if the owner ran it.
+pub async fn outdated(lease: &Lease) -> lock_core::Result<Vec<String>> {
+    lease.outdated().await.map_err(|failure| explain(failure, crate::lease::NAME, "migrate"))
+}
+
+/// Ends the idle connections properly. PgBouncer, and a server with TLS, log an error for one that is just dropped.
+/// `close` leaves them open, because other locks may share the backend and need them for their renewals.
+pub async fn log_out(lease: &Lease) {
+    lease.table.connections.log_out().await;
+}
 
 /// A connection for the questions of `hasp doctor`.
 pub struct Session(Client);

@@ -243,6 +243,12 @@ impl Lease {
         migration::sql(&self.table.statements, &self.names, self.table.connections.has_pooler())
     }
 
+    pub(crate) async fn outdated(&self) -> Result<Vec<String>, Failure> {
+        let query = migration::outdated(&self.table.statements, &self.names);
+        let Answer { rows, .. } = self.table.connections.execute(&query).await?;
+        rows.iter().map(|row| row.try_get("name").map_err(Failure::Request)).collect()
+    }
+
     /// Each request names the grant, because it may arrive after the next one, which may even be of the same claim.
     async fn end_grant(&self, key: &LockKey, found: &Inspection) -> Result<Release> {
         let explain = |failure| explain(failure, NAME, "force_release").with_key(key);

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::Backend;
-use lock_core::{Advice, Error, LockKey, Remedy, Result};
-use lock_postgres::cli::{parameter_names, remedy_if_unsupported};
+use lock_core::{Advice, Effect, Error, ErrorKind, LockKey, Remedy, Result};
+use lock_postgres::cli::{outdated, parameter_names, remedy_if_unsupported};
 use lock_postgres::{Lease, LeaseOptions};
 use sqlx::postgres::PgSslMode;
 
@@ -29,6 +29,7 @@ pub struct Postgres {
     /// Has only the parameters of the client.
     url: Url,
     pub options: LeaseOptions,
+    logs_out: bool,
 }
 
 impl Postgres {
@@ -74,7 +75,7 @@ impl Postgres {
         if url.password_file.is_some() || url.secrets.is_some() {
             options = options.with_secrets(secrets::read(&url, &Files::default())?);
         }
-        Ok(Self { url, options })
+        Ok(Self { url, options, logs_out: limits.starts_quickly })
     }
 
     /// The URL for lock-postgres. It may contain a password.
@@ -86,15 +87,42 @@ impl Postgres {
         self.url.hosts.len() > 1
     }
 
+    /// The names of the tables and functions that need a migration.
+    pub async fn outdated(&self) -> Result<Vec<String>> {
+        outdated(&self.open().await?).await
+    }
+
+    /// Migrates, and returns the names of what has changed.
+    pub async fn migrate(&self) -> Result<Vec<String>> {
+        let lease = self.open().await?;
+        let due = outdated(&lease).await?;
+        match lease.migrate().await {
+            Err(error) if has_code(&error, &["42501"]) => return Err(error.with_advice(as_owner())),
+            migrated => migrated?,
+        }
+        // The migration leaves out a function that is optional, if this user may not create it.
+        let left = outdated(&lease).await?.join(", ");
+        if !left.is_empty() {
+            let message = format!("this user cannot create {left}");
+            let error = Error::new(ErrorKind::Rejected, Effect::None, lease.name(), "migrate", message);
+            return Err(error.with_advice(as_owner()));
+        }
+        Ok(due)
+    }
+
     /// Connects, and creates the tables if they are missing: the user of a URL may have no other tool for this.
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
-        let lease = Lease::connect_with(&self.url(), self.options.clone()).await?;
+        let lease = self.open().await?;
         let any = LockKey::new("hasp").expect("the name is short");
         match lease.inspect(&any).await {
             Err(error) if lacks_tables(&error) => lease.migrate().await.map_err(explain_migration)?,
             found => drop(found?),
         }
-        Ok(Arc::new(Migrating(lease)))
+        Ok(Arc::new(Migrating { lease, logs_out: self.logs_out }))
+    }
+
+    async fn open(&self) -> Result<Lease> {
+        Lease::connect_with(&self.url(), self.options.clone()).await
     }
 }
 
@@ -155,6 +183,10 @@ fn explain_migration(error: Error) -> Error {
     let advice = "run {this program} once as a user that may create tables there, and give this user SELECT, INSERT, \
                   UPDATE and DELETE on them";
     if has_code(&error, &["42501"]) { error.with_advice(Advice::about(Remedy::Migration, advice)) } else { error }
+}
+
+fn as_owner() -> Advice {
+    Advice::about(Remedy::Migration, "run {this program} once as the owner of the tables, with CREATE on their schema")
 }
 
 fn has_code(error: &Error, codes: &[&str]) -> bool {

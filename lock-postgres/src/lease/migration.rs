@@ -3,12 +3,15 @@
 use super::statements::{ACQUIRE_FUNCTION, RELEASE_FUNCTION, Statements};
 use crate::wire::names::Names;
 use crate::wire::statement::LOCK_LIMIT;
-use crate::wire::value::Value;
+use crate::wire::value::{Value, literal};
+
+const RELATIONS: &str = "'hasp_lease', 'hasp_lease_released', 'hasp_waiter'";
 
 /// Returns the migration. It may be run again, also by several clients at once, and changes only what is missing or
 /// differs. It is one block, so that a tool that commits each statement, or continues after an error, cannot separate
 /// the choice of the schema from the rest.
 pub(crate) fn sql(statements: &Statements, names: &Names, has_pooler: bool) -> String {
+    let functions = include_str!("../sql/functions.sql").replace("{functions}", &functions(statements));
     format!(
         "SELECT set_config('lock_timeout', '0', true), set_config('statement_timeout', '0', true);
 DO {quote}
@@ -36,11 +39,19 @@ END
         quote = dollar_quote("migration", names),
         named_schema = Value::Optional(names.schema()).typed_literal(),
         schema = names.apply(include_str!("../sql/schema.sql")),
-        relations = names.apply("'hasp_lease', 'hasp_lease_released', 'hasp_waiter'"),
+        relations = names.apply(RELATIONS),
         tables = names.apply(&include_str!("../sql/table.sql").replace("$do$", &dollar_quote("do", names))),
         // The functions are the same, whether or not this client has named the schema.
-        functions = names.without_schema().apply(&functions(statements)),
+        functions = names.without_schema().apply(&functions),
     )
+}
+
+/// Returns a query for the names of what the migration would create or replace.
+pub(crate) fn outdated(statements: &Statements, names: &Names) -> String {
+    let query = include_str!("../sql/outdated.sql").replace("{relations}", RELATIONS);
+    let query = names.without_schema().apply(&query.replace("{functions}", &functions(statements)));
+    // Last, because the name of the schema may contain anything.
+    query.replace("{table}", &literal(&names.apply("hasp_lease")))
 }
 
 /// The quote of a block that names the schema. If the name contained the quote, the server would read its rest as SQL.
@@ -52,6 +63,7 @@ fn dollar_quote(tag: &str, names: &Names) -> String {
     quote
 }
 
+/// The rows that describe all functions.
 fn functions(statements: &Statements) -> String {
     let Statements { acquire, renew, release, leave, inspect, list, sweep, oldest, .. } = statements;
     let parameters = "text, text, bigint, text, boolean, bigint";
@@ -81,7 +93,7 @@ fn functions(statements: &Statements) -> String {
         query("hasp_sweep", "", "swept bigint", &sweep.template.replace("$1", "86400")),
     ];
     let functions: Vec<_> = functions.into_iter().chain(share_functions(reply)).collect();
-    include_str!("../sql/functions.sql").replace("{functions}", &functions.join(",\n"))
+    functions.join(",\n")
 }
 
 /// A function keeps its text, because only its owner could change it. This one lacks only what concerns the queue,

@@ -66,6 +66,13 @@ impl Client {
         self.text("/* hasp ping */ SELECT").await.map(drop)
     }
 
+    /// Tells the server that this connection ends, if it was made from a URL.
+    pub(crate) async fn log_out(self) {
+        if let Library::Tokio(driven) = self.library {
+            driven.log_out().await;
+        }
+    }
+
     /// The next message after a LISTEN. It is cancel safe.
     pub(crate) async fn message(&mut self) -> Result<String> {
         let message = match &mut self.library {

@@ -148,9 +148,14 @@ impl Connections {
     }
 
     /// Runs SQL text of several statements in one transaction.
-    pub(crate) async fn execute(&self, sql: &str) -> Result<(), Failure> {
+    pub(crate) async fn execute(&self, sql: &str) -> Result<Answer, Failure> {
         let sql = format!("{READ_COMMITTED}; {sql}");
-        self.request(Sql::Text(&sql), self.limit().saturating_mul(MIGRATION)).await.map(drop)
+        self.request(Sql::Text(&sql), self.limit().saturating_mul(MIGRATION)).await
+    }
+
+    /// Ends the idle connections of this runtime.
+    pub(crate) async fn log_out(&self) {
+        self.pool().log_out().await;
     }
 
     /// Connects, and checks that this is the primary server and not a pooler (unless the options name one).

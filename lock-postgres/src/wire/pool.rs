@@ -149,6 +149,15 @@ impl Pool {
         state.doubted.extend(idle.into_iter().map(|open| open.doubt(logins)));
     }
 
+    /// Ends the idle connections.
+    pub(crate) async fn log_out(&self) {
+        let idle = mem::take(&mut self.state().idle);
+        for open in idle {
+            // After the timeout, the socket is closed all the same.
+            let _ = timeout(self.limits.request, open.connection.log_out()).await;
+        }
+    }
+
     /// Takes back a connection that has answered late, because a login at a slow server takes many round trips.
     fn take_back(self: &Arc<Self>, open: Open) {
         let mut state = self.state();

@@ -6,11 +6,16 @@ use std::time::Duration;
 use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
 use lock_core::{Effect, Error, ErrorKind, LockKey, Mode, Release, Result};
 use lock_postgres::Lease;
+use lock_postgres::cli::log_out;
 
-use super::lacks_tables;
+use super::{as_owner, lacks_tables};
 
 #[derive(Debug)]
-pub(super) struct Migrating(pub(super) Lease);
+pub(super) struct Migrating {
+    pub(super) lease: Lease,
+    /// Whether no lock uses the backend after `close`.
+    pub(super) logs_out: bool,
+}
 
 impl Migrating {
     /// Migrates if `claim` has failed for want of its function. Otherwise returns `error`.
@@ -18,16 +23,16 @@ impl Migrating {
         if claim.mode.is_exclusive() || !lacks_tables(&error) {
             return Err(error);
         }
-        self.0.migrate().await.map_err(|error| {
+        self.lease.migrate().await.map_err(|error| {
             if error.kind() != ErrorKind::Rejected || error.is_temporary() {
                 return error.with_effect(Effect::None);
             }
             let message = format!(
-                "the database lacks the functions for shared locks and permits, and this user cannot create them; run \
-                 this program once as the owner of the tables ({})",
+                "the database lacks the functions for shared locks and permits, and this user cannot create them ({})",
                 error.problem()
             );
-            Error::new(ErrorKind::Rejected, Effect::None, self.name(), "acquire", message).with_key(&claim.key)
+            let error = Error::new(ErrorKind::Rejected, Effect::None, self.name(), "acquire", message);
+            error.with_advice(as_owner()).with_key(&claim.key)
         })
     }
 }
@@ -36,66 +41,69 @@ impl Migrating {
 #[async_trait]
 impl Backend for Migrating {
     fn name(&self) -> &str {
-        self.0.name()
+        self.lease.name()
     }
 
     fn guarantees(&self) -> Guarantees {
-        self.0.guarantees()
+        self.lease.guarantees()
     }
 
     fn supports(&self, mode: Mode) -> bool {
-        self.0.supports(mode)
+        self.lease.supports(mode)
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.0.grown_request_limit()
+        self.lease.grown_request_limit()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        match self.0.try_acquire(claim).await {
+        match self.lease.try_acquire(claim).await {
             Err(error) => self.repair(claim, error).await?,
             answer => return answer,
         }
-        self.0.try_acquire(claim).await
+        self.lease.try_acquire(claim).await
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        match self.0.acquire(claim, stop).await {
+        match self.lease.acquire(claim, stop).await {
             Err(error) => self.repair(claim, error).await?,
             answer => return answer,
         }
-        self.0.acquire(claim, stop).await
+        self.lease.acquire(claim, stop).await
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        self.0.renew(batch).await
+        self.lease.renew(batch).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        self.0.release(grant).await
+        self.lease.release(grant).await
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        self.0.abandon(claim).await
+        self.lease.abandon(claim).await
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        self.0.inspect(key).await
+        self.lease.inspect(key).await
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        self.0.list(prefix).await
+        self.lease.list(prefix).await
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        self.0.force_release(key).await
+        self.lease.force_release(key).await
     }
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
-        self.0.force_release_seen(key, seen).await
+        self.lease.force_release_seen(key, seen).await
     }
 
     async fn close(&self) -> Result<()> {
-        self.0.close().await
+        if self.logs_out {
+            log_out(&self.lease).await;
+        }
+        self.lease.close().await
     }
 }

@@ -85,6 +85,13 @@ impl Driven {
         })
         .await
     }
+
+    pub(super) async fn log_out(self) {
+        let Self { client, mut socket, .. } = self;
+        // Without a client, the library sends `Terminate`.
+        drop(client);
+        poll_fn(|context| socket.poll_end(context)).await;
+    }
 }
 
 impl Socket {
