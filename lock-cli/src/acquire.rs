@@ -1,8 +1,11 @@
-//! How a command acquires its lock, and what it says while it waits.
+//! How a command acquires its lock.
 
+mod client;
 mod outage;
+mod patience;
+mod report;
+mod wait;
 
-use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::iter;
 use std::sync::Arc;
@@ -12,26 +15,18 @@ use clap::builder::TypedValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, Args, Command};
 use humantime::format_duration;
-use lock_core::backend::{Backend, Inspection};
-use lock_core::{ErrorKind, Lease, Lock, LockGuard, LockKey, LockSet, LockSetGuard, Locks, Mode, Options};
-use tracing::Level;
+use lock_core::backend::Backend;
+use lock_core::cli::NO_DANGER;
+use lock_core::{ErrorKind, Lease, LockGuard, LockKey, LockSetGuard, Locks, Mode, Options};
 
+pub(crate) use self::client::Client;
+use self::report::Report;
+use self::wait::Wait;
+pub(crate) use self::wait::{Schedule, Waiter};
 use crate::failure::{Failure, NOT_OBTAINED, for_users};
 use crate::mode::ModeOptions;
 use crate::store::Store;
 use crate::{duration, enclosing, holder};
-
-/// The first holder of each key that a waiter has seen.
-type FirstSeen = HashMap<LockKey, Inspection>;
-
-/// A shorter wait is not worth a message.
-const SILENT: Duration = Duration::from_secs(1);
-/// How often a waiter looks whether another client holds the lock now.
-const LOOK: Duration = Duration::from_secs(5);
-/// How often a waiter repeats who holds the lock.
-const REPEAT: Duration = Duration::from_secs(60);
-/// How long the end of the program may take after a signal. `docker stop` kills after 10 s.
-const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// How to hold the lock, how long to wait for it, and how long to keep it.
 #[derive(Clone, Debug, Args)]
@@ -93,12 +88,6 @@ impl TypedValueParser for TtlParser {
     }
 }
 
-/// The locks of this process, and the label by which others know it.
-pub(crate) struct Client {
-    pub(crate) locks: Locks,
-    label: String,
-}
-
 impl AcquireOptions {
     /// Prepares a store whose leases depend on its session.
     pub(crate) fn fit(&self, mut store: Store) -> Store {
@@ -108,62 +97,64 @@ impl AcquireOptions {
         store
     }
 
-    /// Returns a client of `backend`. `command` is what runs under the lock, and `pid` the process that can be asked
-    /// to release it. Others see both, so `command` must not contain arguments, which may be secret.
-    pub(crate) fn client(&self, backend: Arc<dyn Backend>, command: &str, pid: u32) -> Client {
-        let label = holder::label(self.label.as_deref().unwrap_or(command), pid);
-        let mut options = Options::new().with_lease(Lease::renewed(self.ttl.length)).with_label(label.as_str());
+    /// Returns the name by which other clients know this one. `command` is what runs under the lock, and `pid` the
+    /// process that can be asked to release it. `command` must not contain arguments, which may be secret.
+    pub(crate) fn label(&self, command: &str, pid: u32) -> String {
+        holder::label(self.label.as_deref().unwrap_or(command), pid)
+    }
+
+    /// Returns a client of `backend`, which is a connection to `store`.
+    pub(crate) fn client(&self, store: &Store, backend: Arc<dyn Backend>, label: &str) -> Client {
+        let mut options = Options::new().with_lease(Lease::renewed(self.ttl.length)).with_label(label);
         options.max_hold = self.max_hold;
-        Client { locks: Locks::with_options(backend, options), label }
+        Client::new(store.kind.clone(), backend, options)
     }
 
     /// Acquires the locks; only the first one has the mode. While it waits, it says which client holds one.
     ///
-    /// It fails with 75 if another client holds the lock for too long, and with 69 if the store cannot be reached.
+    /// It fails with 75 if another client holds the lock for too long, and with 69 if the store cannot be reached. If
+    /// another machine records a scheduled run, it fails with 75 and without a message.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: after a signal, drop the future and call [`shut_down`], which leaves the queue.
-    pub(crate) async fn acquire(&self, client: &Client, keys: &[LockKey]) -> Result<LockSetGuard, Failure> {
-        let locks = &client.locks;
-        let modes = iter::once(self.mode.on(&**locks.backend())?).chain(iter::repeat(Mode::Exclusive));
-        let each = keys.iter().zip(modes).map(|(key, mode)| locks.lock(key).map(|lock| lock.with_mode(mode)));
-        let set = locks.all(each.collect::<Result<Vec<_>, _>>()?)?;
+    pub(crate) async fn acquire(
+        &self,
+        client: &mut Client,
+        keys: &[LockKey],
+        waiter: Waiter<'_>,
+    ) -> Result<LockSetGuard, Failure> {
+        let modes = iter::once(self.mode.on(&**client.locks.backend())?).chain(iter::repeat(Mode::Exclusive));
         let limit = if self.no_wait { Some(Duration::ZERO) } else { self.wait.or(self.timeout) };
-        let (backend, waits) = (locks.backend(), limit != Some(Duration::ZERO));
-        let mut enclosed = Vec::new();
-        for lock in set.locks() {
-            if enclosing::blocks(&**backend, lock).await {
-                enclosed.push(lock.key());
+        let waits = limit != Some(Duration::ZERO);
+        let (mut locks, mut enclosed) = (Vec::new(), Vec::new());
+        for lock in client.set(&Vec::from_iter(keys.iter().cloned().zip(modes)))?.locks() {
+            locks.push((lock.key().clone(), lock.mode()));
+            if enclosing::blocks(&**client.locks.backend(), lock).await {
+                enclosed.push(lock.key().clone());
             }
         }
         for key in enclosed.iter().filter(|_| waits) {
             // It waits all the same, because it may run in the background and outlive the outer command.
             tracing::error!("{}", nested(key));
         }
-        let acquire = async |limit| match limit {
-            Some(limit) => set.acquire_within(limit).await,
-            None => set.acquire().await,
-        };
-        let acquired = async { if limit.is_some() { acquire(limit).await } else { outage::outlast(acquire).await } };
-        let mut first_seen = FirstSeen::new();
-        let error = tokio::select! {
-            biased;
-            acquired = acquired => match acquired {
-                Ok(held) => {
-                    self.report_short_session(&**backend, &held);
-                    return Ok(held);
-                }
-                Err(error) => error,
-            },
-            never = report_holder(backend, &set, &client.label, &mut first_seen) => match never {},
+        let mut wait = Wait::new(client, &locks, limit, waiter);
+        let acquired = wait.run(client).await;
+        let backend = client.locks.backend();
+        let error = match acquired {
+            Ok(Some(held)) => {
+                self.report_short_session(&**backend, &held);
+                return Ok(held);
+            }
+            Ok(None) => return Err(Failure::silent(NOT_OBTAINED)),
+            Err(error) => error,
         };
         match error.key().filter(|_| error.kind() == ErrorKind::TimedOut) {
-            Some(key) if enclosed.contains(&key) => {
+            Some(key) if enclosed.contains(key) => {
                 let message = if waits { format!("`{key}` was not free in time") } else { nested(key) };
                 Err(Failure::new(NOT_OBTAINED, message))
             }
-            Some(key) => Err(self.not_obtained(backend, key, set.locks().len(), &first_seen).await),
+            Some(key) => Err(self.not_obtained(backend, key, locks.len(), &wait.report).await),
             None => Err(error.into()),
         }
     }
@@ -188,6 +179,7 @@ impl AcquireOptions {
             let (granted, ttl, session) =
                 (format_duration(granted), format_duration(self.ttl.length), self.ttl.length * 2);
             tracing::warn!(
+                name: NO_DANGER,
                 "ZooKeeper grants a lease of only {granted} instead of {ttl}; lower --ttl, or raise the servers' \
                  maxSessionTimeout to {}",
                 session.as_millis()
@@ -195,18 +187,10 @@ impl AcquireOptions {
         }
     }
 
-    async fn not_obtained(
-        &self,
-        backend: &Arc<dyn Backend>,
-        key: &LockKey,
-        count: usize,
-        first_seen: &FirstSeen,
-    ) -> Failure {
+    async fn not_obtained(&self, backend: &Arc<dyn Backend>, key: &LockKey, count: usize, report: &Report) -> Failure {
         // An unknown holder is not worth another error.
         let found = backend.inspect(key).await.ok();
-        // The members of a group change without an end of its turn.
-        let first = first_seen.get(key).filter(|first| first.holders.is_none());
-        let has_changed_hands = first.zip(found.as_ref()).is_some_and(|(first, found)| !found.has_grant_of(first));
+        let has_changed_hands = found.as_ref().is_some_and(|found| report.has_changed_hands(key, found));
         let holder = found.filter(|found| found.held).map(|found| holder::name(&found));
         let is_known = holder.is_some();
         let holder = holder.unwrap_or_else(|| "another client".to_owned());
@@ -247,61 +231,8 @@ pub(crate) fn granted_ttl(guard: &LockGuard, max_hold: Option<Duration>) -> Dura
 
 /// Releases what is left, and leaves every queue. Call it before the program ends.
 pub(crate) async fn shut_down(locks: &Locks) {
-    if let Err(error) = locks.shutdown_within(SHUTDOWN.max(locks.backend().guarantees().request_limit)).await {
-        tracing::warn!("{}", for_users(&error));
-    }
-}
-
-/// Says which client holds the lock: after a second, whenever it has changed, and once a minute.
-async fn report_holder(
-    backend: &Arc<dyn Backend>,
-    set: &LockSet,
-    label: &str,
-    first_seen: &mut FirstSeen,
-) -> std::convert::Infallible {
-    if !tracing::enabled!(Level::INFO) {
-        return std::future::pending().await;
-    }
-    tokio::time::sleep(SILENT).await;
-    let mut reported: Option<(String, tokio::time::Instant)> = None;
-    loop {
-        if let Some(message) = describe_wait(backend, set, label, first_seen).await
-            && reported.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPEAT)
-        {
-            tracing::info!("{message}");
-            reported = Some((message, tokio::time::Instant::now()));
-        }
-        tokio::time::sleep(LOOK).await;
-    }
-}
-
-/// Names the lock for which `set` waits. It holds those before it, with its own `label`, but not every store keeps one.
-async fn describe_wait(
-    backend: &Arc<dyn Backend>,
-    set: &LockSet,
-    label: &str,
-    first_seen: &mut FirstSeen,
-) -> Option<String> {
-    let mut held = Vec::new();
-    for key in set.locks().iter().map(Lock::key) {
-        match backend.inspect(key).await {
-            Ok(found) if found.held => {
-                first_seen.entry(key.clone()).or_insert_with(|| found.clone());
-                held.push((key, found));
-            }
-            // A set acquires its locks in this order, so it does not wait for a later one.
-            Ok(_) => break,
-            Err(error) => return Some(format!("waiting for `{key}`: {}", for_users(&error))),
-        }
-    }
-    let is_other =
-        |found: &Inspection| found.holders.is_none() && found.label.as_deref().is_some_and(|other| other != label);
-    match (held.iter().find(|(_, found)| is_other(found)), &held[..]) {
-        (Some((key, found)), _) | (None, [(key, found)]) => {
-            Some(format!("waiting for `{key}`, held by {}", holder::name(found)))
-        }
-        (None, [(first, _), .., (last, _)]) => Some(format!("waiting for one of the locks from `{first}` to `{last}`")),
-        (None, []) => None,
+    if let Err(error) = client::shut_down(locks).await {
+        tracing::warn!(name: NO_DANGER, "{}", for_users(&error));
     }
 }
 

@@ -8,7 +8,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::failure::{Failure, NOT_OBTAINED, USAGE};
 use crate::log::LogOptions;
-use crate::{completions, doctor, grant, hold, log, output, run, status, store, unlock, usage_error};
+use crate::{completions, doctor, grant, hold, log, migrate, output, run, status, store, unlock, usage_error};
 
 const HELP: &str = "\
 Examples:
@@ -45,6 +45,7 @@ enum Command {
     Check(grant::CheckOptions),
     Release(grant::ReleaseOptions),
     Doctor(doctor::Options),
+    Migrate(migrate::Options),
     Completions(completions::Options),
     Man(completions::ManOptions),
     /// The same as `hasp COMMAND --help`.
@@ -108,6 +109,7 @@ fn execute(command: Command) -> Result<u8, Failure> {
         Command::Check(options) => grant::check(&options),
         Command::Release(options) => grant::release(&options),
         Command::Doctor(options) => doctor::run(&options),
+        Command::Migrate(options) => migrate::run(&options),
         Command::Completions(options) => completions::run(&options, definition()),
         Command::Man(options) => completions::write_man_pages(&options, definition()),
         Command::Help { command } => help(command.as_deref()),

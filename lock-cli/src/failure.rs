@@ -74,7 +74,7 @@ pub(crate) fn for_users(error: &Error) -> String {
         Remedy::WaitLimit => Some("--wait"),
         Remedy::Ttl => Some("--ttl"),
         Remedy::Login => Some("USER@HOST and --password-file"),
-        Remedy::Migration => Some("`hasp doctor`"),
+        Remedy::Migration => Some("`hasp migrate`"),
         Remedy::ForcedRelease => Some("`hasp unlock`"),
         _ => name_in_url(error),
     });

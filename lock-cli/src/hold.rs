@@ -9,12 +9,13 @@ use std::{process, slice};
 
 use clap::Args;
 use lock_core::backend::{Backend, Grant, Renew};
+use lock_core::cli::NO_DANGER;
 use lock_core::{LockGuard, LockKey, Locks, LossReason, Moment, Release};
 use nix::sys::signal::{SigSet, Signal};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use crate::acquire::{self, AcquireOptions};
+use crate::acquire::{self, AcquireOptions, Waiter};
 use crate::failure::{Failure, LOST, NOT_OBTAINED, for_users};
 use crate::signals::{self, Signals};
 use crate::store::{Store, StoreOptions};
@@ -27,8 +28,10 @@ const GRACE: Duration = Duration::from_secs(10);
 const HELP: &str = r#"Examples:
   # In a bash script. The lock is free when the script and its programs have ended.
   coproc LOCK { hasp hold --ignore-signals --wait 5m deploy; }
-  read -r token pid <&"${LOCK[0]}" && exec 9>"/dev/fd/${LOCK[1]}" || exit 1
-  ./build && hasp check deploy --token "$token" && ./publish --fencing-token "$token"
+  IFS=' ' read -r token pid <&"${LOCK[0]}" && exec 9>"/dev/fd/${LOCK[1]}" &&
+    disown "$LOCK_PID" || exit 1
+  ./build && hasp check deploy --token "$token" &&
+    ./publish --fencing-token "$token" || exit
 
   # For steps that each run in a new shell; see `hasp check` and `hasp release`
   hasp hold --detach 1h --wait 5m deploy
@@ -71,7 +74,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let mut store = options.acquire.fit(options.store.read()?);
-    key::check(&options.key);
+    key::check_to_hold(&options.key);
     if options.ignore_signals {
         if !input_can_close() {
             return Err(Failure::usage(
@@ -90,14 +93,14 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
             runtime::close(&backend).await;
             return Err(Failure::usage("on this store a lock ends with its process; leave out --detach"));
         }
-        let client = options.acquire.client(backend, "hasp hold", process::id());
-        let locks = &client.locks;
+        let mut client = options.acquire.client(&store, backend, &options.acquire.label("hasp hold", process::id()));
         let acquired = tokio::select! {
-            acquired = options.acquire.acquire(&client, slice::from_ref(&options.key)) => {
+            acquired = options.acquire.acquire(&mut client, slice::from_ref(&options.key), Waiter::Ordinary) => {
                 acquired.map(|held| Ok(held.into_guards().remove(0)))
             },
             reason = end.reached() => Ok(Err(reason)),
         };
+        let locks = &client.locks;
         let outcome = match acquired {
             Ok(Ok(guard)) => match options.detach {
                 Some(time) => detach(locks, &store, guard, time).await,
@@ -164,7 +167,10 @@ async fn hold(locks: &Locks, guard: LockGuard, max_hold: Option<Duration>, end: 
     let released = tokio::select! {
         released = guard.release() => released?,
         signal = interrupted => {
-            tracing::warn!("the store has not confirmed the release of `{key}`; it is free when its lease ends");
+            tracing::warn!(
+                name: NO_DANGER,
+                "the store has not confirmed the release of `{key}`; it is free when its lease ends"
+            );
             return Ok(signals::exit_code(signal));
         }
     };

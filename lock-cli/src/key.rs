@@ -2,6 +2,7 @@
 
 use lock_any::input;
 use lock_core::LockKey;
+use lock_core::cli::RECORD_SEPARATOR;
 
 /// Only line ends are removed. They can be part of no key, whereas a space or a BOM can.
 pub(crate) fn parse(name: &str) -> Result<LockKey, String> {
@@ -11,4 +12,17 @@ pub(crate) fn parse(name: &str) -> Result<LockKey, String> {
 /// Warns if the key is not what it seems to be.
 pub(crate) fn check(key: &LockKey) {
     input::warn_of_extras("the key", key.as_str());
+}
+
+/// As [`check`], for a key that is about to be acquired.
+pub(crate) fn check_to_hold(key: &LockKey) {
+    check(key);
+    if let Some(run) = recorded_run(key) {
+        tracing::warn!("the key `{key}` names a record, so {run} is skipped while it is held; use another key");
+    }
+}
+
+/// The run in words, if `key` is that of its record.
+pub(crate) fn recorded_run(key: &LockKey) -> Option<String> {
+    key.as_str().rsplit_once(RECORD_SEPARATOR).map(|(key, id)| format!("the run `{id}` of `{key}`"))
 }

@@ -10,11 +10,12 @@ use std::fmt;
 use std::io;
 
 use clap::Args;
+use lock_core::cli::NO_DANGER;
 use nix::sys::signal::{SigSet, SigmaskHow};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_appender::non_blocking::{NonBlockingBuilder, WorkerGuard};
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::{LevelFilter, Targets, filter_fn};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
@@ -31,10 +32,10 @@ const QUEUE: usize = 256;
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Messages")]
 pub(crate) struct LogOptions {
-    /// Print errors only.
+    /// Print only errors, dangers and missed runs.
     #[arg(long, short, global = true, conflicts_with = "verbose")]
     pub(crate) quiet: bool,
-    /// Also print what the lock does: each renewal that fails, each reconnection.
+    /// Also print each failed renewal and each reconnection.
     #[arg(long, short, global = true)]
     pub(crate) verbose: bool,
     /// Print messages as JSON, one object on each line.
@@ -45,7 +46,7 @@ pub(crate) struct LogOptions {
 /// Starts to print messages. Call it once. Dropping the result prints what is left, for at most a second.
 pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
     let level = match options {
-        LogOptions { quiet: true, .. } => Level::ERROR,
+        LogOptions { quiet: true, .. } => Level::WARN,
         LogOptions { verbose: true, .. } => Level::DEBUG,
         _ => Level::INFO,
     };
@@ -57,7 +58,9 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
         .with_target("kube_client", LevelFilter::OFF)
         // It warns of each attempt to reconnect, and an election takes several.
         .with_target("zookeeper_client", if options.verbose { Level::WARN } else { Level::ERROR })
-        .with_default(level.min(Level::WARN));
+        .with_default(if options.quiet { Level::ERROR } else { Level::WARN });
+    let is_quiet = options.quiet;
+    let dangers = filter_fn(move |event| !is_quiet || event.name() != NO_DANGER);
     // The thread that writes gets no signals. They are for the threads that expect them.
     let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK).expect("the arguments are valid");
     let (writer, guard) = NonBlockingBuilder::default().buffered_lines_limit(QUEUE).finish(Harmless::new(io::stderr()));
@@ -66,9 +69,9 @@ pub(crate) fn start(options: &LogOptions) -> WorkerGuard {
     if options.json_log {
         // The events have the fields of their spans.
         let json = printed.json().flatten_event(true).with_current_span(false).with_span_list(false);
-        json.with_target(false).finish().with(targets).init();
+        json.with_target(false).finish().with(targets).with(dangers).init();
     } else {
-        printed.event_format(Sentence).finish().with(targets).init();
+        printed.event_format(Sentence).finish().with(targets).with(dangers).init();
     }
     guard
 }

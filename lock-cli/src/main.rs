@@ -39,6 +39,7 @@ mod hold;
 mod holder;
 mod key;
 mod log;
+mod migrate;
 mod mode;
 mod output;
 mod run;

@@ -12,7 +12,9 @@ mod command;
 mod descendants;
 mod events;
 mod held;
+mod help;
 mod launcher;
+mod limits;
 mod observer;
 mod once;
 mod progress;
@@ -47,53 +49,14 @@ pub(crate) const OBSERVE: &str = "__observe";
 /// This program, even if its file has been replaced meanwhile.
 const PROGRAM: &str = "/proc/self/exe";
 
-const EXAMPLES: &str = "\
-Examples:
-  hasp run backup -- /usr/local/bin/backup --full
-
-  # cron starts this on ten machines, and one of them runs it
-  hasp run --at-most-once \"$(date +%F)\" --keep 2d nightly-report -- ./report
-
-  # the same for every hour: in UTC, because a local hour repeats when summer time ends
-  hasp run --at-most-once \"$(date -u +%FT%H)\" --keep 2d hourly-sync -- ./sync
-
-  # two locks, without a deadlock
-  hasp run db/old --also db/new -- ./copy
-
-  # at most four of these at a time, on all machines
-  hasp run --permits 4 encode -- ./encode film.mkv
-
-  # one leader, and standbys that take over
-  hasp run --restart billing-leader -- ./daemon
-
-  # without a server, and with the options of flock
-  hasp run --store local -n -E 0 deploy -c 'cd /srv/shop && git pull && make'
-
-Environment of the command:
-  HASP_KEY               the name of the lock
-  HASP_FENCING_TOKEN     a number that grows with each holder, so that a resource can
-                         refuse the late writes of an earlier one
-  HASP_FENCING_TOKENS    that token, and then one for each --also, with spaces between
-  HASP_DEADLINE_UNIX_MS  when the lock ends if it is never renewed, in Unix milliseconds
-  HASP_STORE             the store, without its password
-
-Exit codes:
-  64        wrong usage
-  69        the store cannot be reached, or refuses the request
-  71        the operating system refuses a process or a file that hasp needs
-  75        the lock was not obtained in time, or the run is skipped; -E changes this code
-  76        the lock was lost
-  126, 127  the command cannot be executed, or does not exist
-  128 + N   signal N has ended the command
-Every other exit code is the command's own.";
-
 /// Run a command under a lock, and stop it when the lock is lost.
 ///
 /// hasp waits for the lock, runs the command, and releases the lock when the command ends. While the command runs, the
 /// lock is renewed. If that fails for too long, the command gets SIGTERM, and is killed before another client can
 /// acquire the lock.
 #[derive(Clone, Debug, Args)]
-#[command(after_long_help = EXAMPLES, override_usage = "hasp run [OPTIONS] <KEY> -- <COMMAND>...")]
+#[command(after_help = help::MORE, after_long_help = help::EXAMPLES, mut_args = help::shorten)]
+#[command(override_usage = "hasp run [OPTIONS] <KEY> -- <COMMAND>...")]
 #[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct Options {
     /// The name of the lock: all commands with the same key exclude each other, unless they share it.
@@ -114,6 +77,10 @@ pub(crate) struct Options {
     /// ttl. Also how long its other processes have to end after a signal has stopped the command.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration::parse)]
     grace: Duration,
+    /// Send signals only to the command, and not to the processes that it has started. Use this if the command passes
+    /// signals on itself, so that they do not arrive twice. The kill after --grace still reaches all processes.
+    #[arg(long)]
+    single_child: bool,
     /// What to do when the lock is lost.
     #[arg(long, value_name = "ACTION", value_enum, default_value_t = OnLost::Kill)]
     on_lost: OnLost,
@@ -184,7 +151,7 @@ pub(crate) fn run(options: Options) -> Result<u8, Failure> {
     }
     options.check()?;
     let store = options.store.read()?;
-    options.keys().iter().for_each(key::check);
+    options.keys().iter().for_each(key::check_to_hold);
     options.once.check();
     let program = &options.words()[0];
     script::check(program);

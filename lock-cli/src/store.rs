@@ -19,6 +19,7 @@ use lock_any::store::password::LIMIT;
 use lock_any::store::url::{Scheme, Url};
 use lock_any::store::{Kind, Limits};
 use lock_core::backend::Backend;
+use lock_core::cli::NO_DANGER;
 use lock_core::{Error, ErrorKind, Moment, Remedy};
 use tokio::time::sleep;
 use tracing::instrument::WithSubscriber;
@@ -78,7 +79,7 @@ impl Store {
             let mut clean = with_default(NoSubscriber::new(), read)?;
             connected = clean.connect_as_written().await;
             if connected.is_ok() {
-                tracing::warn!("{extras}, and the store accepts it only without that; correct it");
+                tracing::warn!(name: NO_DANGER, "{extras}, and the store accepts it only without that; correct it");
                 *self = clean;
             }
         }

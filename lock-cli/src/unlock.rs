@@ -14,6 +14,7 @@ const HELP: &str = "\
 Examples:
   hasp unlock deploy --force
   hasp unlock deploy --force --yes   # in a script
+  hasp unlock 'report#hasp-once:2026-12-01' --force   # to repeat that run
 
 The holder is not asked. It learns at its next renewal that it has lost the lock,
 and until then two clients may work at once. So end the holder first if you can:
@@ -52,25 +53,37 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
     let key = &options.key;
     key::check(key);
+    let run = key::recorded_run(key);
     if !options.force {
-        let message = "the holder may still work, and would not stop before its next renewal";
+        let message = match &run {
+            Some(run) => format!("without its record, {run} can be repeated"),
+            None => "the holder may still work, and would not stop before its next renewal".to_owned(),
+        };
         return Err(Failure::usage(format!("{message}; see `hasp status '{key}'`, then add --force if you are sure")));
     }
     let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
     if !options.yes && !can_ask {
         return Err(Failure::usage("there is no terminal to ask on; add --yes if you are sure"));
     }
+    let was_free = match &run {
+        Some(run) => format!("{run} is not recorded; `hasp status --all` lists the records"),
+        None => format!("`{key}` was free already"),
+    };
     let mut store = options.store.read()?;
     runtime::block_on(async {
         let backend = store.connect().await?;
         let mut shown = backend.inspect(key).await?;
         if !shown.held {
-            tracing::info!("`{key}` was free already");
+            tracing::info!("{was_free}");
             runtime::close(&backend).await;
             return Ok(0);
         }
         if !options.yes {
-            if !confirm(format!("`{key}` is held by {}. Take it away?", describe(&shown))).await? {
+            let question = match &run {
+                Some(run) => format!("Remove the record of {run}, so that it can be repeated?"),
+                None => format!("`{key}` is held by {}. Take it away?", describe(&shown)),
+            };
+            if !confirm(question).await? {
                 return Err(Failure::new(UNCHANGED, format!("`{key}` was left as it is")));
             }
             // The holder may have renewed its lease during the question.
@@ -93,8 +106,11 @@ pub(crate) fn run(options: &Options) -> Result<u8, Failure> {
                 "the lease of `{key}` has ended, but the lock is free only after {}; to end that too, unlock it again",
                 holder::printable(&blocker)
             ),
-            (None, Release::NotHeld) => tracing::info!("`{key}` was free already"),
-            (None, Release::Released) => tracing::info!("`{key}` is free; {}", warn_of(&shown)),
+            (None, Release::NotHeld) => tracing::info!("{was_free}"),
+            (None, Release::Released) => match &run {
+                Some(run) => tracing::info!("the record is removed, so {run} can be repeated"),
+                None => tracing::info!("`{key}` is free; {}", warn_of(&shown)),
+            },
         }
         Ok(0)
     })

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use humantime::format_duration;
+use lock_core::cli::NO_DANGER;
 use lock_core::{Error, ErrorKind, Result};
 use tokio::time::{Instant, sleep};
 
 use crate::failure::for_users;
 
 /// Longer than a switchover or a failover. There is a limit, so that the jobs of a broken store do not pile up.
-const LONGEST_OUTAGE: Duration = Duration::from_secs(180);
+pub(super) const LONGEST_OUTAGE: Duration = Duration::from_secs(180);
 
 /// How long one acquisition lasts during an outage. It is enough for a slow store.
 const ROUND: Duration = Duration::from_secs(30);
@@ -25,7 +26,11 @@ pub(super) async fn outlast<T>(acquire: impl AsyncFn(Option<Duration>) -> Result
         match acquire(None).await {
             Err(error) if error.kind() == ErrorKind::Unavailable => {
                 let longest = format_duration(LONGEST_OUTAGE);
-                tracing::warn!("{}; waiting for the store, and trying again for at least {longest}", for_users(&error));
+                tracing::warn!(
+                    name: NO_DANGER,
+                    "{}; waiting for the store, and trying again for at least {longest}",
+                    for_users(&error)
+                );
             }
             acquired => return acquired,
         }

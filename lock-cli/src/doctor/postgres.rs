@@ -74,11 +74,29 @@ pub(super) async fn check(store: &Postgres) -> Vec<Finding> {
         }
         Err(why) => (Err(why.clone()), Err(why)),
     };
+    let migration = match &settings {
+        Ok(_) => check_migration(store).await,
+        Err(why) => Finding::unchecked("migration", why),
+    };
     let unchecked = |checks: &[&'static str], why| checks.iter().map(|check| Finding::unchecked(check, &why)).collect();
     let mut findings: Vec<_> = settings.unwrap_or_else(|why| unchecked(&CHECKS, why));
     findings.extend(upkeep.unwrap_or_else(|why| unchecked(&["size", "transactions"], why)));
+    findings.push(migration);
     findings.push(wake_up(options.pooler));
     findings
+}
+
+/// Only a note, because this client is safe without the migration: a request that needs it fails.
+async fn check_migration(store: &Postgres) -> Finding {
+    match store.outdated().with_subscriber(NoSubscriber::new()).await {
+        Ok(due) if due.is_empty() => Finding::ok("migration", "done", "the tables and functions are up to date"),
+        Ok(due) => {
+            let others = if due.len() > 1 { format!(" and {} more are", due.len() - 1) } else { " is".to_owned() };
+            Finding::note("migration", "due", format!("{}{others} missing or out of date", due[0]))
+                .fix("run `hasp migrate` as the owner of the tables")
+        }
+        Err(error) => Finding::unchecked("migration", for_users(&error)),
+    }
 }
 
 async fn within<T>(limit: Duration, request: impl Future<Output = Result<T, Error>>) -> Result<T, String> {

@@ -8,13 +8,13 @@ use std::process::{self, Stdio};
 use clap::Args;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal, kill, killpg};
-use nix::unistd::{Pid, getpgrp, getppid};
+use nix::unistd::{Pid, getpgid, getpgrp, getppid};
 
 use super::launcher::{LAUNCHER, pid_of};
 use super::terminal::{Terminal, is_interactive};
 use super::{EXECUTE, OBSERVE, Options, PROGRAM, descendants, script, signals};
 use crate::failure::Failure;
-use crate::signals::exit_code;
+use crate::signals::{exit_code, is_ignored_by};
 use crate::store::Store;
 
 pub(super) const FENCING_TOKEN: &str = "HASP_FENCING_TOKEN";
@@ -25,6 +25,8 @@ pub(super) const FENCING_TOKENS: &str = "HASP_FENCING_TOKENS";
 pub(super) struct StartedCommand {
     pub(super) group: Pid,
     pub(super) observer: Pid,
+    /// Whether the command itself passes signals on to its other processes.
+    forwards_signals: bool,
 }
 
 impl StartedCommand {
@@ -38,18 +40,35 @@ impl StartedCommand {
         observer.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let observer = pid_of(observer.process_group(group.as_raw()).spawn()?.id());
         kill(group, signals::PROCEED)?;
-        Ok(Self { group, observer })
+        Ok(Self { group, observer, forwards_signals: options.single_child })
     }
 
-    /// Sends a signal to the group. The group may have ended already.
+    /// Sends a signal to the group, or only to a command that forwards it. Both may have ended already.
     pub(super) fn signal(self, signal: Signal) {
-        let _ = killpg(self.group, signal);
+        // No program forwards these, because a terminal sends them to the whole group.
+        if !self.forwards_signals || matches!(signal, Signal::SIGTSTP | Signal::SIGCONT | Signal::SIGWINCH) {
+            let _ = killpg(self.group, signal);
+        } else if descendants::is_child(self.group) {
+            let _ = kill(self.group, signal);
+        }
     }
 
     /// Asks all processes of the command to end, also those that have left its group.
     pub(super) fn terminate(self) {
         self.signal(Signal::SIGTERM);
-        descendants::terminate_unreached(self.group, Signal::SIGTERM);
+        self.terminate_unreached(Signal::SIGTERM);
+    }
+
+    /// Sends SIGTERM to each process that has not got `sent`, or ignores it. Many programs take a second signal as the
+    /// order to skip their clean-up.
+    pub(super) fn terminate_unreached(self, sent: Signal) {
+        for pid in descendants::all() {
+            if !self.forwards_signals && (getpgid(Some(pid)) != Ok(self.group) || is_ignored_by(pid, sent)) {
+                let _ = kill(pid, Signal::SIGTERM);
+            }
+            // A stopped process receives a signal only when it continues.
+            let _ = kill(pid, Signal::SIGCONT);
+        }
     }
 }
 

@@ -6,13 +6,11 @@ use std::fs;
 use std::path::Path;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, getpgid, getpid, gettid};
-
-use crate::signals::is_ignored_by;
+use nix::unistd::{Pid, getpid, gettid};
 
 /// The processes below this thread; other threads start only login plug-ins. A look at all processes of a busy machine
 /// can take longer than the rest of the lease, so it is only the fallback for a kernel without `CONFIG_PROC_CHILDREN`.
-fn descendants() -> Vec<Pid> {
+pub(super) fn all() -> Vec<Pid> {
     if Path::new("/proc/thread-self/children").exists() {
         return below(getpid(), |process| listed_children(process, (process == getpid()).then(gettid)));
     }
@@ -74,24 +72,17 @@ fn parent(stat: &str) -> Option<Pid> {
 
 /// The ids of the processes below this one, for messages.
 pub(super) fn ids() -> Vec<i32> {
-    descendants().into_iter().map(Pid::as_raw).collect()
+    all().into_iter().map(Pid::as_raw).collect()
 }
 
-/// Sends SIGTERM to every process below this one, unless it has got `sent` as a member of `group` and does not ignore
-/// that. Many programs take a second signal as the order to skip their clean-up.
-pub(super) fn terminate_unreached(group: Pid, sent: Signal) {
-    for pid in descendants() {
-        if getpgid(Some(pid)) != Ok(group) || is_ignored_by(pid, sent) {
-            let _ = kill(pid, Signal::SIGTERM);
-        }
-        // A stopped process receives a signal only when it continues.
-        let _ = kill(pid, Signal::SIGCONT);
-    }
+/// Whether this id still belongs to a running child of this process.
+pub(super) fn is_child(process: Pid) -> bool {
+    parent_of(process) == Some(getpid())
 }
 
 /// Kills every process below this one that this user may kill.
 pub(super) fn kill_all() {
-    for pid in descendants() {
+    for pid in all() {
         let _ = kill(pid, Signal::SIGKILL);
     }
 }
@@ -111,8 +102,8 @@ mod tests {
         let mut child = shell.spawn().unwrap();
         let line = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
         let grandchild = Pid::from_raw(line.parse().unwrap());
-        let mut all = children_of_all();
-        let found = [descendants(), below(getpid(), |parent| all.remove(&parent).unwrap_or_default())];
+        let mut children = children_of_all();
+        let found = [all(), below(getpid(), |parent| children.remove(&parent).unwrap_or_default())];
         child.wait().unwrap();
         assert!(found.iter().all(|found| found.contains(&grandchild)), "{grandchild}: {found:?}");
     }

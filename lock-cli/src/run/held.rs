@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use lock_core::cli::NO_DANGER;
 use lock_core::{LockGuard, LockKey, LockSetGuard, Release};
 use tokio::time::timeout;
 
@@ -79,10 +80,20 @@ impl Held {
                     );
                     return false;
                 }
-                Some(Err(error)) => {
-                    tracing::warn!("{}; the lock `{key}` is free when its lease ends", for_users(&error));
+                Some(Err(error)) if !delay.is_zero() => {
+                    tracing::warn!("{}; the lock `{key}` may be free before the end of --min-hold", for_users(&error));
                 }
-                None => tracing::warn!("the store does not answer; the lock `{key}` is free when its lease ends"),
+                Some(Err(error)) => {
+                    tracing::warn!(
+                        name: NO_DANGER,
+                        "{}; the lock `{key}` is free when its lease ends",
+                        for_users(&error)
+                    );
+                }
+                None => tracing::warn!(
+                    name: NO_DANGER,
+                    "the store does not answer; the lock `{key}` is free when its lease ends"
+                ),
                 Some(Ok(_)) => {}
             }
             true

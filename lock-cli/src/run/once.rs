@@ -1,20 +1,23 @@
 //! `--at-most-once` and `--at-least-once`: the record of a scheduled run, around the command.
 
+use std::fmt;
 use std::time::Duration;
 
 use clap::Args;
 use humantime::format_duration;
 use lock_any::input;
-use lock_core::{LockKey, Locks, Moment, Once};
+use lock_core::cli::RECORD_SEPARATOR;
+use lock_core::{LockKey, LockSetGuard, Locks, Moment, Once, Options};
 use nix::sys::signal::Signal;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::held::Held;
+use crate::acquire::{AcquireOptions, Client, Schedule, Waiter};
 use crate::duration;
 use crate::failure::{Failure, NOT_OBTAINED, for_users};
 
-/// How often a waiter with `--at-most-once` looks whether the holder has recorded this run.
-const LOOK: Duration = Duration::from_secs(1);
+/// How long a holder whose label names no run gets to write the record, before the run counts as missed.
+const TIME_TO_RECORD: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct OnceOptions {
@@ -55,9 +58,17 @@ impl OnceOptions {
     /// Returns the record of this run of `key`, if the options ask for one.
     pub(super) fn record(&self, locks: &Locks, key: &LockKey) -> Result<Option<Record>, Failure> {
         let Some((id, keep)) = self.id().zip(self.keep) else { return Ok(None) };
-        let once = locks.lock(key)?.once(id, keep)?;
-        let (run, latest_start) = (format!("the run `{id}` of `{key}`"), Moment::now().saturating_add(keep));
-        Ok(Some(Record { once, run, keep, latest_start, is_first: self.records_first() }))
+        let record = locks.lock(key)?.once(id, keep)?.record_key().clone();
+        // Later, the record of a machine that began at the same time may have come and gone.
+        let latest_start = self.records_first().then(|| Moment::now().saturating_add(keep));
+        let schedule = Schedule { record, keep, latest_start };
+        Ok(Some(Record { key: key.clone(), id: id.to_owned(), schedule, is_first: self.records_first() }))
+    }
+
+    /// Adds the key of the record to a label, if it fits. So other machines see which run holds the lock.
+    pub(super) fn label(&self, label: String, key: &LockKey) -> String {
+        let with_run = self.id().map(|id| label.clone() + &end_of_label(key, id));
+        with_run.filter(|label| label.len() <= Options::MAX_LABEL_LEN).unwrap_or(label)
     }
 
     fn id(&self) -> Option<&str> {
@@ -75,34 +86,43 @@ fn parse_id(text: &str) -> Result<String, String> {
     }
 }
 
-/// The record of this run.
+/// Other clients compare this, so it must stay as it is.
+fn end_of_label(key: &LockKey, id: &str) -> String {
+    format!(" for {key}{RECORD_SEPARATOR}{id}")
+}
+
+/// The record of this run. `Display` names the run.
 pub(super) struct Record {
-    once: Once,
-    /// The run, in words.
-    run: String,
-    keep: Duration,
-    /// The end of `--at-most-once`. Later, the record of a machine that began at the same time may have come and gone.
-    latest_start: Moment,
+    key: LockKey,
+    id: String,
+    schedule: Schedule,
     /// Whether it is written before the command.
     is_first: bool,
 }
 
 impl Record {
-    /// Returns the locks from `acquiring`, or fails with 75 if the run is skipped.
+    /// Acquires the locks, or fails with 75 if the run is skipped.
     ///
     /// # Cancel safety
     ///
     /// Cancel safe: it writes no record.
-    pub(super) async fn admit(&self, acquiring: impl Future<Output = Result<Held, Failure>>) -> Result<Held, Failure> {
-        self.skip_if_recorded().await?;
-        if !self.is_first {
-            return acquiring.await;
-        }
-        tokio::select! {
-            biased;
-            () = sleep(self.latest_start.remaining()) => Err(self.too_late()),
-            held = acquiring => held,
-            skipped = self.recorded_by_another() => Err(skipped),
+    pub(super) async fn admit(
+        &self,
+        options: &AcquireOptions,
+        client: &mut Client,
+        keys: &[LockKey],
+    ) -> Result<LockSetGuard, Failure> {
+        self.skip_if_recorded(&client.locks).await?;
+        let acquiring = options.acquire(client, keys, Waiter::Scheduled(&self.schedule));
+        let Ok(acquired) = timeout(self.time_to_start(), acquiring).await else {
+            // This reports an outage, if that was the cause.
+            self.skip_if_recorded(&client.locks).await?;
+            return Err(self.too_late());
+        };
+        match acquired {
+            Err(busy) if busy.code == NOT_OBTAINED && busy.message.is_empty() => Err(self.skipped()),
+            Err(busy) if busy.code == NOT_OBTAINED => Err(self.give_up(&client.locks, keys, &busy).await),
+            acquired => acquired,
         }
     }
 
@@ -111,24 +131,25 @@ impl Record {
     /// # Cancel safety
     ///
     /// If the future is dropped, `--at-most-once` may have recorded the run.
-    pub(super) async fn begin(&self, held: &Held) -> Result<(), Failure> {
+    pub(super) async fn begin(&self, locks: &Locks, held: &Held) -> Result<(), Failure> {
         if !self.is_first {
-            return self.skip_if_recorded().await;
+            return self.skip_if_recorded(locks).await;
         }
-        let in_time = || if self.latest_start.remaining().is_zero() { Err(self.too_late()) } else { Ok(()) };
+        let in_time = || if self.time_to_start().is_zero() { Err(self.too_late()) } else { Ok(()) };
         held.check()?;
         in_time()?;
-        if self.once.record().await? { in_time() } else { Err(self.skipped()) }
+        if self.once(locks)?.record().await? { in_time() } else { Err(self.skipped()) }
     }
 
     /// Records a command that has exited with 0, unless that was done before it started. One that `signal` has asked to
     /// stop may exit with 0 before its work is done.
-    pub(super) async fn succeeded(&self, held: &Held, signal: Option<Signal>) {
-        let cause = match (signal, held.check()) {
+    pub(super) async fn succeeded(&self, locks: &Locks, held: &Held, signal: Option<Signal>) {
+        let cause = match (signal, held.check().and_then(|()| self.once(locks))) {
+            (Some(signal), _) if self.is_first => return self.warn_unfinished(&format!("was interrupted by {signal}")),
             _ if self.is_first => return,
             (Some(signal), _) => format!("the command got {signal}"),
             (None, Err(lost)) => lost.to_string(),
-            (None, Ok(())) => match self.once.record_within(held.remaining()).await {
+            (None, Ok(once)) => match once.record_within(held.remaining()).await {
                 Ok(_) => return,
                 Err(error) => for_users(&error),
             },
@@ -137,37 +158,74 @@ impl Record {
     }
 
     pub(super) fn warn_unrecorded(&self, cause: &str) {
-        tracing::warn!("{} has ended, but is not recorded, so it may run again: {cause}", self.run);
+        tracing::warn!("{self} has ended, but is not recorded, so it may run again: {cause}");
     }
 
-    async fn skip_if_recorded(&self) -> Result<(), Failure> {
-        if self.once.is_recorded().await? { Err(self.skipped()) } else { Ok(()) }
+    /// Reports a command that has not succeeded. cron mails only output, and the command may have printed none.
+    pub(super) fn warn_unfinished(&self, how: &str) {
+        if self.is_first {
+            tracing::warn!("{self} {how}, and no machine repeats it; {}", self.how_to_repeat());
+        } else {
+            tracing::warn!("{self} {how}; it is repeated only if another machine still waits for it");
+        }
     }
 
-    /// Spares a waiter the rest of the holder's command.
-    async fn recorded_by_another(&self) -> Failure {
-        loop {
-            sleep(LOOK).await;
-            // The acquisition reports a store that fails.
-            if let Ok(true) = self.once.is_recorded().await {
-                return self.skipped();
-            }
+    fn once(&self, locks: &Locks) -> lock_core::Result<Once> {
+        locks.lock(&self.key)?.once(&self.id, self.schedule.keep)
+    }
+
+    fn time_to_start(&self) -> Duration {
+        self.schedule.latest_start.map_or(Duration::MAX, Moment::remaining)
+    }
+
+    async fn skip_if_recorded(&self, locks: &Locks) -> Result<(), Failure> {
+        if self.once(locks)?.is_recorded().await? { Err(self.skipped()) } else { Ok(()) }
+    }
+
+    /// Ends a run whose lock was `busy`. That is an ordinary skip only if another machine has this run.
+    async fn give_up(&self, locks: &Locks, keys: &[LockKey], busy: &Failure) -> Failure {
+        // The holder comes before the record, because it writes the record before it releases the lock.
+        let first = keys.iter().min().unwrap_or(&self.key);
+        let label = locks.backend().inspect(first).await.ok().and_then(|found| found.label).unwrap_or_default();
+        if let Some(holder) = label.strip_suffix(&end_of_label(&self.key, &self.id)) {
+            return Failure::new(NOT_OBTAINED, format!("skipping {self}, because {holder} holds the lock for it"));
+        }
+        let has_another_run = label.contains(RECORD_SEPARATOR);
+        if self.is_first && !has_another_run {
+            sleep(TIME_TO_RECORD).await;
+        }
+        match locks.backend().inspect(&self.schedule.record).await {
+            Ok(record) if record.held => self.skipped(),
+            Ok(_) if self.is_first || has_another_run => self.missed(format_args!("which no machine has done: {busy}")),
+            _ => self.missed(format_args!("which perhaps no machine has done: {busy}")),
         }
     }
 
     fn skipped(&self) -> Failure {
-        let (run, record) = (&self.run, self.once.record_key());
-        let advice = format!("to repeat it, use `hasp unlock --force` with the key `{record}`");
-        Failure::new(NOT_OBTAINED, format!("skipping {run}, which is recorded already; {advice}"))
+        Failure::new(NOT_OBTAINED, format!("skipping {self}, which is recorded already; {}", self.how_to_repeat()))
     }
 
-    /// Perhaps no machine has this run, so even `--quiet` reports it.
     fn too_late(&self) -> Failure {
-        let (run, keep) = (&self.run, format_duration(self.keep));
-        tracing::error!(
-            "skipping {run}, because it could not start within --keep {keep}; see what holds the lock with `hasp \
-             status`, or use a longer --keep"
-        );
+        self.missed(format_args!(
+            "because it could not start within --keep {}; see what holds the lock with `hasp status`, or use a longer \
+             --keep",
+            format_duration(self.schedule.keep)
+        ))
+    }
+
+    /// Even `--quiet` reports this.
+    fn missed(&self, why: fmt::Arguments<'_>) -> Failure {
+        tracing::error!("skipping {self}, {why}");
         Failure::silent(NOT_OBTAINED)
+    }
+
+    fn how_to_repeat(&self) -> String {
+        format!("to repeat it, use `hasp unlock --force` with the key `{}`", self.schedule.record)
+    }
+}
+
+impl fmt::Display for Record {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the run `{}` of `{}`", self.id, self.key)
     }
 }

@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use lock_core::cli::NO_DANGER;
 use nix::unistd::{AccessFlags, access};
 
 use crate::failure::Failure;
@@ -68,9 +69,12 @@ fn not_found(program: &OsStr) -> String {
 pub(super) fn check(program: &OsStr) {
     let (name, line) = (program.display(), first_line(program).unwrap_or_default());
     if line.starts_with("\u{feff}#!") {
-        tracing::warn!("`{name}` may fail: a byte order mark (BOM) stands before its `#!`; save it without one");
+        tracing::warn!(
+            name: NO_DANGER,
+            "`{name}` may fail: a byte order mark (BOM) stands before its `#!`; save it without one"
+        );
     } else if line.ends_with('\r') && line.strip_prefix("#!").is_some_and(|rest| rest.split_whitespace().count() > 1) {
-        tracing::warn!("`{name}` may fail: {CRLF}");
+        tracing::warn!(name: NO_DANGER, "`{name}` may fail: {CRLF}");
     }
 }
 

@@ -8,8 +8,8 @@ use std::io::{self, ErrorKind};
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use humantime::format_duration;
-use lock_core::{LockGuard, Locks, LossReason, Moment};
+use lock_core::cli::NO_DANGER;
+use lock_core::{Locks, Moment};
 use nix::sys::prctl::set_child_subreaper;
 use nix::sys::signal::{SigSet, Signal, kill};
 use nix::unistd::{Pid, close, getpgid};
@@ -20,20 +20,15 @@ use super::descendants;
 use super::events::{Event, Events, Exit};
 use super::held::Held;
 use super::launcher::{CANNOT_SUSPEND, LAUNCHER, release_pipes};
+use super::limits::{Limits, reason};
 use super::once::Record;
 use super::progress::Progress;
 use super::terminal::Terminal;
 use super::{OnLost, Options};
-use crate::acquire::Client;
-use crate::failure::{self, Failure, for_users};
+use crate::acquire::{Client, Waiter};
+use crate::failure::{self, Failure};
 use crate::store::Store;
 use crate::{duration, runtime};
-
-/// How long before the deadline the command is killed. For a short lease it is a twentieth of the ttl.
-const KILL_MARGIN: Duration = Duration::from_millis(500);
-
-/// How long the command has to end if another client may already hold the lock.
-const GRACE_AFTER_LOSS: Duration = Duration::from_secs(1);
 
 /// How long after the end of the command a signal still counts as its cause. A service manager signals one process
 /// after another, and the command may be the first.
@@ -106,37 +101,6 @@ struct Supervisor {
     progress: Progress,
 }
 
-/// How much time the command gets to end.
-struct Limits {
-    /// From SIGTERM to SIGKILL.
-    grace: Duration,
-    /// From SIGKILL to the deadline.
-    margin: Duration,
-}
-
-impl Limits {
-    /// `ttl` is what the store has granted, which may be less than `--ttl`.
-    fn new(ttl: Duration, grace: Duration) -> Self {
-        let margin = KILL_MARGIN.min(ttl / 20);
-        Self { grace: grace.min(ttl / 3).max(margin * 2), margin }
-    }
-
-    /// Waits until the command has to be killed, after it got SIGTERM.
-    async fn time_to_kill(&self, held: &Held, loss: Option<LossReason>) {
-        match loss {
-            None => {
-                tokio::select! {
-                    () = sleep(self.grace) => {}
-                    _ = held.expires_within(self.margin) => {}
-                }
-            }
-            // Another client may hold the lock by now.
-            Some(LossReason::Expired) => {}
-            Some(_) => sleep(self.grace.min(GRACE_AFTER_LOSS)).await,
-        }
-    }
-}
-
 /// How a run of the command has ended.
 enum Outcome {
     Ended(Exit),
@@ -150,7 +114,9 @@ impl Supervisor {
         let connecting = async {
             loop {
                 match store.connect().await {
-                    Err(failure) if waits && failure.is_temporary => tracing::warn!("{failure}; trying again"),
+                    Err(failure) if waits && failure.is_temporary => {
+                        tracing::warn!(name: NO_DANGER, "{failure}; trying again");
+                    }
                     connected => return connected,
                 }
                 sleep(PAUSE).await;
@@ -160,54 +126,60 @@ impl Supervisor {
             Ok(backend) => backend?,
             Err(exit) => return Ok(exit.code()),
         };
-        let client = self.options.acquire.client(backend, &self.options.program_name(), self.launcher.as_raw() as u32);
-        let outcome = self.run_under_lock(&client).await;
+        let Options { acquire, once, key, .. } = &self.options;
+        let label = acquire.label(&self.options.program_name(), self.launcher.as_raw() as u32);
+        let mut client = acquire.client(&store, backend, &once.label(label, key));
+        let outcome = self.run_under_lock(&mut client).await;
         if let Err(error) = client.locks.shutdown_within(self.close_limit(&client.locks)).await {
             tracing::debug!(%error, "the connection was not closed cleanly");
         }
         outcome
     }
 
-    async fn run_under_lock(&mut self, client: &Client) -> Result<u8, Failure> {
+    async fn run_under_lock(&mut self, client: &mut Client) -> Result<u8, Failure> {
         let (acquire, key, keys) = (self.options.acquire.clone(), self.options.key.clone(), self.options.keys());
         let record = self.options.once.record(&client.locks, &key)?;
+        let waiter = if self.options.restart { Waiter::Standby } else { Waiter::Ordinary };
         let mut is_repeated = false;
         loop {
             if is_repeated && let Err(exit) = self.until_ended(sleep(PAUSE)).await {
                 return Ok(exit.code());
             }
             let acquired = async {
-                let acquiring = async { acquire.acquire(client, &keys).await.map(Held) };
                 match &record {
-                    Some(record) => record.admit(acquiring).await,
-                    None => acquiring.await,
+                    Some(record) => record.admit(&acquire, client, &keys).await,
+                    None => acquire.acquire(client, &keys, waiter).await,
                 }
             };
             let held = match self.until_ended(acquired).await {
-                Ok(Ok(held)) => held,
+                Ok(Ok(held)) => Held(held),
                 // A group needs a leader after an outage, too.
                 Ok(Err(failure))
                     if self.options.restart && matches!(failure.code, failure::UNAVAILABLE | failure::LOST) =>
                 {
-                    tracing::warn!("{failure}; trying again");
+                    tracing::warn!(name: NO_DANGER, "{failure}; trying again");
                     is_repeated = true;
                     continue;
                 }
                 Ok(Err(failure)) => return Err(failure),
-                Err(exit) => return Ok(exit.code()),
+                Err(exit) => return Ok(not_started(record.as_ref(), exit)),
             };
             // A step of its own, which a suspended job does not reach.
             if let Some(record) = &record {
-                match self.until_ended(record.begin(&held)).await {
+                match self.until_ended(record.begin(&client.locks, &held)).await {
                     Ok(begun) => begun?,
-                    Err(exit) => return Ok(exit.code()),
+                    Err(exit) => return Ok(not_started(Some(record), exit)),
                 }
             }
             let since = Moment::now();
             match self.run_command(&held).await? {
                 Outcome::Ended(exit) => {
-                    if let (Some(record), Exit::Code(0)) = (&record, exit) {
-                        self.record_success(record, &held).await;
+                    match (&record, exit) {
+                        (Some(record), Exit::Code(0)) => self.record_success(record, &client.locks, &held).await,
+                        (Some(record), _) => {
+                            record.warn_unfinished(&format!("has failed with exit code {}", exit.code()));
+                        }
+                        (None, _) => {}
                     }
                     return Ok(self.finish(&client.locks, held, since, exit).await);
                 }
@@ -219,14 +191,19 @@ impl Supervisor {
                     tracing::info!("waiting for the lock `{key}` to start the command again");
                     is_repeated = true;
                 }
-                Outcome::Lost => return Ok(failure::LOST),
+                Outcome::Lost => {
+                    if let Some(record) = &record {
+                        record.warn_unfinished("has not finished under its lock");
+                    }
+                    return Ok(failure::LOST);
+                }
             }
         }
     }
 
     /// Records the run, which lasts until the end of the lease if the store is down.
-    async fn record_success(&mut self, record: &Record, held: &Held) {
-        let mut recording = std::pin::pin!(record.succeeded(held, self.progress.interruption));
+    async fn record_success(&mut self, record: &Record, locks: &Locks, held: &Held) {
+        let mut recording = std::pin::pin!(record.succeeded(locks, held, self.progress.interruption));
         if timeout(RECORD_BEFORE_SIGNAL, &mut recording).await.is_ok() {
             return;
         }
@@ -347,7 +324,7 @@ impl Supervisor {
     async fn stop_the_rest(&mut self, command: StartedCommand, signal: Signal) {
         if !self.progress.launcher_died {
             if self.progress.interruption == Some(signal) {
-                descendants::terminate_unreached(command.group, signal);
+                command.terminate_unreached(signal);
             } else {
                 command.terminate();
             }
@@ -468,16 +445,10 @@ impl Supervisor {
     }
 }
 
-/// Explains why the command has to stop. `loss` is `None` if the lock is still held.
-fn reason(loss: Option<LossReason>, guard: &LockGuard, max_hold: Option<Duration>) -> String {
-    let (held, rest) = (Moment::now().saturating_duration_since(guard.grant().sent_at), guard.remaining());
-    let error = guard.watch().renewal_error();
-    match (loss, max_hold) {
-        (Some(LossReason::MaxHold), Some(limit)) => format!("--max-hold {} is over", format_duration(limit)),
-        (None, Some(limit)) if error.is_none() && limit <= held + rest + KILL_MARGIN => {
-            format!("--max-hold {} is almost over", format_duration(limit))
-        }
-        (None, _) => error.map_or_else(|| "the store does not renew it".to_owned(), |error| for_users(&error)),
-        (Some(reason), _) => reason.to_string(),
+/// The exit code after a signal that came before the command.
+fn not_started(record: Option<&Record>, exit: Exit) -> u8 {
+    if let Some(record) = record {
+        tracing::warn!("skipping {record}, which perhaps no machine has done: a signal has ended the wait");
     }
+    exit.code()
 }

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use humantime::format_rfc3339_seconds;
 use lock_core::backend::Inspection;
+use lock_core::cli::NO_DANGER;
 use lock_core::{Follower, Sighting};
 use nix::sys::signal::Signal;
 
@@ -75,7 +76,7 @@ async fn print_changes(mut follower: Follower, first: Vec<Sighting>, json: bool)
             }
             Err(failure) => {
                 if failed.as_ref() != Some(&failure.message) {
-                    tracing::warn!("{failure}");
+                    tracing::warn!(name: NO_DANGER, "{failure}");
                 }
                 failed = Some(failure.message);
             }

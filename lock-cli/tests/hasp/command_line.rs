@@ -7,7 +7,8 @@ use crate::program::{HASP, hasp, outcome, run};
 use lock_testkit::TempFolder;
 use lock_testkit::fault::WrongAddress;
 
-const COMMANDS: [&str; 9] = ["run", "status", "unlock", "hold", "check", "release", "doctor", "completions", "man"];
+const COMMANDS: [&str; 10] =
+    ["run", "status", "unlock", "hold", "check", "release", "doctor", "migrate", "completions", "man"];
 
 #[test]
 fn hasp_alone_prints_the_help_which_begins_with_run() {
@@ -29,6 +30,16 @@ fn the_help_of_each_command_has_an_example() {
         assert_eq!(help.code, 0);
         assert!(help.output.contains(&format!("  hasp {command} ")), "{}", help.output);
         assert!(!help.output.contains("TODO"), "{}", help.output);
+    }
+}
+
+#[test]
+fn the_short_help_of_run_fits_a_screen_and_the_other_pages_have_the_rest() {
+    let short = outcome(hasp("", "run -h").env("COLUMNS", "80")).output;
+    assert!(short.lines().count() <= 24 && short.lines().all(|line| line.len() <= 80), "{short}");
+    assert!(["--store", "--wait", "--max-hold"].iter().all(|option| short.contains(option)), "{short}");
+    for page in ["help run", "man run", "completions fish"] {
+        assert!(run("", page).output.contains("Send signals only to the command"), "{page}");
     }
 }
 

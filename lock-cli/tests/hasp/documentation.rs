@@ -106,7 +106,7 @@ fn run(block: &Block) -> Result<(), String> {
     let script = script.replace("redis-cli", &format!("redis-cli -e -u {}", redis.url()));
     let script = script.replace("/tmp", ".");
     let mut command = program("timeout");
-    command.args(["60", "bash", "-e", "-c", &script]).current_dir(folder.path());
+    command.args(["60", "bash", "-euo", "pipefail", "-c", &script]).current_dir(folder.path());
     command.env("HASP_STORE", redis.url()).stdin(Stdio::null());
     let ended = outcome(&mut command);
     if ended.code == 0 { Ok(()) } else { Err(format!("exit code {}\n{}{}", ended.code, ended.output, ended.messages)) }

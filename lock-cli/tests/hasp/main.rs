@@ -20,8 +20,10 @@ mod hold;
 mod input;
 mod local;
 mod local_folders;
+mod long_wait;
 mod loss;
 mod messages;
+mod migrate;
 mod modes;
 mod nested;
 #[cfg(feature = "kubernetes")]
@@ -29,6 +31,7 @@ mod on_kubernetes;
 mod once;
 mod postgres;
 mod program;
+mod quiet;
 mod recipes;
 mod redis_logins;
 mod request_limit;

@@ -60,7 +60,12 @@ fn a_skipped_run_can_be_silent_or_a_success_and_can_be_repeated_on_purpose() {
         let (quiet, success) = (again("--quiet"), again("-E 0"));
         assert_eq!((quiet.code, quiet.output + &quiet.messages), (75, String::new()));
         assert_eq!((success.code, &*success.output), (0, ""));
-        assert_eq!(run(&store, &format!("unlock --force --yes job#hasp-once:{id}")).code, 0);
+        for (options, code, says) in
+            [("", 64, "can be repeated"), ("--force", 0, "can be repeated"), ("--force", 0, "is not recorded")]
+        {
+            let ended = run(&store, &format!("unlock {options} --yes job#hasp-once:{id}"));
+            assert!(ended.code == code && ended.messages.contains(&format!("`{id}` of `job` {says}")), "{ended:?}");
+        }
         assert_eq!(again("").output, "ran\n");
     }
 }

@@ -64,11 +64,23 @@ fn the_doctor_looks_behind_a_pooler_and_says_what_it_could_not_check() {
     let _cut = proxy.when(Request::any().with_part("'fsync'")).cut();
     let report = doctor(&server.url_at(proxy.addr()));
     assert!(report["unchecked"].as_array().unwrap().contains(&json!("persistence")), "{report}");
-    assert!(report["guarantees"]["postgres-lease"].as_str().unwrap().contains("not checked: clock, persistence"));
+    assert!(report["guarantees"]["postgres-lease"].as_str().unwrap().contains("not checked: clock, migration"));
 
     server.query("CREATE ROLE app LOGIN; GRANT ALL ON hasp_lease, hasp_waiter TO app").unwrap();
     let table = run(&server.url_as("app"), "doctor").output;
     assert!(table.lines().any(|line| line.starts_with("UNKNOWN") && line.contains("transactions")), "{table}");
+}
+
+/// Otherwise each poll of a long wait could leave an error in the server's log.
+#[test]
+fn a_command_logs_out() {
+    let server = PostgresServer::start().unwrap();
+    server.query("CREATE DATABASE own").unwrap();
+    assert_eq!(run(&(server.url() + "?dbname=own"), "status k").code, 0);
+    let counts = "SELECT sessions_abandoned FROM pg_stat_database WHERE datname = 'own' AND sessions > 0";
+    let has_ended = || server.query("SELECT pid FROM pg_stat_activity WHERE datname = 'own'").unwrap().is_empty();
+    block_until("the session is counted", || has_ended() && !server.query(counts).unwrap().is_empty());
+    assert_eq!(server.query(counts).unwrap(), [[Some("0".to_owned())]]);
 }
 
 #[test]

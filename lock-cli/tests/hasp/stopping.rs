@@ -138,3 +138,39 @@ fn a_job_that_signals_its_own_group_is_recorded() {
     let ended = outcome(hasp(&store, "run k --at-least-once 1 --keep 1h -c").arg("trap : TERM; kill 0"));
     assert_eq!(status(&store, "k#hasp-once:1")["held"], true, "{ended:?}");
 }
+
+/// The entry script forwards SIGTERM as SIGPROF, so that the worker can tell who has sent what. A shell runs the trap
+/// of the lower number first.
+#[test]
+fn with_single_child_only_the_command_gets_a_signal() {
+    let (folder, store) = local_store();
+    let worker = "#!/bin/sh\ntrap 'echo direct' TERM; trap 'echo forwarded; exit' PROF; echo works
+        while [ -e worker ]; do sleep 0.05; done";
+    folder.write_script("worker", worker).unwrap();
+    for (options, expected) in [("", "direct\nforwarded\n"), ("--single-child", "forwarded\n")] {
+        let mut command = hasp(&store, &format!("run k {options} --grace 1m -c"));
+        let entry = "trap 'kill -s PROF $!; exit 3' TERM; ./worker & wait";
+        let mut running = Running::start(command.arg(entry).current_dir(folder.path()));
+        assert_eq!(running.line(), "works");
+        running.signal(SIGTERM);
+        let ended = running.end();
+        assert_eq!((ended.code, &*ended.output), (3, expected), "{ended:?}");
+    }
+}
+
+#[test]
+fn with_single_child_the_kill_still_reaches_all_processes() {
+    let (_folder, store) = local_store();
+    let worker = r#"sh -c 'trap "echo signalled" TERM; echo works; sleep 100; echo survived'"#;
+    for code in [143, 76] {
+        let mut command = hasp(&store, "run k --single-child --ttl 9s --grace 500ms -c");
+        let mut running = Running::start(command.arg(format!("{worker} & setsid {worker} & wait")));
+        assert_eq!([running.line(), running.line()], ["works", "works"]);
+        match code {
+            143 => running.signal(SIGTERM),
+            _ => assert_eq!(run(&store, "unlock --force --yes k").code, 0),
+        }
+        let ended = running.end();
+        assert_eq!((ended.code, &*ended.output), (code, ""), "{ended:?}");
+    }
+}

@@ -172,7 +172,7 @@ fn the_first_hasp_that_may_create_tables_in_postgres_does_so() {
     assert!(message.contains("permission denied for schema locks"), "{message}");
     server.query("GRANT USAGE ON SCHEMA locks TO app").unwrap();
     let message = fails(&mut hold(&store), UNAVAILABLE);
-    assert!(message.contains("run `hasp doctor` once as a user that may create tables"), "{message}");
+    assert!(message.contains("run `hasp migrate` once as a user that may create tables"), "{message}");
     assert!(has_token(&succeeds(&mut hold(&(server.url() + "?prefix=jobs&schema=locks")))));
     let message = fails(&mut hold(&store), UNAVAILABLE);
     assert!(message.contains("permission denied for table jobs_lease"), "{message}");

@@ -1,0 +1,82 @@
+//! What a waiter says about the holder of its lock.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use lock_core::LockKey;
+use lock_core::backend::{Backend, Inspection};
+use tokio::time::Instant;
+use tracing::Level;
+
+use crate::failure::for_users;
+use crate::holder;
+
+/// How often a waiter looks whether another client holds the lock now.
+pub(super) const LOOK: Duration = Duration::from_secs(5);
+/// How often a waiter repeats who holds the lock.
+const REPEAT: Duration = Duration::from_secs(60);
+
+pub(super) struct Report {
+    keys: Vec<LockKey>,
+    /// The label of the waiter.
+    label: String,
+    /// The first holder of each key that the waiter has seen.
+    first_seen: HashMap<LockKey, Inspection>,
+    next_look: Instant,
+    printed: Option<(String, Instant)>,
+}
+
+impl Report {
+    /// `keys` are in the order in which a set acquires them.
+    pub(super) fn new(keys: Vec<LockKey>, label: &str) -> Self {
+        Self { keys, label: label.to_owned(), first_seen: HashMap::new(), next_look: Instant::now(), printed: None }
+    }
+
+    /// Says which client holds the lock, if that has changed or a minute has passed.
+    pub(super) async fn look(&mut self, backend: &dyn Backend) {
+        if !tracing::enabled!(Level::INFO) || Instant::now() < self.next_look {
+            return;
+        }
+        if let Some(message) = self.describe(backend).await
+            && self.printed.as_ref().is_none_or(|(last, at)| *last != message || at.elapsed() >= REPEAT)
+        {
+            tracing::info!("{message}");
+            self.printed = Some((message, Instant::now()));
+        }
+        self.next_look = Instant::now() + LOOK;
+    }
+
+    /// Whether `found` is another grant of `key` than the first one that the waiter has seen.
+    pub(super) fn has_changed_hands(&self, key: &LockKey, found: &Inspection) -> bool {
+        // The members of a group change without an end of its turn.
+        self.first_seen.get(key).is_some_and(|first| first.holders.is_none() && !found.has_grant_of(first))
+    }
+
+    /// Names the lock for which a set waits. It holds those before it with its own label, if the store keeps labels.
+    async fn describe(&mut self, backend: &dyn Backend) -> Option<String> {
+        let mut held = Vec::new();
+        for key in &self.keys {
+            match backend.inspect(key).await {
+                Ok(found) if found.held => {
+                    self.first_seen.entry(key.clone()).or_insert_with(|| found.clone());
+                    held.push((key, found));
+                }
+                // A set acquires its locks in this order, so it does not wait for a later one.
+                Ok(_) => break,
+                Err(error) => return Some(format!("waiting for `{key}`: {}", for_users(&error))),
+            }
+        }
+        let is_other = |found: &Inspection| {
+            found.holders.is_none() && found.label.as_deref().is_some_and(|other| other != self.label)
+        };
+        match (held.iter().find(|(_, found)| is_other(found)), &held[..]) {
+            (Some((key, found)), _) | (None, [(key, found)]) => {
+                Some(format!("waiting for `{key}`, held by {}", holder::name(found)))
+            }
+            (None, [(first, _), .., (last, _)]) => {
+                Some(format!("waiting for one of the locks from `{first}` to `{last}`"))
+            }
+            (None, []) => None,
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! The wait for the locks. A waiter is connected, or polls without a connection; [`Patience`] decides which.
+
+use std::time::Duration;
+
+use lock_core::backend::Backend;
+use lock_core::cli::NO_DANGER;
+use lock_core::{Error, LockKey, LockSetGuard, Mode, Moment, Result};
+use tokio::time::sleep;
+
+use super::client::Client;
+use super::outage;
+use super::patience::Patience;
+use super::report::{self, Report};
+use crate::failure::for_users;
+
+/// A shorter wait is not worth a look at the holder. A scheduled run goes on looking this often, for its record.
+const FIRST_LOOK: Duration = Duration::from_secs(1);
+
+/// Who waits.
+#[derive(Clone, Copy)]
+pub(crate) enum Waiter<'a> {
+    Ordinary,
+    /// It takes over from a leader, so it stays connected.
+    Standby,
+    Scheduled(&'a Schedule),
+}
+
+/// A run that other machines start too.
+pub(crate) struct Schedule {
+    pub(crate) record: LockKey,
+    /// How long the record lasts.
+    pub(crate) keep: Duration,
+    /// When the caller gives up, whatever `--wait` says.
+    pub(crate) latest_start: Option<Moment>,
+}
+
+pub(super) struct Wait<'a> {
+    /// In the order in which a set acquires them.
+    locks: &'a [(LockKey, Mode)],
+    limit: Option<Duration>,
+    schedule: Option<&'a Schedule>,
+    /// `None` if the waiter must stay connected.
+    patience: Option<Patience>,
+    pub(super) report: Report,
+}
+
+/// What a waiter does after a look at the store.
+#[derive(PartialEq, Eq)]
+enum Next {
+    Acquire,
+    Poll,
+    /// Another machine has recorded the run.
+    Skip,
+}
+
+impl<'a> Wait<'a> {
+    pub(super) fn new(client: &Client, locks: &'a [(LockKey, Mode)], limit: Option<Duration>, who: Waiter<'a>) -> Self {
+        let schedule = if let Waiter::Scheduled(schedule) = who { Some(schedule) } else { None };
+        let latest_start = schedule.and_then(|schedule| schedule.latest_start);
+        // Readers and permits are served in order.
+        let may_poll = client.may_disconnect() && locks[0].1.is_exclusive() && !matches!(who, Waiter::Standby);
+        let (wake_up, keep) = (client.locks.backend().guarantees().wake_up, schedule.map(|schedule| schedule.keep));
+        let patience = may_poll.then(|| Patience::new(wake_up, keep, limit).until(latest_start));
+        let report = Report::new(locks.iter().map(|(key, _)| key.clone()).collect(), client.label());
+        Self { locks, limit, schedule, patience, report }
+    }
+
+    /// Returns the locks, or `None` if another machine has recorded the run. Cancel safe.
+    pub(super) async fn run(&mut self, client: &mut Client) -> Result<Option<LockSetGuard>> {
+        let (start, mut limit) = (Moment::now(), self.limit);
+        loop {
+            let next = tokio::select! {
+                biased;
+                acquired = acquire(client, self.locks, limit) => return acquired.map(Some),
+                next = self.watch(client) => next,
+            };
+            if next == Next::Skip || self.poll(client).await? == Next::Skip {
+                return Ok(None);
+            }
+            limit = self.limit.map(|limit| rest_until(start.saturating_add(limit)));
+        }
+    }
+
+    /// Runs beside an acquisition, until that should be given up. The acquisition reports a store that fails.
+    async fn watch(&mut self, client: &Client) -> Next {
+        let backend = &**client.locks.backend();
+        sleep(FIRST_LOOK).await;
+        loop {
+            if let Ok(true) = self.is_recorded(backend).await {
+                return Next::Skip;
+            }
+            self.report.look(backend).await;
+            if let Some(patience) = self.patience.as_mut().filter(|patience| !patience.stays())
+                && let Ok(found) = backend.inspect(&self.locks[0].0).await
+                // A set keeps its first lock while it waits for a later one.
+                && found.label.as_deref() != Some(client.label())
+                && patience.disconnects(&found)
+            {
+                return Next::Poll;
+            }
+            sleep(if self.schedule.is_some() { FIRST_LOOK } else { report::LOOK }).await;
+        }
+    }
+
+    /// Connects only for a moment now and then, until there is something to do. It goes on polling during an outage,
+    /// because otherwise all waiters would connect at once when the store is back.
+    async fn poll(&mut self, client: &mut Client) -> Result<Next> {
+        let mut failing_since = None;
+        while let Some(patience) = self.patience.as_ref().filter(|patience| !patience.stays()) {
+            client.disconnect().await;
+            let pause = patience.pause();
+            tracing::debug!(?pause, "the connections are closed until the next poll");
+            sleep(pause).await;
+            match self.poll_once(&**client.locks.backend()).await {
+                Ok(Next::Poll) => failing_since = None,
+                Ok(next) => return Ok(next),
+                Err(error) => self.outlast(error, &mut failing_since)?,
+            }
+        }
+        Ok(Next::Acquire)
+    }
+
+    async fn poll_once(&mut self, backend: &dyn Backend) -> Result<Next> {
+        if self.is_recorded(backend).await? {
+            return Ok(Next::Skip);
+        }
+        let found = backend.inspect(&self.locks[0].0).await?;
+        if self.patience.as_mut().is_none_or(|patience| patience.returns(&found)) {
+            return Ok(Next::Acquire);
+        }
+        self.report.look(backend).await;
+        Ok(Next::Poll)
+    }
+
+    /// Returns the error of a poll if polls have failed for too long.
+    fn outlast(&self, error: Error, failing_since: &mut Option<Moment>) -> Result<()> {
+        tracing::debug!(%error, "a poll has failed");
+        let since = failing_since.get_or_insert_with(|| {
+            tracing::warn!(name: NO_DANGER, "{}; waiting for the store", for_users(&error));
+            Moment::now()
+        });
+        let longest = self.patience.as_ref().map(|patience| patience.longest_outage(error.is_temporary()));
+        if since.saturating_add(longest.unwrap_or_default()).remaining().is_zero() { Err(error) } else { Ok(()) }
+    }
+
+    async fn is_recorded(&self, backend: &dyn Backend) -> Result<bool> {
+        let Some(schedule) = self.schedule else { return Ok(false) };
+        Ok(backend.inspect(&schedule.record).await?.held)
+    }
+}
+
+async fn acquire(client: &Client, locks: &[(LockKey, Mode)], limit: Option<Duration>) -> Result<LockSetGuard> {
+    let set = client.set(locks)?;
+    let acquire = async |limit| match limit {
+        Some(limit) => set.acquire_within(limit).await,
+        None => set.acquire().await,
+    };
+    if limit.is_some() { acquire(limit).await } else { outage::outlast(acquire).await }
+}
+
+/// The limit of an acquisition, in whole milliseconds because errors name it. If the store might not answer in the
+/// time that is left, it is zero, which means one full attempt.
+fn rest_until(end: Moment) -> Duration {
+    let rest = end.remaining();
+    if rest.as_secs() < 2 { Duration::ZERO } else { Duration::new(rest.as_secs(), rest.subsec_millis() * 1_000_000) }
+}

@@ -1,0 +1,74 @@
+//! What `--quiet` prints, and so what cron mails.
+
+use std::process::Stdio;
+
+use lock_testkit::{PostgresServer, RedisServer};
+
+use crate::program::{Running, hasp, outcome, run};
+use crate::servers::local_store;
+
+#[test]
+fn what_endangers_a_lock_a_record_or_a_secret_is_printed() {
+    let ((_folder, local), postgres) = (local_store(), PostgresServer::start().unwrap());
+    let evicting =
+        RedisServer::builder().config("maxmemory", "1gb").config("maxmemory-policy", "allkeys-lru").start().unwrap();
+    for (store, key, script, says) in [
+        (&*local, "a", "while [ -d /proc/$PPID ]; do sleep 0.1; done &", "run on without the lock"),
+        (&local, "b ", "true", "selects another lock"),
+        (&local, "c#hasp-once:1", "true", "the run `1` of `c` is skipped while it is held"),
+        (&local, "d", "trap : TERM; sh -c 'kill 0'; true", "is not recorded, so it may run again"),
+        (&evicting.url(), "e", "true", "may evict locks"),
+        (&(postgres.url() + "?sslmode=require&sslrootcert=missing"), "f", "true", "certificate is not checked"),
+        // The unknown parameter ends the program before it connects.
+        ("postgres://db?unknown=1", "g", "true", "PGPORT has no effect"),
+    ] {
+        let mut command = hasp(store, "run --quiet --at-least-once 1 --keep 1h");
+        let ended = outcome(command.args([key, "-c", script]).env("PGPORT", "6432"));
+        assert!(ended.messages.contains(says), "{key}: {ended:?}");
+    }
+}
+
+#[test]
+fn a_warning_without_a_danger_is_left_out() {
+    let server = RedisServer::builder().password("secret").config("maxmemory-policy", "allkeys-lru").start().unwrap();
+    let store = format!("redis://:secret%20@{}", server.addr());
+    let job = |options| run(&store, &format!("run {options} k -- true"));
+    assert!(job("").messages.contains("the store accepts it only without that"));
+    for options in ["--quiet", "--quiet --json-log"] {
+        let ended = job(options);
+        assert_eq!((ended.code, &*ended.messages), (0, ""));
+    }
+}
+
+#[test]
+fn a_run_that_nobody_does_is_reported_unlike_one_that_another_machine_does() {
+    for mode in ["--at-most-once", "--at-least-once"] {
+        let (_folder, store) = local_store();
+        let line = |rest: &str| format!("run --quiet --keep 1h --also common {mode} {rest}");
+        let mut first = Running::start(hasp(&store, &line("1 job -c")).arg("echo works; cat").stdin(Stdio::piped()));
+        assert_eq!(first.line(), "works");
+        let same = run(&store, &line("1 job --no-wait -- true"));
+        assert_eq!((same.code, &*same.messages), (75, ""), "{mode}");
+        for (rest, code) in [("2 job --no-wait", 75), ("2 job --wait 3s -E 0", 0), ("1 other --no-wait", 75)] {
+            let ended = run(&store, &line(&format!("{rest} -- true")));
+            let names_holder = ended.messages.contains("for job#hasp-once:1");
+            assert!(ended.code == code && ended.messages.contains("no machine has done") && names_holder, "{ended:?}");
+        }
+        drop(first.take_input());
+        assert_eq!(first.end().messages, "");
+        let failed = run(&store, &line("2 job -- false"));
+        assert!(failed.code == 1 && failed.messages.contains("`2` of `job` has failed with exit code 1"), "{failed:?}");
+    }
+}
+
+#[test]
+fn a_run_that_is_used_up_but_unfinished_is_reported() {
+    let (_folder, store) = local_store();
+    for (options, script, code, says) in [
+        ("1", "trap : TERM; sh -c 'kill 0'; true", 0, "was interrupted by SIGTERM"),
+        ("2 --ttl 9s", "hasp unlock -q --force --yes job; sleep 100", 76, "has not finished under its lock"),
+    ] {
+        let ended = outcome(hasp(&store, &format!("run -q --keep 1h --at-most-once {options} job -c")).arg(script));
+        assert!(ended.code == code && ended.messages.contains(&format!("{says}, and no machine repeats")), "{ended:?}");
+    }
+}
