@@ -83,7 +83,8 @@ fn links(browser: &mut Browser, selector: &str) -> Vec<String> {
 }
 
 /// A run in which everything is unusual: one strategy with the longest name of a mutant, which broke contrary to the
-/// documentation, another library, figures with eleven digits, and an interruption.
+/// documentation, another library, figures with eleven digits, a long label near the end of each time axis, and an
+/// interruption.
 fn unusual() -> Value {
     const NAME: &str = "mutant-zookeeper-forgets-after-the-ttl";
     const PEER: &str = "zookeeper-client";
@@ -105,6 +106,13 @@ fn unusual() -> Value {
     for entry in measurements {
         for figure in entry["figures"].as_object_mut().into_iter().flat_map(|figures| figures.values_mut()) {
             *figure = json!({"lowest": 0.0, "median": 12_345_678_901.0_f64, "highest": 99_999_999_999.0_f64});
+        }
+    }
+    let faults = run["faults"].as_array_mut().expect("it is a list");
+    for recording in faults.iter_mut().filter_map(|fault| fault.get_mut("recording")?.as_object_mut()) {
+        recording["spans"] = json!([]);
+        for (at, event) in recording["events"].as_array_mut().expect("it is a list").iter_mut().enumerate() {
+            event["at_ms"] = json!(if at == 0 { 600_000.1 } else { 600_104.3 });
         }
     }
     run["interrupted"] = json!(true);

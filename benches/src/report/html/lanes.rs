@@ -14,6 +14,8 @@ pub(super) const LANE: usize = 30;
 const LABEL: usize = 16;
 /// The width of a letter in percent, on a wide screen.
 const LETTER: f64 = 0.7;
+/// The room for a label of the axis in percent, on a phone.
+const TICK_ROOM: f64 = 24.0;
 
 pub(super) fn lanes(recording: &Recording) -> Markup {
     let axis = TimeAxis::new(recording);
@@ -35,8 +37,10 @@ pub(super) fn lanes(recording: &Recording) -> Markup {
                     text.fault.end[*is_right] x=(percent(*x)) dx=(beside) y=(LABEL * row + 14) { (text) }
                 }
                 (marks(recording, &axis, top))
-                @for ((tick, place), stays) in ticks.iter().zip(&places).zip(on_a_phone(&places, 24.0)) {
-                    text.tick.wide[!stays] text-anchor=[anchor(*place)] x=(percent(*place)) y=(bottom + 15) {
+                @for ((tick, place), stays) in ticks.iter().zip(&places).zip(on_a_phone(&places, TICK_ROOM)) {
+                    @let sticks_out = anchor(*place).is_none() && place + TICK_ROOM / 2.0 > 100.0;
+                    @let needs_width = !stays || sticks_out;
+                    text.tick.wide[needs_width] text-anchor=[anchor(*place)] x=(percent(*place)) y=(bottom + 15) {
                         (tick) @if *tick > 0.0 { " ms" }
                     }
                 }
