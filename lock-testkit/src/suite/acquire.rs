@@ -1,5 +1,7 @@
 //! The contract of `Backend::try_acquire`.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::time::Duration;
 
 use lock_core::backend::{Backend, Claim, Grant, Stop};
@@ -211,34 +213,29 @@ pub(super) fn trials(suite: &mut Suite) {
         Ok(())
     });
 
-    // If a call takes long in the store, `sent_at` is near the start of the call and not near its end. At least one of
-    // twenty calls must show this, because a busy machine may delay any call before its send.
+    // One of twenty calls must show this, because a busy machine may delay any call before its send.
     suite.when(entry && remote, "acquire::sent_at_is_before_the_reply", async |fixture| {
         let client = fixture.connect().await;
         let key = key("sent");
-        let mut least = [("try_acquire", 1.0_f64), ("acquire", 1.0), ("renew", 1.0)];
-        let mut note = |call: usize, began: Moment, sent_at: Moment| {
-            let all = Moment::now().saturating_duration_since(began).as_secs_f64();
-            let share = sent_at.saturating_duration_since(began).as_secs_f64() / all.max(1e-9);
-            least[call].1 = least[call].1.min(share);
-        };
+        let mut shown = [("try_acquire", false), ("acquire", false), ("renew", false)];
         for _ in 0..20 {
-            let began = Moment::now();
-            let held = hold(fixture, &*client, &key).await?;
-            note(0, began, held.sent_at);
+            let (held, times) = CallTimes::of(hold(fixture, &*client, &key)).await?;
+            shown[0].1 |= times.has_request_after(held.sent_at);
             release_held(&*client, &held).await?;
-            let (claim, began) = (claim(fixture, &key, long(fixture)), Moment::now());
-            let granted = client.acquire(&claim, &Stop::new()).await?;
+            let claim = claim(fixture, &key, long(fixture));
+            let (granted, times) = CallTimes::of(client.acquire(&claim, &Stop::new())).await?;
             let held = expect_some(format!("wait for `{key}`, which is free"), granted, "a grant");
-            note(1, began, held.sent_at);
-            let began = Moment::now();
-            let renewal = renew(&*client, &held, held.ttl).await?;
-            note(2, began, renewal.sent_at);
+            shown[1].1 |= times.has_request_after(held.sent_at);
+            let (renewal, times) = CallTimes::of(renew(&*client, &held, held.ttl)).await?;
+            shown[2].1 |= times.has_request_after(renewal.sent_at);
             release_held(&*client, &held).await?;
+            if shown.iter().all(|(_, is_shown)| *is_shown) {
+                break;
+            }
         }
-        for (call, share) in least {
-            let step = format!("position of sent_at in a {call} of `{key}`, from 0 for its start to 1 for its end");
-            expect_so(step, share < 0.5, "less than 0.5 once in twenty calls", share);
+        for (call, is_shown) in shown {
+            let step = format!("sent_at in twenty calls of {call} for `{key}`");
+            expect_so(step, is_shown, "a moment before the last request", format_args!("the end of each call"));
         }
         Ok(())
     });
@@ -322,4 +319,39 @@ pub(super) async fn expect_no_more_than_the_store_keeps(
 pub(super) fn expect_sent_since(before: Moment, grant: &Grant) {
     let step = format!("sent_at of a grant of `{}`", grant.claim.key);
     expect_so(step, (before..=Moment::now()).contains(&grant.sent_at), "a moment during the call", grant.sent_at);
+}
+
+/// What a caller can see of the course of a call.
+struct CallTimes {
+    began: Moment,
+    /// The start and the end of its last wait.
+    last_wait: Option<(Moment, Moment)>,
+    ended: Moment,
+}
+
+impl CallTimes {
+    async fn of<T>(call: impl Future<Output = Result<T>>) -> Result<(T, Self)> {
+        let (mut call, began) = (pin!(call), Moment::now());
+        let (mut polled, mut last_wait) = (None, None);
+        let answer = poll_fn(|context| {
+            last_wait = polled.map(|since| (since, Moment::now()));
+            let poll = call.as_mut().poll(context);
+            polled = Some(Moment::now());
+            poll
+        });
+        Ok((answer.await?, Self { began, last_wait, ended: Moment::now() }))
+    }
+
+    /// Whether a request fits between this moment and the end of the call. Any number of reads may come before it.
+    fn has_request_after(&self, sent_at: Moment) -> bool {
+        let latest_share = match self.last_wait {
+            Some((since, _)) if sent_at <= since => 1.0,
+            // The call has not waited again, so only a request that blocks could follow.
+            Some((_, until)) if sent_at >= until => 0.5,
+            // The requests are out of sight, as in another task. Passing on their answer takes some time, too.
+            _ => 0.9,
+        };
+        let [before, all] = [sent_at, self.ended].map(|moment| moment.saturating_duration_since(self.began));
+        before.is_zero() || before.div_duration_f64(all) < latest_share
+    }
 }

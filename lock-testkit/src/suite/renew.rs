@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::{StreamExt, TryStreamExt, stream};
 use lock_core::backend::{Backend, Grant, Renew, Renewal};
 use lock_core::{ErrorKind, Lease, Moment, Result};
 
@@ -16,7 +17,10 @@ use super::trial::Suite;
 use crate::repetition;
 
 pub(super) fn trials(suite: &mut Suite) {
-    let &mut Suite { entry, reentrant, checked_renewal, .. } = suite;
+    let &mut Suite { stride, entry, reentrant, checked_renewal, .. } = suite;
+    // On a distant store, it takes too long to acquire a large batch one by one. The quick tier has only local stores,
+    // and spares them for the other trials.
+    let at_once = if stride == 1 { 8 } else { 1 };
 
     // No other client gets the lock before the renewal's deadline, and one does soon after it.
     suite.when(entry, "renew::it_restarts_the_ttl_from_its_own_send", async |fixture| {
@@ -171,15 +175,9 @@ pub(super) fn trials(suite: &mut Suite) {
     });
 
     // The batch contains more grants than a client would send in one request.
-    suite.when(checked_renewal, "renew::a_large_batch_is_answered_in_order", async |fixture| {
+    suite.when(checked_renewal, "renew::a_large_batch_is_answered_in_order", async move |fixture| {
         let client = fixture.connect().await;
-        let mut grants = Vec::new();
-        for place in 0..300 {
-            grants.push(hold(fixture, &*client, &key(&format!("large-{place}"))).await?);
-        }
-        for lost in [0, 130, 299] {
-            release_held(&*client, &grants[lost]).await?;
-        }
+        let grants = many_grants(fixture, &*client, 300, at_once, |place| [0, 130, 299].contains(&place)).await?;
         let batch: Vec<_> = grants.iter().map(|grant| Renew::new(grant, grant.ttl)).collect();
         let lost: Vec<_> = client.renew(&batch).await.iter().map(Result::is_err).collect();
         let places: Vec<_> = lost.iter().enumerate().filter(|(_, lost)| **lost).map(|(place, _)| place).collect();
@@ -188,14 +186,24 @@ pub(super) fn trials(suite: &mut Suite) {
         Ok(())
     });
 
-    // The contract allows this many grants in one call, although the driver sends at most 256.
-    suite.always("renew::the_largest_batch_of_the_driver_is_renewed", async |fixture| {
+    // The contract allows this many grants in one call, although the driver sends at most 256. The grants differ,
+    // because conditional writes to one record would conflict. Only the quick tier of our own backends repeats one.
+    // Most are released at once, because each held lock may need a connection.
+    suite.always("renew::the_largest_batch_of_the_driver_is_renewed", async move |fixture| {
         let client = fixture.connect().await;
-        let held = hold(fixture, &*client, &key("thousand")).await?;
-        let answers = client.renew(&vec![Renew::new(&held, held.ttl); 1_000]).await;
-        let step = format!("answers without an error to a thousand renewals of `{}`", held.claim.key);
-        expect(step, &answers.iter().filter(|answer| answer.is_ok()).count(), &1_000);
-        release_held(&*client, &held).await
+        // 37 divides 999, so the first and the last one stay held.
+        let (count, spacing) = if stride == 1 { (1_000, 37) } else { (1, 1) };
+        let grants = many_grants(fixture, &*client, count, at_once, |place| place % spacing != 0).await?;
+        let batch: Vec<_> = grants.iter().cycle().take(1_000).map(|grant| Renew::new(grant, grant.ttl)).collect();
+        let answers = client.renew(&batch).await;
+        expect(format!("answers to a thousand renewals from `{}` on", grants[0].claim.key), &answers.len(), &1_000);
+        for (renewal, answer) in batch.iter().zip(answers).step_by(spacing) {
+            expect_ok(format!("renewal of `{}` in a batch of a thousand", renewal.grant.claim.key), answer);
+        }
+        for held in grants.iter().step_by(spacing) {
+            release_held(&*client, held).await?;
+        }
+        Ok(())
     });
 
     // Re-entrant: the driver renews all holds of a lock in one batch, and each hold must get its own renewal.
@@ -254,6 +262,24 @@ pub(super) fn trials(suite: &mut Suite) {
         expect(format!("ttl of a renewal of `{}` after refused ones", held.claim.key), &renewal.ttl, &held.ttl);
         release_held(&*client, &held).await
     });
+}
+
+/// Acquires this many new locks, and releases some of them again.
+async fn many_grants(
+    fixture: &dyn Fixture,
+    client: &dyn Backend,
+    count: usize,
+    at_once: usize,
+    is_released: impl Fn(usize) -> bool + Sync,
+) -> Result<Vec<Grant>> {
+    let grant_at = async |place| {
+        let grant = hold(fixture, client, &key(&format!("large-{place}"))).await?;
+        if is_released(place) {
+            release_held(client, &grant).await?;
+        }
+        Ok(grant)
+    };
+    stream::iter(0..count).map(grant_at).buffered(at_once).try_collect().await
 }
 
 /// Acquires a lock with a short lease, and renews it after a pause. Also returns the moment before the renewal. If the

@@ -1,5 +1,6 @@
 use std::num::NonZeroU16;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::{Backend, Guarantees, async_trait};
 use lock_core::{Mode, Result};
@@ -8,7 +9,8 @@ use super::fixture::{Clock, Fixture};
 
 /// A fixture for a backend on real servers. `connect` creates each client from `urls`.
 ///
-/// It connects once immediately, to read the backend's guarantees and modes.
+/// It connects once immediately, to read the backend's guarantees and modes. It assumes that the store's clock is as
+/// coarse as its ttls, so its [`expiry_lag`](Fixture::expiry_lag) is the `ttl_step` of the guarantees.
 ///
 /// # Panics
 ///
@@ -60,11 +62,28 @@ where
         }
     }
 
+    fn expiry_lag(&self) -> Duration {
+        self.guarantees.ttl_step
+    }
+
     fn clock(&self) -> Clock {
         Clock::Real
     }
 
     async fn connect(&self) -> Arc<dyn Backend> {
         Arc::new((self.connect)(self.urls.clone()).await.expect("the servers are running"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lock_memory::Memory;
+
+    use super::*;
+
+    #[test]
+    fn a_lease_may_seem_to_end_one_step_of_the_store_late() {
+        let memory = on_servers("memory", (), |()| async { Ok(Memory::new()) });
+        assert_eq!(memory.expiry_lag(), Memory::GUARANTEES.ttl_step);
     }
 }
