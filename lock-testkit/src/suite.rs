@@ -26,6 +26,10 @@
 //! `node_failure`, nor what depends on chance: `Exclusion::BestEffort`, `fair: false`, and the race of
 //! `OwnerCheck::Racy`. It shows that tokens grow, but not what they survive, and that an entry without renewals ends,
 //! but not what a crash between two requests leaves behind.
+//!
+//! The trials named `race` look for a write that lacks its condition. They can refute `OwnerCheck::Atomic`, but cannot
+//! prove it: they pause a call's future, which does not stop another task or thread, and they delay no request on its
+//! way. Only [the sweep](crate::sweep) shows that a late request does no harm.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -55,6 +59,7 @@ mod lease;
 mod list;
 mod locks;
 mod permit;
+mod race;
 mod release;
 mod renew;
 mod servers;
@@ -126,6 +131,7 @@ fn applying_to(mut suite: Suite) -> Vec<Trial> {
     force_release::trials(&mut suite);
     close::trials(&mut suite);
     exclusion::trials(&mut suite);
+    race::trials(&mut suite);
     key::trials(&mut suite);
     fencing::trials(&mut suite);
     shared::trials(&mut suite);

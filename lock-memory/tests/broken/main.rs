@@ -7,8 +7,11 @@ use std::sync::Arc;
 
 use lock_testkit::suite::{self, Fixture};
 
+use self::versioned::Design;
+
 mod lazy;
 mod modes;
+mod versioned;
 mod wrapped;
 
 /// The flaws, each with the trials that must detect it.
@@ -34,6 +37,34 @@ fn a_correct_store_with_lazy_expiry_passes_every_trial() {
     let correct: Arc<dyn Fixture> = Arc::new(lazy::Store::new(None));
     for trial in names(&correct) {
         assert_passes(&correct, &trial);
+    }
+}
+
+#[test]
+fn the_suite_detects_each_flaw_of_a_backend_that_reads_and_then_writes() {
+    assert_detected(versioned::FLAWS, |flaw| Arc::new(versioned::Store::new(flaw, Design::Plain)));
+}
+
+#[test]
+fn a_correct_backend_that_reads_and_then_writes_passes_every_trial() {
+    assert_design_passes(Design::Plain, "");
+}
+
+#[test]
+fn a_slow_read_may_come_before_sent_at() {
+    assert_design_passes(Design::SlowReads, "acquire::sent_at");
+}
+
+#[test]
+fn a_slow_store_has_time_for_the_large_batches() {
+    assert_design_passes(Design::SlowReads, "renew::a_large_batch");
+    assert_design_passes(Design::SlowReads, "renew::the_largest_batch");
+}
+
+#[test]
+fn the_loser_of_a_race_may_be_slow_blocked_or_refused() {
+    for design in [Design::SlowReads, Design::Transactions, Design::ReportsConflicts] {
+        assert_design_passes(design, "race::");
     }
 }
 
@@ -74,6 +105,15 @@ fn assert_detected<F: Copy + Debug>(flaws: &Flaws<F>, fixture: impl Fn(Option<F>
                 "{trial} for {flaw:?}: {message}"
             );
         }
+    }
+}
+
+fn assert_design_passes(design: Design, prefix: &str) {
+    let store = || -> Arc<dyn Fixture> { Arc::new(versioned::Store::new(None, design)) };
+    let trials: Vec<_> = names(&store()).into_iter().filter(|trial| trial.starts_with(prefix)).collect();
+    assert!(!trials.is_empty(), "no trial begins with {prefix}");
+    for trial in trials {
+        assert_passes(&store(), &trial);
     }
 }
 

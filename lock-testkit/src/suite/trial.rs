@@ -36,10 +36,12 @@ pub(super) struct Suite {
     pub(super) fenced: bool,
     /// The first token of a key is the server's time.
     pub(super) server_clock: bool,
-    /// The store compares the owner before it acts. Whether it does both atomically shows only in a race, which is a
-    /// scenario of the lab and not a trial.
+    /// The store compares the owner before it acts.
     pub(super) checked_release: bool,
     pub(super) checked_renewal: bool,
+    /// It does both in one step.
+    pub(super) atomic_release: bool,
+    pub(super) atomic_renewal: bool,
     /// The store notifies waiters.
     pub(super) notified: bool,
     pub(super) excludes: bool,
@@ -64,6 +66,8 @@ impl Suite {
             server_clock: guarantees.fencing == Fencing::ServerClock,
             checked_release: guarantees.release_check != OwnerCheck::None,
             checked_renewal: guarantees.renew_check != OwnerCheck::None,
+            atomic_release: guarantees.release_check == OwnerCheck::Atomic,
+            atomic_renewal: guarantees.renew_check == OwnerCheck::Atomic,
             notified: guarantees.wake_up != WakeUp::Poll,
             excludes: guarantees.exclusion != Exclusion::BestEffort,
             shared: fixture.supports(Mode::Shared),
