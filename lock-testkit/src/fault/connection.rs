@@ -24,6 +24,9 @@ use super::tap::{Message, Tap};
 /// wait in the sockets.
 const MAX_QUEUED: usize = 4_096;
 
+/// A read of fewer bytes has taken all that had arrived.
+pub(super) const READ_SIZE: usize = 4_096;
+
 /// The state that all connections of a proxy share.
 #[derive(Debug)]
 pub(super) struct Shared {
@@ -427,7 +430,7 @@ enum Next {
 /// Reads more bytes. Returns false at the end of the stream or after a reset of the connection.
 async fn read_more(from: &mut ReadHalf<'_>, received: &mut BytesMut) -> bool {
     // Otherwise an opaque frame has 64 bytes, and a full queue of them makes a delay longer than it was set.
-    received.reserve(4_096);
+    received.reserve(READ_SIZE);
     matches!(from.read_buf(received).await, Ok(length) if length > 0)
 }
 

@@ -105,6 +105,8 @@ pub enum Protocol {
     /// The protocol of `PostgreSQL`.
     Postgres,
     /// Any other one over TCP. Each write of a client counts as a request. There are no pushes and no error replies.
+    ///
+    /// Writes that arrive together count as one. A request of 4 KiB or more lasts until the server sends something.
     Other,
     /// Plain HTTP/1.1 to an API server of Kubernetes.
     Kubernetes,
