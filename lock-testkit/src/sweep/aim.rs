@@ -66,11 +66,16 @@ pub(super) fn cases(plot: &'static Plot, protocol: Kind, events: &[&str]) -> Vec
     }
     disturbances.extend(events.iter().map(|&event| Event(event.to_owned())));
 
-    let aim = Position::from_step(client, step, number);
-    let mut faults: Vec<_> = disturbances.into_iter().map(|disturbance| (aim.clone(), disturbance)).collect();
-    if plot.steps[..step - 1].iter().any(|earlier| earlier.client() == Some(client)) {
-        // A late copy of the acquisition must not undo what the aim has done.
-        faults.push((Position::from_step(client, 1, 1), Late(step)));
+    // In an unknown protocol a read counts too, and one may come before each write.
+    let most_requests = if matches!(protocol, Kind::Turns) { 2 } else { 1 };
+    let mut faults = Vec::new();
+    for requests in 1..=most_requests {
+        let aim = Position::from_step(client, step, number * requests);
+        faults.extend(disturbances.iter().map(|disturbance| (aim.clone(), disturbance.clone())));
+        if plot.steps[..step - 1].iter().any(|earlier| earlier.client() == Some(client)) {
+            // A late copy of the acquisition must not undo what the aim has done.
+            faults.push((Position::from_step(client, 1, requests), Late(step)));
+        }
     }
     faults.into_iter().map(|fault| Case { plot, faults: vec![fault] }).collect()
 }
@@ -79,6 +84,14 @@ pub(super) fn cases(plot: &'static Plot, protocol: Kind, events: &[&str]) -> Vec
 mod tests {
     use super::*;
     use crate::sweep::plot::PLOTS;
+
+    #[test]
+    fn in_an_unknown_protocol_the_write_after_a_read_is_disturbed_too() {
+        let plot = Plot::named("extend").unwrap();
+        let late_write = Case { plot, faults: vec![(Position::from_step("a", 2, 2), Late(3))] };
+        assert!(cases(plot, Kind::Turns, &[]).contains(&late_write));
+        assert!(!cases(plot, Kind::Redis, &[]).contains(&late_write));
+    }
 
     #[test]
     fn each_plot_meets_each_disturbance_in_a_case_that_can_be_repeated() {
