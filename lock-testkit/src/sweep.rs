@@ -108,6 +108,7 @@ mod plot;
 mod run;
 mod runner;
 mod search;
+mod status;
 mod target;
 mod timeline;
 

@@ -46,6 +46,10 @@ impl Runner {
         Ok(Arc::new(Self { target, scripts, rival, proxies, turn: Mutex::new(()) }))
     }
 
+    pub(super) fn backend_name(&self) -> &str {
+        self.rival.backend().name()
+    }
+
     /// What the plot needs and the backend lacks, if anything.
     pub(super) fn lacks_for(&self, plot: &Plot) -> Option<String> {
         let backend = self.rival.backend();

@@ -1,5 +1,5 @@
-use std::io;
-use std::sync::Arc;
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
@@ -11,7 +11,9 @@ use super::case::Case;
 use super::plot::{PLOTS, Plot, Step};
 use super::run::Outcome;
 use super::runner::Runner;
+use super::status::{self, Status};
 use super::target::Target;
+use super::timeline::lock;
 
 /// How many of the millions of cases a sweep with a time limit keeps in memory. They last for hours.
 const MOST_CASES: usize = 100_000;
@@ -29,7 +31,8 @@ pub struct Sweep {
     /// Plays one of this many cases, selected by their names; 1 unless set.
     pub one_in: u64,
     /// Disturbs only the request that each plot is about, in each way; false unless set. These are about twelve cases
-    /// for a plot, and the same ones in every run. It requires a depth of 1.
+    /// for a plot, and the same ones in every run. It requires a depth of 1. With an unknown protocol there are twice
+    /// as many, because the first request of a call may be a read.
     pub is_aimed: bool,
     /// Plays only this plot; all unless set.
     pub plot: Option<String>,
@@ -40,6 +43,8 @@ pub struct Sweep {
     /// How many cases run at the same time; 48 unless set. With more than two servers fewer run, because each client has
     /// a proxy for each server.
     pub parallel: usize,
+    /// Prints no progress; false unless set.
+    pub is_quiet: bool,
 }
 
 /// The result of a sweep.
@@ -71,10 +76,13 @@ impl Sweep {
             disturbances: &[""],
             max_failures: 10,
             parallel: 48,
+            is_quiet: false,
         }
     }
 
     /// Plays the cases. This raises the process's limit of open files as far as it may.
+    ///
+    /// It prints its progress on standard error, also in a test: first after 5 s, and later once a minute.
     ///
     /// # Errors
     ///
@@ -95,33 +103,13 @@ impl Sweep {
         let mut plots: Vec<_> = plots.filter(|plot| only.is_none_or(|only| only == *plot)).collect();
         let runner = Runner::start(target).await?;
         plots.retain(|plot| runner.lacks_for(plot).is_none());
-        let mut search = Search { sweep: self, runner: &runner, report: Report::default(), next: Vec::new() };
-        if !self.is_aimed {
-            // A plot's first run loads scripts and creates paths. No later run would reach the cases of those requests.
-            for (outcome, repeated) in try_join_all(plots.iter().map(|plot| record(&runner, plot))).await? {
-                search.report.repeated += repeated;
-                if !outcome.violations.is_empty() {
-                    plots.retain(|plot| *plot != outcome.case.plot);
-                    search.add(outcome);
-                }
-            }
+        let status = Mutex::default();
+        // The test harness would swallow `eprint!`. Without standard error there is no reader.
+        let print = |line: String| drop(io::stderr().write_all(line.as_bytes()));
+        tokio::select! {
+            report = self.search(&runner, plots, &status) => report,
+            never = status::show(runner.backend_name(), &status, print), if !self.is_quiet => match never {},
         }
-        for (outcome, repeated) in try_join_all(plots.into_iter().map(|plot| record(&runner, plot))).await? {
-            search.report.repeated += repeated;
-            search.add(outcome);
-        }
-        for depth in 1..=self.depth {
-            search.report.runs.push(0);
-            search.next.sort_unstable_by_key(|(rank, _)| *rank);
-            let cases = search.next.drain(..).map(|(_, case)| case).collect();
-            let mut unreached = search.play(cases, self.time.filter(|_| depth > 1)).await?;
-            if depth == 1 && self.one_in <= 1 && !self.is_aimed {
-                search.report.repeated += unreached.len();
-                unreached = search.play(unreached, None).await?;
-            }
-            search.report.unreached += unreached.len();
-        }
-        Ok(search.report)
     }
 
     /// Plays one case, such as that of a failure.
@@ -148,6 +136,42 @@ impl Sweep {
             }
             _ => Err(invalid(format!("a case can have one event of {known:?} here"))),
         }
+    }
+
+    async fn search(
+        &self,
+        runner: &Arc<Runner>,
+        mut plots: Vec<&'static Plot>,
+        status: &Mutex<Status>,
+    ) -> io::Result<Report> {
+        let mut search = Search { sweep: self, runner, status, report: Report::default(), next: Vec::new() };
+        if !self.is_aimed {
+            // A plot's first run loads scripts and creates paths. No later run would reach the cases of those requests.
+            for (outcome, repeated) in try_join_all(plots.iter().map(|plot| record(runner, plot))).await? {
+                search.report.repeated += repeated;
+                if !outcome.violations.is_empty() {
+                    plots.retain(|plot| *plot != outcome.case.plot);
+                    search.add(outcome);
+                }
+            }
+        }
+        for (outcome, repeated) in try_join_all(plots.into_iter().map(|plot| record(runner, plot))).await? {
+            search.report.repeated += repeated;
+            search.add(outcome);
+        }
+        for depth in 1..=self.depth {
+            search.report.runs.push(0);
+            *lock(status) = Status { depth, cases: 0, played: 0, failed: search.report.failures.len() };
+            search.next.sort_unstable_by_key(|(rank, _)| *rank);
+            let cases = search.next.drain(..).map(|(_, case)| case).collect();
+            let mut unreached = search.play(cases, self.time.filter(|_| depth > 1)).await?;
+            if depth == 1 && self.one_in <= 1 && !self.is_aimed {
+                search.report.repeated += unreached.len();
+                unreached = search.play(unreached, None).await?;
+            }
+            search.report.unreached += unreached.len();
+        }
+        Ok(search.report)
     }
 
     fn selects(&self, case: &Case) -> bool {
@@ -190,6 +214,7 @@ async fn record(runner: &Arc<Runner>, plot: &'static Plot) -> io::Result<(Outcom
 struct Search<'a> {
     sweep: &'a Sweep,
     runner: &'a Arc<Runner>,
+    status: &'a Mutex<Status>,
     report: Report,
     /// The cases of the next depth, each with its rank in their order.
     next: Vec<(u64, Case)>,
@@ -198,6 +223,7 @@ struct Search<'a> {
 impl Search<'_> {
     /// Plays the cases, and returns those that did not reach their positions.
     async fn play(&mut self, cases: Vec<Case>, time: Option<Duration>) -> io::Result<Vec<Case>> {
+        lock(self.status).cases += cases.len();
         let (planned, plain): (Vec<_>, Vec<_>) = cases.into_iter().partition(|case| case.events().next().is_some());
         let (runner, mut unreached) = (self.runner, Vec::new());
         let parallel = (self.sweep.parallel / runner.target.servers().len().div_ceil(2).max(1)).max(1);
@@ -229,10 +255,12 @@ impl Search<'_> {
 
     /// Counts a run, and derives the cases with one more disturbance. Returns its case if it was not reached.
     fn add(&mut self, outcome: Outcome) -> Option<Case> {
+        lock(self.status).played += 1;
         if let Some(runs) = self.report.runs.last_mut() {
             *runs += usize::from(outcome.is_reached);
         }
         if !outcome.violations.is_empty() {
+            lock(self.status).failed += 1;
             self.report.failures.push(outcome);
         } else if !outcome.is_reached {
             return Some(outcome.case);
