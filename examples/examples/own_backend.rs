@@ -12,7 +12,7 @@ use lock_core::backend::{
     Backend, Claim, Exclusion, Expiry, Fencing, Grant, Guarantees, Inspection, NodeFailure, OwnerCheck, Renew, Renewal,
     Stop, Undone, WakeUp, async_trait,
 };
-use lock_core::{Effect, Error, ErrorKind, FencingToken, Lease, LockKey, Moment, Release, Result};
+use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
 use lock_testkit::{TempFolder, suite};
 use rusqlite::{Connection, ErrorCode, OptionalExtension, Row, Transaction, TransactionBehavior};
 
@@ -34,8 +34,25 @@ const INSPECT: &str = "SELECT claim, token, expires - now FROM locks, clock WHER
 const LIST: &str = "SELECT key FROM locks, clock WHERE instr(key, ?1) = 1 AND expires >= now";
 
 const NAME: &str = "sqlite";
-const MIN_TTL: Duration = Duration::from_millis(100);
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+const GUARANTEES: Guarantees = Guarantees {
+    exclusion: Exclusion::WhileLeaseHolds,
+    fencing: Fencing::ServerClock,
+    fair: false,
+    reentrant: false,
+    idempotent_acquire: true,
+    release_check: OwnerCheck::Atomic,
+    renew_check: OwnerCheck::Atomic,
+    frees_after_crash: true,
+    trusts_client_clock: true, // SQLite has no server, so the client's machine has the only clock
+    wake_up: WakeUp::Poll,
+    node_failure: NodeFailure::EndsHolders,
+    expiry: Expiry::Entry,
+    outlives_client: true,
+    min_ttl: Duration::from_millis(100),
+    ttl_step: Duration::from_millis(1),
+    request_limit: REQUEST_LIMIT,
+};
 
 #[derive(Debug)]
 struct Sqlite(Arc<Mutex<Connection>>);
@@ -78,24 +95,7 @@ impl Backend for Sqlite {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Guarantees {
-            exclusion: Exclusion::WhileLeaseHolds,
-            fencing: Fencing::ServerClock,
-            fair: false,
-            reentrant: false,
-            idempotent_acquire: true,
-            release_check: OwnerCheck::Atomic,
-            renew_check: OwnerCheck::Atomic,
-            frees_after_crash: true,
-            trusts_client_clock: true, // SQLite has no server, so the client's machine has the only clock
-            wake_up: WakeUp::Poll,
-            node_failure: NodeFailure::EndsHolders,
-            expiry: Expiry::Entry,
-            outlives_client: true,
-            min_ttl: MIN_TTL,
-            ttl_step: Duration::from_millis(1),
-            request_limit: REQUEST_LIMIT,
-        }
+        GUARANTEES
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -173,11 +173,8 @@ fn id(claim: &Claim) -> String {
 
 /// The key, the claim and the ttl in milliseconds. Rounds up, because the store must not end a lease early.
 fn values(operation: &'static str, claim: &Claim, ttl: Duration) -> Result<(String, String, u64)> {
-    if !(MIN_TTL..=Lease::MAX_TTL).contains(&ttl) {
-        let message = format!("a ttl of {ttl:?} is out of range; use {MIN_TTL:?} to 365 days");
-        return Err(Error::new(ErrorKind::InvalidInput, Effect::None, NAME, operation, message).with_key(&claim.key));
-    }
-    let ttl = u64::try_from(ttl.as_nanos().div_ceil(1_000_000)).expect("a year has fewer than 2^64 ms");
+    let ttl = GUARANTEES.round_ttl(ttl, NAME, operation).map_err(|error| error.with_key(&claim.key))?;
+    let ttl = u64::try_from(ttl.as_millis()).expect("a year has fewer than 2^64 ms");
     Ok((claim.key.to_string(), id(claim), ttl))
 }
 
