@@ -9,6 +9,8 @@ docker run --rm -it --init -v "${PWD}:/hasp" -w /hasp -e CARGO_TARGET_DIR=/build
 END
     exit 1
 fi
+# The command of a driver runs there.
+export HASP_CALLER_FOLDER=$PWD
 cd "$(dirname "${BASH_SOURCE[0]}")"
 
 # The folder in which cargo builds.

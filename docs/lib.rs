@@ -27,6 +27,9 @@ mod troubleshooting {}
 #[doc = include_str!("faults.md")]
 mod faults {}
 
+#[doc = include_str!("drivers.md")]
+mod drivers {}
+
 #[doc = include_str!("cli.md")]
 mod cli {}
 

@@ -3,7 +3,8 @@
 
 check() {
     step "formatting" cargo fmt --all --check
-    step "lints of scripts" shellcheck x scripts/*.sh benches/tests/path/cargo testing/compat/*.sh docs/rustdoc .ci/run
+    step "lints of scripts" shellcheck x scripts/*.sh benches/tests/{path/cargo,bench/drivers/lock.sh} \
+        testing/compat/*.sh docs/rustdoc .ci/run
     lint
     step "docs" in_lint_folder build_docs
     step "dependency directions" dependency_directions

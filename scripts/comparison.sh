@@ -47,8 +47,10 @@ check_options() {
 prepare_stores() {
     local chosen own stores store needs problem
     chosen=$(chosen_stores "$@")
-    # The table of the manual has a column for every store.
-    if [ "$1" = faults ] && [ -n "$(values_of --docs "$@")" ]; then chosen+=$'\n'kubernetes; fi
+    # The table of docs/faults.md has a column for every store.
+    if [ "$1" = faults ] && [ -n "$(values_of --docs "$@")" ] && ! is_among --peers "$@"; then
+        chosen+=$'\n'kubernetes
+    fi
     own=$(values_of --servers "$@" | sed -nE 's/^(etcd|zookeeper|postgres)=.*/\1/p')
     # Costs are relative to the raw commands of Redis, and some faults guard a counter there.
     stores=$(printf '%s\n' redis "$chosen" "$own" | sort -u)
@@ -70,6 +72,10 @@ prepare_stores() {
         fi
     done
     if [[ $chosen == *redis* ]] && measures_peers "$@"; then features+=(rslock); fi
+    if is_among --peers "$@"; then
+        setup languages
+        fetch_libraries "$chosen"
+    fi
 }
 
 # What the store $1 needs for the command line that begins at $3. $2 lists the stores that run on the user's servers.
@@ -78,9 +84,10 @@ needs_in_run() {
     [[ $2 != *$1* ]] || return 0
     echo "$1"
     if ! is_among "$3" compare bench || is_among --full "${@:4}"; then tool_needs "$1"; fi
+    if [ "$1" = etcd ] && is_among --peers "${@:4}"; then echo etcdctl; fi
 }
 
-measures_peers() { [ "$1" = bench ] || { [ "$1" = compare ] && ! is_among --quick "$@"; }; }
+measures_peers() { [ "$1" = bench ] || is_among --peers "$@" || { [ "$1" = compare ] && ! is_among --quick "$@"; }; }
 
 # Builds with `features`, or with those of the last build if it has them all: other features mean another build.
 build_lock_bench() {

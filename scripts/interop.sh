@@ -5,17 +5,41 @@
 readonly OLDEST_GO=1.21
 
 interop() {
-    local found pin client missing=()
+    fetch_libraries "${STORES[*]}"
+    step "lints and types of Python" check_python
+    # With an example among the targets, cargo chooses the features of the tests, and reuses their build.
+    cargo build --quiet --workspace --all-features --example hold_a_lock --bin lock-interop
+    "$TARGET/debug/lock-interop" "$@"
+}
+
+# This is not a part of `./x check`, which needs no Python.
+check_python() {
+    local python=$HASP_INTEROP/redis-py/bin/python
+    "$python" -m pip --disable-pip-version-check install --quiet ruff==0.17.8 mypy==2.5.0 &&
+        "$python" -m ruff check --no-cache examples &&
+        "$python" -m mypy --strict --cache-dir "$HASP_INTEROP/mypy" examples/*.py
+}
+
+# The folders of testing/interop/drivers that pin a client of a store.
+libraries_of() {
+    case $1 in
+        redis) echo redisson redis-py redsync ;;
+        etcd) echo etcd-go ;;
+        zookeeper) echo curator kazoo ;;
+    esac
+}
+
+# Downloads the foreign clients of the stores in the list $1, and exports their folder as HASP_INTEROP.
+fetch_libraries() {
+    local found store client missing=()
     found=$(go version)
     found=${found#go version go} found=${found%% *}
     at_least "$OLDEST_GO" "$found" ||
         fail "$(command -v go) is version $found, and this command needs $OLDEST_GO or newer;" \
             "put a newer one on PATH (https://go.dev/dl)"
 
-    for pin in testing/interop/drivers/*/{pom.xml,go.mod,requirements.txt}; do
-        [ -e "$pin" ] || continue
-        client=$(basename "$(dirname "$pin")")
-        is_fetched "$client" || missing+=("$client")
+    for store in $1; do
+        for client in $(libraries_of "$store"); do is_fetched "$client" || missing+=("$client"); done
     done
     if [ ${#missing[@]} -gt 0 ]; then
         echo "Downloading the foreign clients into $TARGET/interop with their package managers (takes minutes):"
@@ -23,9 +47,8 @@ interop() {
             step "fetch $client" fetch "$client"
         done
     fi
-    # With an example among the targets, cargo chooses the features of the tests, and reuses their build.
-    cargo build --quiet --workspace --all-features --example hold_a_lock --bin lock-interop
-    HASP_INTEROP=$(realpath "$TARGET/interop") "$TARGET/debug/lock-interop" "$@"
+    HASP_INTEROP=$(realpath --canonicalize-missing "$TARGET/interop")
+    export HASP_INTEROP
 }
 
 # Whether a client has been downloaded, and its driver has been built since the last change of its files.

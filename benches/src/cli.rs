@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use lock_lab::contender::process;
+use lock_lab::driver::BadDriver;
 use lock_lab::existing::ParseError;
 use lock_lab::failure::{Failure, Unknown};
 use lock_lab::soak::expectation::NotSoakable;
@@ -13,6 +14,7 @@ use schemars::schema_for;
 
 use crate::command::bench::Bench;
 use crate::command::compare::Compare;
+use crate::command::drive::Drive;
 use crate::command::faults::Faults;
 use crate::command::list;
 use crate::command::mutants::Mutants;
@@ -46,7 +48,7 @@ const EXIT_CODES: &str = "\
 Exit codes:
   0   everything is as documented
   1   a lock broke or held contrary to the documentation, or a fault was inconclusive
-  64  the command line is wrong, or a server's program is missing
+  64  the command line or a driver is wrong, or a server's program is missing
   69  another error, such as a folder that cannot be written
   130 Ctrl-C ended the run";
 
@@ -65,6 +67,8 @@ enum Command {
     /// Print the JSON schema of the files that `compare` and `faults` write.
     #[command(name = "__schema", hide = true)]
     Schema,
+    #[command(name = "__drive", hide = true)]
+    Drive(Drive),
     /// Run a contender: a process that uses locks while a fault is played.
     #[command(name = "__contender", hide = true)]
     Contender {
@@ -94,12 +98,13 @@ pub(crate) fn run() -> ExitCode {
 }
 
 /// Whether the user can fix the error: an unknown name, another misuse, a strategy that cannot be soaked, a missing
-/// server program or feature, or no free port.
+/// server program or feature, a driver that does not work, or no free port.
 fn is_usage(error: &Failure) -> bool {
     let kind = error.downcast_ref::<io::Error>().map(io::Error::kind);
     error.is::<Unknown>()
         || error.is::<ParseError>()
         || error.is::<Misuse>()
+        || error.is::<BadDriver>()
         || error.is::<NotBuilt>()
         || error.is::<NotSoakable>()
         || matches!(kind, Some(io::ErrorKind::NotFound | io::ErrorKind::AddrInUse))
@@ -115,6 +120,7 @@ impl Command {
             Self::Compare(command) => command.run(),
             Self::Faults(command) => command.run(),
             Self::Bench(command) => command.run(),
+            Self::Drive(command) => command.run(),
             Self::Report(command) => command.run(),
             Self::Timeline(command) => runtime()?.block_on(command.run()),
             Self::Mutants(command) => runtime()?.block_on(command.run()),

@@ -3,6 +3,7 @@
 
 pub(crate) mod bench;
 pub(crate) mod compare;
+pub(crate) mod drive;
 pub(crate) mod faults;
 pub(crate) mod list;
 pub(crate) mod mutants;

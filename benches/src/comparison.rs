@@ -83,7 +83,7 @@ pub(crate) async fn run(plan: &Plan, program: &Path, progress: &mut Progress) ->
 /// The faults that apply but were not played, with a sentence for each reason.
 fn left_out(faults: &[FaultResult]) -> Vec<String> {
     let mut by_reason = BTreeMap::<_, Vec<_>>::new();
-    for fault in faults.iter().filter(|fault| fault.observed == Effect::NotPlayed) {
+    for fault in faults.iter().filter(|fault| fault.observed == Effect::NotPlayed && !fault.is_of_driver()) {
         if let Some(reason) = &fault.inconclusive_because {
             by_reason.entry(reason.as_str()).or_default().push(&*fault.scenario);
         }

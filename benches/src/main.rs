@@ -5,9 +5,11 @@
 mod cli;
 mod command;
 mod comparison;
+mod drivers;
 mod exit;
 mod figures_page;
 mod limits;
+mod peers_page;
 mod report;
 mod results;
 mod selection;

@@ -3,6 +3,7 @@
 mod advice;
 mod circumstances;
 mod document;
+mod drivers;
 mod findings;
 pub(crate) mod html;
 pub(crate) mod number;

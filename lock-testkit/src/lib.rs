@@ -21,6 +21,7 @@
 //! | [`support`] | helpers for most tests of a lock: make a claim, acquire a lock, wait for a condition |
 //! | [`suite`] | one trial for each rule of the `Backend` contract, run against a backend on its real store |
 //! | [`sweep`] | disturbs each message of a backend in each way, and checks that a lock never has two holders |
+//! | [`driver`] | makes a backend a program that Hasp's comparison can measure and break |
 //!
 //! The private servers, [`Process`] and [`sweep`] need Linux. On other systems they compile, and fail with
 //! [`Unsupported`](std::io::ErrorKind::Unsupported).
@@ -86,6 +87,7 @@
 //! ```
 
 mod deprecated;
+pub mod driver;
 pub mod fault;
 pub mod history;
 mod immediate;

@@ -3,17 +3,18 @@ use std::path::PathBuf;
 use clap::Args;
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
-use lock_lab::named;
 use lock_lab::progress::Progress;
 use lock_lab::scenario::{Scenario, catalogue};
 use lock_lab::strategy::kind::Store;
 use lock_lab::strategy::{Strategy, ours};
+use lock_lab::{driver, named};
 use lock_workloads::peer::Peer;
 use lock_workloads::workload::Workload;
 use lock_workloads::workload::size::Size;
 
 use crate::comparison::data::Profile;
 use crate::comparison::{self, Plan, REPRESENTATIVE_FAULTS, baseline, file};
+use crate::drivers::DriverOptions;
 use crate::exit::Misuse;
 use crate::report::summary::summary;
 use crate::results::Output;
@@ -31,6 +32,7 @@ use crate::servers::ServerOptions;
 ///
 /// The faults are S01, S04, S07, S07+f, S11, S18, S19, S33 and S36. For example, in S07 the holder is paused past its
 /// deadline, and then writes. `./x list` describes the steps of each fault. With --full, all faults are played.
+/// With --driver or --peers, the faults also include S04, S52 and S67, even with --quick.
 ///
 /// If the server of a store is missing and cannot be installed, the other stores are compared, and the report says how
 /// to add it. That is an error only if --strategy names one of its strategies.
@@ -52,6 +54,8 @@ pub(crate) struct Compare {
     strategy: Vec<String>,
     #[command(flatten)]
     stores: StoreOptions,
+    #[command(flatten)]
+    drivers: DriverOptions,
     /// The workloads to run, separated by commas [default: all, or two with --quick].
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     workload: Vec<Workload>,
@@ -77,10 +81,15 @@ impl Compare {
     }
 
     async fn compare(&self, wanted: &[Strategy], existing: ExistingServers) -> Result<u8, Failure> {
-        let plan = self.plan(wanted, existing)?;
+        let mut plan = self.plan(wanted, existing)?;
         let before = self.baseline.as_deref().map(file::read).transpose()?;
         let results = self.output.open()?;
         let mut progress = Progress::on_stderr();
+        let drivers = self.drivers.checked(&plan.strategies, &mut progress).await?;
+        if self.drivers.are_given() && !self.full {
+            plan.scenarios = find(&driver::SCENARIOS)?;
+        }
+        plan.strategies.extend(drivers);
         let mut comparison = comparison::run(&plan, &std::env::current_exe()?, &mut progress).await?;
         drop(progress);
         comparison.changes = before.map(|before| baseline::changes(&before, &comparison));
@@ -125,13 +134,13 @@ impl Compare {
         let used = || wanted.iter().map(|strategy| strategy.kind().store()).chain([Store::Redis]);
         let missed = self.missing.iter().filter(|missing| used().any(|store| missing.rules_out(store, &existing)));
         let (left_out, has_redis) = (missed.map(|missing| missing.sentence.clone()).collect(), is_there(Store::Redis));
-        let has_peers = profile != Profile::Quick && workloads.iter().any(|workload| workload.has_peers());
+        let has_peers = (!self.quick || self.drivers.peers) && workloads.iter().any(|workload| workload.has_peers());
         let peers = if has_peers { Peer::of(&strategies, &existing) } else { Vec::new() };
         let workloads = workloads.into_iter().map(|workload| (workload, self.size(workload))).collect();
         Ok(Plan { existing, profile, strategies, peers, workloads, scenarios, has_redis, left_out })
     }
 }
 
-fn find(ids: &[&str]) -> Result<Vec<&'static Scenario>, Failure> {
+pub(super) fn find(ids: &[&str]) -> Result<Vec<&'static Scenario>, Failure> {
     Ok(ids.iter().map(|id| catalogue::find(id)).collect::<Result<_, _>>()?)
 }

@@ -4,13 +4,15 @@ use std::path::PathBuf;
 use clap::Args;
 use lock_lab::existing::ExistingServers;
 use lock_lab::failure::Failure;
-use lock_lab::faults_page;
 use lock_lab::progress::Progress;
 use lock_lab::scenario::{Observed, catalogue};
 use lock_lab::strategy::ours;
+use lock_lab::{driver, faults_page};
 
 use crate::comparison::data::{Comparison, Effect, Profile};
 use crate::comparison::{self, Plan};
+use crate::drivers::DriverOptions;
+use crate::peers_page;
 use crate::report::text;
 use crate::results::Output;
 use crate::selection::{StoreOptions, built};
@@ -24,6 +26,8 @@ use crate::servers::ServerOptions;
 /// stays intact. Otherwise it "holds". A weak strategy that holds where it must break is an error, too.
 ///
 /// `./x list` describes all faults and anomalies. Playing all faults takes minutes.
+///
+/// With --driver or --peers, it plays only the faults for drivers, and only with these locks, unless you name others.
 #[derive(Debug, Args)]
 pub(crate) struct Faults {
     /// The faults to play, such as `S07 S19` or `S07,S19` [default: all].
@@ -34,8 +38,11 @@ pub(crate) struct Faults {
     strategy: Vec<String>,
     #[command(flatten)]
     stores: StoreOptions,
+    #[command(flatten)]
+    drivers: DriverOptions,
     /// Update the generated tables in this file, which is docs/faults.md. This needs all faults and all strategies.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["ids", "strategy", "stores"])]
+    /// With --peers it is docs/drivers.md, and the faults are played three times.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["ids", "strategy", "stores", "driver"])]
     docs: Option<PathBuf>,
     #[command(flatten)]
     servers: ServerOptions,
@@ -49,9 +56,13 @@ impl Faults {
     }
 
     async fn play(&self, existing: ExistingServers) -> Result<u8, Failure> {
-        let strategies =
-            if self.docs.is_some() { built(ours::known()) } else { self.stores.strategies(&self.strategy) }?;
+        let mut strategies = if self.docs.is_some() && !self.drivers.peers {
+            built(ours::known())
+        } else {
+            self.stores.strategies(&self.strategy)
+        }?;
         let scenarios = match &self.ids[..] {
+            [] if self.drivers.are_given() => super::compare::find(&driver::SCENARIOS)?,
             [] => catalogue::all().collect(),
             ids => ids.iter().map(|id| catalogue::find(id)).collect::<Result<Vec<_>, _>>()?,
         };
@@ -62,6 +73,12 @@ impl Faults {
             None => None,
         };
         let results = self.output.open()?;
+        let mut progress = Progress::on_stderr();
+        let drivers = self.drivers.checked(&strategies, &mut progress).await?;
+        if self.drivers.are_given() && self.strategy.is_empty() {
+            strategies.clear();
+        }
+        strategies.extend(drivers);
         let plan = Plan {
             existing,
             profile: Profile::Full,
@@ -72,21 +89,25 @@ impl Faults {
             has_redis: true,
             left_out: Vec::new(),
         };
-        let mut progress = Progress::on_stderr();
-        let comparison = comparison::run(&plan, &std::env::current_exe()?, &mut progress).await?;
+        let mut runs = Vec::new();
+        for _ in 0..if page.is_some() && self.drivers.peers { peers_page::RUNS } else { 1 } {
+            let run = comparison::run(&plan, &std::env::current_exe()?, &mut progress).await?;
+            if run.interrupted && page.is_some() {
+                return Err("the run was interrupted, so the tables are not updated".into());
+            }
+            runs.push(run);
+        }
         drop(progress);
         if let Some((path, text)) = page {
-            fs::write(path, renew(&text, &comparison)?).map_err(|error| format!("{}: {error}", path.display()))?;
+            let text = if self.drivers.peers { peers_page::renew(&text, &runs) } else { renew(&text, &runs[0]) }?;
+            fs::write(path, text).map_err(|error| format!("{}: {error}", path.display()))?;
         }
-        super::finish(&comparison, "faults", text::effects, &self.output, &results)
+        super::finish(&runs[0], "faults", text::effects, &self.output, &results)
     }
 }
 
 /// The page with new tables from this run.
 fn renew(page: &str, run: &Comparison) -> Result<String, Failure> {
-    if run.interrupted {
-        return Err("the run was interrupted, so the tables are not updated".into());
-    }
     let effects: Vec<_> = run
         .faults
         .iter()

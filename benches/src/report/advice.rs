@@ -51,6 +51,7 @@ const NEVER: &str = "never; it shows a common mistake";
 pub(crate) fn use_when(strategy: &StrategyInfo) -> &'static str {
     match USE_WHEN.iter().find(|(name, _)| *name == strategy.name) {
         Some((_, when)) => when,
+        None if strategy.driver => "its faults suit you",
         None if strategy.is_serious() => "its guarantee and its faults suit you",
         None => "never; it is wrong on purpose",
     }

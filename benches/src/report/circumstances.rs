@@ -38,7 +38,9 @@ pub(crate) fn of_verdict(findings: &Findings<'_>) -> Vec<Circumstance> {
 fn helped(findings: &Findings<'_>, fault: &str, remedy: &str, when: &str) -> Option<Circumstance> {
     let serious = findings.run.strategies.iter().filter(|strategy| strategy.is_serious());
     let broke = serious.map(|strategy| &*strategy.name).filter(|name| findings.broke(fault, name));
-    let (safe, others): (Vec<_>, Vec<_>) = broke.partition(|name| findings.held(remedy, name));
+    let (safe, mut others): (Vec<_>, Vec<_>) = broke.partition(|name| findings.held(remedy, name));
+    // A remedy that was not run with a driver may help it, too.
+    others.retain(|name| findings.cell(remedy, name).is_none_or(|cell| !cell.is_of_driver() || cell.broke()));
     let first = safe.first()?;
     let name = findings.run.scenarios.iter().find(|info| info.id == fault).map_or(fault, |info| &info.name);
     let mut then = format!("“{name}” no longer breaks {}.", list(&safe));
@@ -77,9 +79,9 @@ pub(crate) fn of_play(findings: &Findings<'_>, cell: &FaultResult) -> Vec<Text> 
             texts.push(vec![words(&format!("It holds if {when} (")), play(remedy, strategy), words(").")]);
         }
     }
-    let mut by_reason: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut by_reason: BTreeMap<Option<&str>, Vec<&str>> = BTreeMap::new();
     for (other, played) in findings.played(scenario).filter(|(_, played)| played.broke() != cell.broke()) {
-        by_reason.entry(&played.reason).or_default().push(&other.name);
+        by_reason.entry((!played.is_of_driver()).then_some(&played.reason)).or_default().push(&other.name);
     }
     for (reason, others) in by_reason {
         let mut text = plays(scenario, &others);
@@ -89,7 +91,7 @@ pub(crate) fn of_play(findings: &Findings<'_>, cell: &FaultResult) -> Vec<Text> 
             (false, 1) => "breaks",
             (false, _) => "break",
         };
-        text.push(words(&format!(" {verb}: {reason}.")));
+        text.push(words(&reason.map_or_else(|| format!(" {verb}."), |reason| format!(" {verb}: {reason}."))));
         texts.push(text);
     }
     if texts.is_empty() {

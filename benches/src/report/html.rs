@@ -63,6 +63,7 @@ pub(crate) fn html(run: &Comparison) -> String {
                     p.run { (about_run(run)) }
                     (warnings(run))
                     (overview::overview(findings))
+                    @for note in super::drivers::notes(findings) { p.note { (note) } }
                     p.claim { @for sentence in advice::claim(findings) { (text(&sentence)) " " } }
                     nav aria-label="Sections" {
                         ul { @for section in &sections { li { a href={ "#" (section.id) } { (section.title) } } } }
@@ -150,6 +151,7 @@ fn warnings(run: &Comparison) -> Markup {
             p.warning { strong { "This run was interrupted." } " What is missing here was not measured or played." }
         }
         @for sentence in &run.left_out { p.warning { strong { "Left out:" } " " (sentence) } }
+        @for warning in super::drivers::warnings(run) { p.warning { (warning) } }
         @if !run.as_documented {
             p.warning {
                 strong { "Not everything is as documented." }
@@ -168,6 +170,7 @@ fn effect(cell: &FaultResult) -> &'static str {
         Effect::Stuck => "stuck or slow",
         Effect::Holds => cell.in_words(),
         Effect::NotPlayed if cell.cannot_apply() => "does not apply",
+        Effect::NotPlayed if cell.is_of_driver() => cell.in_words(),
         Effect::NotPlayed => "was not played",
         Effect::Inconclusive => "inconclusive",
     }
@@ -175,7 +178,12 @@ fn effect(cell: &FaultResult) -> &'static str {
 
 /// The permalink of a play.
 fn link(cell: &FaultResult) -> String {
-    format!("#{}/{}", cell.scenario, cell.strategy)
+    link_to(&cell.scenario, &cell.strategy)
+}
+
+fn link_to(scenario: &str, strategy: &str) -> String {
+    // The name of a driver may contain anything. Browsers encode the other characters themselves.
+    format!("#{scenario}/{}", strategy.replace('%', "%25"))
 }
 
 /// The heads of columns.
@@ -194,8 +202,8 @@ fn text(text: &Text) -> Markup {
             @match piece {
                 Piece::Words(words) => (words),
                 Piece::Figure(figure) => b { (figure) },
-                Piece::Play { scenario, strategy } => a href={ "#" (scenario) "/" (strategy) } { (scenario) },
-                Piece::Strategy { name, scenario } => a.name href={ "#" (scenario) "/" (name) } { (name) },
+                Piece::Play { scenario, strategy } => a href=(link_to(scenario, strategy)) { (scenario) },
+                Piece::Strategy { name, scenario } => a.name href=(link_to(scenario, name)) { (name) },
             }
         }
     }

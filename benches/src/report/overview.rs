@@ -1,5 +1,7 @@
 //! What every report opens with: a row for each strategy, with its store, its cost, and a mark for each fault.
 
+use lock_lab::driver;
+
 use super::findings::Findings;
 use super::number::{quantity, ratio};
 use crate::comparison::REPRESENTATIVE_FAULTS;
@@ -32,9 +34,11 @@ impl<'a> Overview<'a> {
     pub(super) fn new(findings: &Findings<'a>) -> Self {
         let run = findings.run;
         let mut faults: Vec<_> = run.scenarios.iter().collect();
-        if faults.len() > REPRESENTATIVE_FAULTS.len() {
-            faults.sort_by_key(|info| !REPRESENTATIVE_FAULTS.contains(&&*info.id));
-            faults.truncate(REPRESENTATIVE_FAULTS.len());
+        let has_drivers = run.strategies.iter().any(|strategy| strategy.driver);
+        let columns: &[&str] = if has_drivers { &driver::SCENARIOS } else { &REPRESENTATIVE_FAULTS };
+        if faults.len() > columns.len() {
+            faults.sort_by_key(|info| !columns.contains(&&*info.id));
+            faults.truncate(columns.len());
         }
         let has_redis = run.strategies.iter().any(|strategy| findings.pair(&strategy.name).is_some());
         let cost = |strategy: &StrategyInfo| {

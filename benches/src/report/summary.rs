@@ -6,7 +6,7 @@ use comfy_table::{Cell, ContentArrangement};
 use super::document::Document;
 use super::findings::{Findings, Mark};
 use super::overview::{Overview, wrap};
-use super::text;
+use super::{drivers, text};
 use crate::comparison::data::{Comparison, FaultResult, StoreInfo};
 use crate::table::{Medium, good, number, weak, wrong};
 
@@ -18,13 +18,14 @@ pub(crate) fn summary(run: &Comparison) -> String {
     let overview = Overview::new(&findings);
     let mut document = Document::new(Medium::Output);
     let left_out = run.left_out.iter().map(|sentence| format!("Left out: {sentence}"));
-    document.lines(left_out.flat_map(|line| wrap(line.split(' '), " ", COLUMNS)));
+    document.lines(left_out.chain(drivers::warnings(run)).flat_map(|line| wrap(line.split(' '), " ", COLUMNS)));
     let mut summary = document.into_text();
     summary.push_str(&table(&findings, &overview));
     summary.push('\n');
 
     let mut document = Document::new(Medium::Output);
     document.lines(legend(run, &overview));
+    document.lines(drivers::notes(&findings).iter().flat_map(|note| wrap(note.split(' '), " ", COLUMNS)));
     text::changes(&mut document, run);
     text::unexpected(&mut document, run);
     summary + &document.into_text()

@@ -14,12 +14,12 @@ use crate::comparison::data::{
 use crate::table::{Medium, good, number, weak, wrong};
 
 /// Up to this many faults fit on a terminal as the columns of a table. With more, the faults are the rows.
-const MANY_FAULTS: usize = 9;
+const MANY_FAULTS: usize = lock_lab::driver::SCENARIOS.len();
 
 /// The file with all results.
 pub(crate) fn markdown(run: &Comparison) -> String {
     let (findings, mut document) = (Findings::new(run), Document::new(Medium::File));
-    left_out(&mut document, run);
+    warnings(&mut document, run);
     if !run.measurements.is_empty() {
         verdicts(&mut document, &findings);
     }
@@ -36,7 +36,7 @@ pub(crate) fn markdown(run: &Comparison) -> String {
 /// The effects of all faults, for a terminal.
 pub(crate) fn effects(run: &Comparison) -> String {
     let mut document = Document::new(Medium::Output);
-    left_out(&mut document, run);
+    warnings(&mut document, run);
     faults(&mut document, &Findings::new(run));
     unexpected(&mut document, run);
     let versions: BTreeSet<_> = run.environment.stores.iter().map(|store| &*store.version).collect();
@@ -44,8 +44,9 @@ pub(crate) fn effects(run: &Comparison) -> String {
     document.into_text()
 }
 
-fn left_out(document: &mut Document, run: &Comparison) {
+fn warnings(document: &mut Document, run: &Comparison) {
     run.left_out.iter().for_each(|sentence| document.paragraph(&format!("Left out: {sentence}")));
+    super::drivers::warnings(run).for_each(|warning| document.paragraph(&warning));
 }
 
 /// A table to compare the strategies.
@@ -106,6 +107,11 @@ fn faults(document: &mut Document, findings: &Findings<'_>) {
     };
     document.heading("Faults");
     match &strategies[..] {
+        [one] if one.driver => {
+            let rows =
+                scenarios.iter().map(|info| vec![plain(&info.id), plain(&info.title), verdict(&info.id, &one.name)]);
+            document.table(["", "fault", &one.name], rows);
+        }
         [one] => {
             let rows = scenarios.iter().filter_map(|info| {
                 let reason = &findings.cell(&info.id, &one.name)?.reason;
@@ -136,16 +142,21 @@ fn faults(document: &mut Document, findings: &Findings<'_>) {
         document.lines([
             "breaks: data can be damaged. stuck: only time is lost. -: the fault does not apply.".to_owned(),
             "overlaps: two clients may hold the lock at once, but the data stays intact.".to_owned(),
-            "To see one step by step, run: ./x timeline ID --strategy NAME".to_owned(),
+            if strategies.iter().any(|strategy| strategy.driver) {
+                "The HTML report shows each one step by step.".to_owned()
+            } else {
+                "To see one step by step, run: ./x timeline ID --strategy NAME".to_owned()
+            },
         ]);
     }
+    document.list(super::drivers::notes(findings));
     counts(document, findings.run);
 }
 
 fn verdict(findings: &Findings<'_>, cell: &FaultResult) -> Entry {
     let words = cell.in_words().to_owned();
     match findings.mark(cell) {
-        _ if !cell.as_documented => ("UNEXPECTED".to_owned(), wrong),
+        _ if !cell.as_documented && !cell.is_of_driver() => ("UNEXPECTED".to_owned(), wrong),
         Mark::Breaks | Mark::BreaksAll | Mark::Stuck | Mark::Overlaps => (words, weak),
         Mark::Holds => (words, good),
         Mark::NotPlayed | Mark::Inconclusive => plain(words),
@@ -264,6 +275,10 @@ fn explain(document: &mut Document, cell: &FaultResult) {
         Documented::Breaks => "breaks",
         Documented::Holds => "holds",
         Documented::NotApplicable => "-",
+        Documented::None => {
+            let why = inconclusive_because.as_deref().unwrap_or_default();
+            return document.paragraph(&format!("INCONCLUSIVE  {scenario}, {strategy}: {why}"));
+        }
     };
     let observed = cell.in_words();
     document.paragraph(&format!(
@@ -280,9 +295,12 @@ pub(crate) fn legend(anomalies: impl IntoIterator<Item = (impl Display + Ord, im
 }
 
 /// Whether the run has confirmed the documentation.
-pub(crate) const fn conclusion(run: &Comparison) -> &'static str {
+pub(crate) fn conclusion(run: &Comparison) -> &'static str {
     match (run.interrupted, run.as_documented) {
         (true, true) => "The run was interrupted. Everything until then is as documented.",
+        (false, true) if run.strategies.iter().any(|strategy| strategy.driver) => {
+            "Nothing contradicts the documentation, which expects nothing of a driver."
+        }
         (false, true) => "Everything is as documented.",
         (_, false) => "NOT everything is as documented.",
     }

@@ -254,6 +254,31 @@ fn the_report_fits_every_screen_and_asks_for_nothing() {
 }
 
 #[test]
+fn a_report_with_many_drivers_fits_every_screen() {
+    let mut run = COMPARISON.clone();
+    for id in ["S04", "S52", "S67"] {
+        let mut scenario = run["scenarios"][0].clone();
+        scenario["id"] = json!(id);
+        run["scenarios"].as_array_mut().unwrap().push(scenario);
+    }
+    let odd = ["matrix", "<b> \"ü\" 100%", &"m".repeat(32)].map(str::to_owned);
+    for name in odd.into_iter().chain((0..9).map(|number| format!("driver-{number}"))) {
+        let (mut driver, mut cell) = (run["strategies"][0].clone(), run["faults"][1].clone());
+        (driver["name"], driver["driver"], driver["summary"]) = (json!(name), json!(true), json!("/folder".repeat(20)));
+        (cell["strategy"], cell["expected"]) = (json!(name), json!("none"));
+        run["strategies"].as_array_mut().unwrap().push(driver);
+        run["faults"].as_array_mut().unwrap().push(cell);
+    }
+    let (page, mut browser) = (Page::of(&run), Browser::start());
+    for width in [1280, 800, 390] {
+        browser.resize(width, "light");
+        browser.open(&page.url);
+        assert_eq!(check(&mut browser, "beyondTheEdge"), json!([]), "{width} pixels");
+    }
+    assert_eq!(check(&mut browser, "structure"), json!([]));
+}
+
+#[test]
 fn a_cell_opens_its_time_line_by_keyboard() {
     /// Chromium ignores further changes of the address if there are more than 200 in 30 seconds.
     const CHANGES: usize = 150;

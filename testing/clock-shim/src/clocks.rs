@@ -38,7 +38,7 @@ impl Clocks {
     /// which separate paths in `LD_LIBRARY_PATH`.
     pub fn start() -> io::Result<Self> {
         let folder = tempfile::Builder::new().prefix("hasp-clock-").tempdir()?;
-        Self::start_with(folder.path().to_owned(), Some(folder))
+        Self::start_with(folder.path().to_owned(), Some(folder), HEAD_START)
     }
 
     /// Like [`start`](Clocks::start), but in an existing folder. The caller removes the folder when the last process
@@ -48,12 +48,22 @@ impl Clocks {
     ///
     /// As for [`start`](Clocks::start); `AlreadyExists` if the folder already contains clocks.
     pub fn start_in(folder: &Path) -> io::Result<Self> {
-        Self::start_with(folder.to_owned(), None)
+        Self::start_with(folder.to_owned(), None, HEAD_START)
     }
 
-    fn start_with(folder: PathBuf, own: Option<TempDir>) -> io::Result<Self> {
+    /// As [`start_in`](Self::start_in), but the clocks show the real time until they are stepped. So they agree with
+    /// processes that the shim does not reach, and [`Slot::prove`] cannot detect those.
+    ///
+    /// # Errors
+    ///
+    /// As for [`start_in`](Self::start_in).
+    pub fn at_real_time_in(folder: &Path) -> io::Result<Self> {
+        Self::start_with(folder.to_owned(), None, Duration::ZERO)
+    }
+
+    fn start_with(folder: PathBuf, own: Option<TempDir>, ahead: Duration) -> io::Result<Self> {
         let shared = Shared::start(folder, own)?;
-        shared.table.add(layout::COMMON_AT, nanoseconds(HEAD_START)?)?;
+        shared.table.add(layout::COMMON_AT, nanoseconds(ahead)?)?;
         Ok(Self { shared: Arc::new(shared), slots_given: AtomicUsize::new(0) })
     }
 

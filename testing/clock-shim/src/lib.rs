@@ -71,11 +71,13 @@
 mod clocks;
 #[path = "../preload/layout.rs"]
 mod layout;
+mod reach;
 mod shared;
 mod slot;
 mod table;
 
 pub use clocks::Clocks;
+pub use reach::reaches;
 #[doc(hidden)]
 pub use slot::set_own_boottime;
 pub use slot::{Clock, Slot};

@@ -1,13 +1,11 @@
 //! The foreign clients and their properties.
 
+use lock_stores::library::{self, Library};
+
 /// A client of another project, and our strategy that shares its locks.
 #[derive(Debug)]
 pub(crate) struct ForeignClient {
-    pub(crate) name: &'static str,
-    /// The command that starts its driver. `{fetched}` stands for the folder into which `./x interop` fetches and
-    /// builds the clients, `{drivers}` for the folder of the drivers' sources, and `{program}` for this program.
-    pub(crate) command: &'static [&'static str],
-    pub(crate) store: Store,
+    pub(crate) library: Library,
     /// The name of our strategy, as an argument of our own driver.
     pub(crate) ours: &'static str,
     /// The prefix that the foreign client needs before a lock's name, so that both sides use the same lock.
@@ -31,26 +29,9 @@ pub(crate) enum LateRelease {
     Untested,
 }
 
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Store {
-    Etcd,
-    Redis,
-    /// Three independent Redis servers, of which a majority decides.
-    RedisNodes,
-    ZooKeeper,
-}
-
 pub(crate) const CLIENTS: &[ForeignClient] = &[
     ForeignClient {
-        name: "redisson",
-        command: &[
-            "java",
-            "-XX:TieredStopAtLevel=1",
-            "-cp",
-            "{fetched}/redisson/classes:{fetched}/redisson/lib/*",
-            "Driver",
-        ],
-        store: Store::Redis,
+        library: library::REDISSON,
         ours: "reentrant",
         prefix: "",
         renews: true,
@@ -59,9 +40,7 @@ pub(crate) const CLIENTS: &[ForeignClient] = &[
         late_release: LateRelease::Refused,
     },
     ForeignClient {
-        name: "redis-py",
-        command: &["{fetched}/redis-py/bin/python", "{drivers}/redis-py/driver.py"],
-        store: Store::Redis,
+        library: library::REDIS_PY,
         ours: "token-unprefixed",
         prefix: "",
         renews: false,
@@ -70,13 +49,11 @@ pub(crate) const CLIENTS: &[ForeignClient] = &[
         late_release: LateRelease::Refused,
     },
     REDSYNC,
-    ForeignClient { name: "redsync-quorum", store: Store::RedisNodes, ours: "redlock", ..REDSYNC },
+    ForeignClient { library: library::REDSYNC_QUORUM, ours: "redlock", ..REDSYNC },
     RSLOCK,
-    ForeignClient { name: "rslock-quorum", store: Store::RedisNodes, ours: "redlock-unprefixed", ..RSLOCK },
+    ForeignClient { library: library::RSLOCK_QUORUM, ours: "redlock-unprefixed", ..RSLOCK },
     ForeignClient {
-        name: "etcd-go",
-        command: &["{fetched}/etcd-go/driver"],
-        store: Store::Etcd,
+        library: library::ETCD_GO,
         ours: "etcd",
         prefix: "hasp/",
         renews: true,
@@ -85,9 +62,7 @@ pub(crate) const CLIENTS: &[ForeignClient] = &[
         late_release: LateRelease::Unnoticed,
     },
     ForeignClient {
-        name: "etcdctl",
-        command: &["python3", "{drivers}/etcdctl/driver.py"],
-        store: Store::Etcd,
+        library: library::ETCDCTL,
         ours: "etcd-unprefixed",
         prefix: "",
         renews: true,
@@ -96,15 +71,7 @@ pub(crate) const CLIENTS: &[ForeignClient] = &[
         late_release: LateRelease::Untested,
     },
     ForeignClient {
-        name: "curator",
-        command: &[
-            "java",
-            "-XX:TieredStopAtLevel=1",
-            "-cp",
-            "{fetched}/curator/classes:{fetched}/curator/lib/*",
-            "Driver",
-        ],
-        store: Store::ZooKeeper,
+        library: library::CURATOR,
         ours: "zookeeper-curator",
         prefix: "/hasp/",
         renews: true,
@@ -113,9 +80,7 @@ pub(crate) const CLIENTS: &[ForeignClient] = &[
         late_release: LateRelease::Unnoticed,
     },
     ForeignClient {
-        name: "kazoo",
-        command: &["{fetched}/kazoo/bin/python", "{drivers}/kazoo/driver.py"],
-        store: Store::ZooKeeper,
+        library: library::KAZOO,
         ours: "zookeeper-kazoo",
         prefix: "/hasp/",
         renews: true,
@@ -127,9 +92,7 @@ pub(crate) const CLIENTS: &[ForeignClient] = &[
 
 /// The foreign lock's name begins with our default prefix. With redis-py and rslock, our prefix is empty.
 const REDSYNC: ForeignClient = ForeignClient {
-    name: "redsync",
-    command: &["{fetched}/redsync/driver"],
-    store: Store::Redis,
+    library: library::REDSYNC,
     ours: "token",
     prefix: "hasp:",
     renews: false,
@@ -139,9 +102,7 @@ const REDSYNC: ForeignClient = ForeignClient {
 };
 
 const RSLOCK: ForeignClient = ForeignClient {
-    name: "rslock",
-    command: &["{program}", "drive", "rslock"],
-    store: Store::Redis,
+    library: library::RSLOCK,
     ours: "token-unprefixed",
     prefix: "",
     renews: false,

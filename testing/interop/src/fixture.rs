@@ -1,13 +1,13 @@
 //! The fixture of the trials: servers, and drivers that are connected to them.
 
-use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use lock_stores::kind::Store;
 use lock_testkit::{EtcdCluster, Process, RedisNodes, RedisServer, ZooKeeperEnsemble};
 
-use crate::client::{ForeignClient, Store};
+use crate::client::ForeignClient;
 use crate::driver::Driver;
 
 /// The side that a driver belongs to.
@@ -48,17 +48,18 @@ impl Fixture {
 
     /// Starts a driver of one side. If the driver dies, its locks are free after `lease`.
     pub(crate) fn driver(&self, client: &ForeignClient, side: Side, lease: Duration) -> Driver {
-        let address = match client.store {
+        let address = match client.library.store {
             Store::Etcd => self.etcd.get_or_init(|| EtcdCluster::start().unwrap()).urls().remove(0),
             Store::Redis => self.redis().url(),
-            Store::RedisNodes => self.redis_nodes.get_or_init(|| RedisNodes::start(3).unwrap()).urls().join(","),
+            Store::Nodes => self.redis_nodes.get_or_init(|| RedisNodes::start(3).unwrap()).urls().join(","),
             Store::ZooKeeper => self.zookeeper.get_or_init(zookeeper).hosts(),
+            other => unreachable!("no foreign client uses {other:?}"),
         };
         let (mut command, prefix) = match side {
             Side::Theirs => (theirs(client), client.prefix),
             Side::Ours => {
-                let mut command = Process::command(program());
-                command.args(["drive", client.ours]);
+                let mut command = Process::command(std::env::current_exe().unwrap());
+                command.args(["__drive", client.ours]);
                 (command, "")
             }
         };
@@ -78,19 +79,8 @@ fn zookeeper() -> ZooKeeperEnsemble {
 }
 
 fn theirs(client: &ForeignClient) -> std::process::Command {
-    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let drivers = package.join("drivers");
-    let fetched = std::env::var("HASP_INTEROP").expect("run this program with `./x interop`, which sets HASP_INTEROP");
-    let mut words = client.command.iter().map(|word| {
-        let word = word.replace("{fetched}", &fetched).replace("{drivers}", drivers.to_str().unwrap());
-        word.replace("{program}", program().to_str().unwrap())
-    });
-    let mut command = Process::command(words.next().unwrap());
-    command.args(words);
+    let words = client.library.driver().unwrap().command;
+    let mut command = Process::command(&words[0]);
+    command.args(&words[1..]);
     command
-}
-
-/// This program, which is also our driver and that of rslock.
-fn program() -> PathBuf {
-    std::env::current_exe().unwrap()
 }

@@ -1,16 +1,16 @@
 //! Tests that clients of other projects and ours share locks. Each client runs in its own process, on real private servers.
 //!
 //! `./x interop` fetches the foreign clients, builds their drivers and runs this program, which takes the arguments of a
-//! test binary. `lock-interop drive STRATEGY ADDRESS LEASE_MS` runs our own driver, and
-//! `lock-interop drive rslock ADDRESS LEASE_MS` that of rslock. `README.md` describes the protocol of the drivers.
+//! test binary. `lock-interop __drive STRATEGY ADDRESS LEASE_MS` runs our own driver, and
+//! `lock-interop __drive rslock ADDRESS LEASE_MS` that of rslock. `README.md` describes the protocol of the drivers.
 
 #![allow(clippy::unwrap_used, reason = "the whole program is a test")]
 
 mod client;
+mod comparison;
 mod driver;
 mod fixture;
 mod ours;
-mod rslock_driver;
 mod trials;
 
 use std::process::ExitCode;
@@ -25,11 +25,11 @@ use crate::fixture::Fixture;
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if let [drive, client, address, lease] = arguments.as_slice()
-        && drive == "drive"
+        && drive == "__drive"
     {
         let lease = Duration::from_millis(lease.parse().expect("the last argument is the lease in ms"));
         match client.as_str() {
-            "rslock" => rslock_driver::drive(address, lease),
+            "rslock" => lock_stores::redis::rslock_driver::drive(address, lease).unwrap(),
             _ => ours::drive(client, address, lease),
         }
         return ExitCode::SUCCESS;
@@ -41,13 +41,13 @@ fn main() -> ExitCode {
         let fixture = Arc::clone(&fixture);
         trials::of(client).into_iter().map(move |(name, trial)| {
             let fixture = Arc::clone(&fixture);
-            Trial::test(format!("{}::{name}", client.name), move || {
+            Trial::test(format!("{}::{name}", client.library.name), move || {
                 trial(&fixture, client);
                 Ok(())
             })
         })
     });
-    let trials = trials.collect();
+    let trials = comparison::trials().into_iter().chain(trials).collect();
     drop(fixture);
     let mut arguments = Arguments::from_args();
     // The trials mostly wait, so run more of them in parallel than there are cores.

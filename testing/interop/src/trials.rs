@@ -6,9 +6,10 @@ use std::thread;
 use std::time::Duration;
 
 use lock_core::Moment;
+use lock_stores::kind::Store;
 use lock_testkit::support::block_until;
 
-use crate::client::{CLIENTS, ForeignClient, LateRelease, Store};
+use crate::client::{CLIENTS, ForeignClient, LateRelease};
 use crate::fixture::{Fixture, Side};
 
 /// A lease that is longer than any trial, so a lock is free only after a release. (ZooKeeper grants 10 s, and both
@@ -36,11 +37,11 @@ pub(crate) fn of(client: &ForeignClient) -> Vec<(&'static str, Run)> {
     if client.late_release != LateRelease::Untested {
         trials.push(("we_acquire_when_they_pause", |fixture, client| pauses_holder(fixture, client, Side::Theirs)));
     }
-    if matches!(client.store, Store::Etcd | Store::ZooKeeper) {
+    if matches!(client.library.store, Store::Etcd | Store::ZooKeeper) {
         trials.push(("a_mixed_queue_is_served_in_order", serves_in_order));
         trials.push(("the_lock_of_the_readme_is_shared", shares_the_lock_of_the_readme));
     }
-    if matches!(client.store, Store::ZooKeeper) {
+    if matches!(client.library.store, Store::ZooKeeper) {
         trials.push(("their_lock_works_after_its_empty_path_was_removed", survives_the_removal_of_its_path));
         trials.push(("their_lock_is_an_error_for_us_with_the_other_naming", meets_the_other_naming));
     }
@@ -75,7 +76,7 @@ fn shares_the_lock_of_the_readme(_: &Fixture, client: &ForeignClient) {
     const ETCD: &str = include_str!("../../../lock-etcd/README.md");
     const ZOOKEEPER: &str = include_str!("../../../lock-zookeeper/README.md");
 
-    let (page, their_call, ours) = match client.name {
+    let (page, their_call, ours) = match client.library.name {
         "etcdctl" => (ETCD, "etcdctl lock ", "etcd"),
         "etcd-go" => (ETCD, "NewMutex(", "etcd"),
         "curator" => (ZOOKEEPER, "InterProcessMutex(", client.ours),
@@ -227,7 +228,8 @@ fn survives_the_removal_of_its_path(fixture: &Fixture, client: &ForeignClient) {
 
 /// Curator and kazoo name their nodes differently, so they do not exclude each other.
 fn meets_the_other_naming(fixture: &Fixture, client: &ForeignClient) {
-    let uses_the_other = |other: &&ForeignClient| matches!(other.store, Store::ZooKeeper) && other.ours != client.ours;
+    let uses_the_other =
+        |other: &&ForeignClient| matches!(other.library.store, Store::ZooKeeper) && other.ours != client.ours;
     let other = CLIENTS.iter().find(uses_the_other).unwrap();
     let name = fixture.name();
     let mut holder = fixture.driver(client, Side::Theirs, LONG);

@@ -1,5 +1,5 @@
 //! A contender, seen from the lab: a child process with a proxy in front of each server that it uses. The code that
-//! runs in that process is [`process`].
+//! runs in that process is [`process`], or a [driver](crate::driver).
 
 pub(crate) mod client;
 pub(crate) mod handles;
@@ -12,6 +12,7 @@ pub(crate) mod resource;
 pub(crate) mod row;
 pub(crate) mod setup;
 
+use std::io::ErrorKind;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +26,8 @@ use self::link::{Link, PendingAnswer};
 use self::protocol::Command;
 use self::setup::{Role, Setup};
 use crate::deployment::Deployment;
+use crate::driver::Program;
+use crate::driver::translator::Translator;
 use crate::failure::Failure;
 use crate::lab::Lab;
 use crate::transcript::{Transcript, log_action_on};
@@ -49,7 +52,7 @@ impl Deref for Contender {
 impl Drop for Contender {
     fn drop(&mut self) {
         // The handles of its locks share the link, so the process would otherwise live as long as they do.
-        drop(self.link.process.kill());
+        drop(self.link.kill());
     }
 }
 
@@ -68,8 +71,16 @@ impl Contender {
             transcript.record(role.name, &proxies, &deployment.urls());
         }
         let slot = lab.slot()?;
-        let link = Arc::new(Link::start(lab.program(), Some(&slot), setup, history, role.name)?);
-        let client = RemoteClient::connect(&link, role, deployment.urls_through(&proxies), setup.limits).await?;
+        slot.step_wall_forward(setup.clock_ahead)?;
+        let urls = deployment.urls_through(&proxies);
+        let link = Arc::new(match role.strategy.driver() {
+            Some(driver) => {
+                let program = Program::start(driver, &urls, setup.driver_lease, Some(&slot)).await?;
+                Link::to_driver(Translator::new(program, history.actor(role.name), setup.driver_lease), history)
+            }
+            None => Link::start(lab.program(), Some(&slot), setup, history, role.name)?,
+        });
+        let client = RemoteClient::connect(&link, role, urls, setup.limits).await?;
         Ok(Self { link, proxies, client, slot })
     }
 
@@ -88,6 +99,12 @@ impl Contender {
         &self.slot
     }
 
+    /// Whether all its processes read the clocks of its slot. One that has just ended does not count.
+    pub(crate) fn reads_its_slot(&self) -> Result<bool, Failure> {
+        let reads = |pid| lock_clock::reaches(pid).unwrap_or_else(|error| error.kind() != ErrorKind::PermissionDenied);
+        Ok(self.link.pids()?.into_iter().all(reads))
+    }
+
     /// Another client in the same process, with its own connections through the same proxies.
     pub(crate) async fn client(&self, name: &str) -> Result<RemoteClient, Failure> {
         self.client.another(name).await
@@ -96,19 +113,19 @@ impl Contender {
     /// Stops every thread of the process (SIGSTOP).
     pub(crate) fn stop(&self) -> Result<(), Failure> {
         self.log_action("is paused (SIGSTOP)");
-        Ok(self.link.process.stop()?)
+        self.link.stop()
     }
 
     /// Lets the stopped process continue (SIGCONT).
     pub(crate) fn cont(&self) -> Result<(), Failure> {
         self.log_action("continues (SIGCONT)");
-        Ok(self.link.process.cont()?)
+        self.link.cont()
     }
 
     /// Kills the process (SIGKILL). Messages that have reached a proxy are still delivered.
     pub(crate) fn kill(&self) -> Result<(), Failure> {
         self.log_action("is killed (SIGKILL)");
-        self.link.process.kill()?;
+        self.link.kill()?;
         self.link.history.ended(self.name());
         Ok(())
     }

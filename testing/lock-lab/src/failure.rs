@@ -32,7 +32,8 @@ impl fmt::Display for Unknown {
 
 impl Error for Unknown {}
 
-/// Why a fault cannot be played with the servers that there are. This says nothing about the lock.
+/// Why a fault cannot be played with the servers that there are, or did not take effect on a driver.
+/// This says nothing about the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotPlayable(pub &'static str);
 
@@ -42,6 +43,14 @@ impl NotPlayable {
         Self("this fault needs control of the server, and yours is only used as any client uses it");
     /// The fault guards a counter in Redis, whichever store has the lock.
     pub(crate) const NO_REDIS: Self = Self("this fault needs redis-server, which is missing");
+    /// The scenario is not among those for drivers.
+    pub(crate) const UNKNOWN_LOCK: Self = Self("this fault is played only with our own strategies");
+    pub(crate) const NO_TOKEN: Self = Self("the driver gives no fencing token");
+    pub(crate) const NO_CLOCK: Self = Self("the clock of a Go program or a static program cannot be set");
+    pub(crate) const NO_GRANT: Self = Self("the fault needs a new holder, and the lock was not granted");
+    pub(crate) const NO_EXPIRY: Self = Self("the lock does not end with its lease");
+    /// The call has fewer requests than the number of the one to disturb.
+    pub(crate) const NO_REQUEST: Self = Self("the call sent no request that the fault could disturb");
 }
 
 impl fmt::Display for NotPlayable {

@@ -40,8 +40,18 @@ impl Lab {
     ///
     /// If redis-server does not start, or does not read the lab's clocks.
     pub(crate) fn start(program: &Path) -> Result<Self, Failure> {
+        Self::start_with(program, Clocks::start_in)
+    }
+
+    /// A lab for drivers. Its clocks show the real time, because the shim does not reach every driver, and a lock may
+    /// compare the time of a client with that of the server.
+    pub(crate) fn at_real_time(program: &Path) -> Result<Self, Failure> {
+        Self::start_with(program, Clocks::at_real_time_in)
+    }
+
+    fn start_with(program: &Path, clocks: fn(&Path) -> io::Result<Clocks>) -> Result<Self, Failure> {
         let folder = TempFolder::new("hasp-lab-")?;
-        let clocks = Arc::new(Clocks::start_in(folder.path())?);
+        let clocks = Arc::new(clocks(folder.path())?);
         let (clock, existing, shared) = (clocks.slot()?, ExistingServers::default(), OnDemand::default());
         let lab = Self { program: program.to_owned(), clocks, existing, shared, clock, folder };
         // Most faults of the other stores need no Redis.

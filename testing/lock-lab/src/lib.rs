@@ -16,9 +16,11 @@
 //! | [`outline`] | the main steps of a play, in sentences |
 //! | [`timeline`] | one scenario with one strategy, step by step |
 //! | [`contender`] | the processes that use the locks |
+//! | [`driver`] | runs a lock that is not ours, in a program of its own |
 //! | [`faults_page`] | the generated table of `docs/faults.md` |
 
 pub mod contender;
+pub mod driver;
 pub mod existing;
 pub mod failure;
 pub mod faults_page;

@@ -12,13 +12,15 @@ use tokio::task::JoinSet;
 use crate::contender::prove;
 use crate::existing::ExistingServers;
 use crate::failure::Failure;
+use crate::lab::Lab;
 use crate::mutex::lock;
 use crate::progress::Progress;
 use crate::scenario::{Expected, Outcome, Scenario};
 use crate::strategy::Strategy;
+use crate::strategy::kind::Kind;
 
 /// How many scenarios run in parallel at most. They mostly wait, but each needs servers, and blocks a thread of the
-/// runtime while one starts. So no more run than the runtime has threads.
+/// runtime while one starts. So usually no more run than the runtime has threads.
 const MOST_WORKERS: usize = 4;
 
 /// One scenario with one strategy.
@@ -39,7 +41,7 @@ pub struct Cell {
 /// of the contenders.
 ///
 /// Adds each cell to `cells` when it has been played, so an interrupted run keeps the finished ones. They are always in
-/// the order of the scenarios, then of the strategies.
+/// the order of the scenarios, then of the strategies. Only the cells of a driver stay together.
 ///
 /// # Errors
 ///
@@ -56,8 +58,12 @@ pub async fn run(
     progress: &mut Progress,
     cells: &mut Vec<Cell>,
 ) -> Result<(), Failure> {
-    let pairs = scenarios.iter().flat_map(|scenario| strategies.iter().map(|strategy| (*scenario, *strategy)));
-    play(program, existing, pairs.collect(), progress, cells).await
+    // Each driver has servers of its own, because its keys and tables may clash with those of another lock.
+    for together in strategies.chunk_by(|one, next| one.driver().is_none() && next.driver().is_none()) {
+        let pairs = scenarios.iter().flat_map(|scenario| together.iter().map(|strategy| (*scenario, *strategy)));
+        play(program, existing, pairs.collect(), progress, cells).await?;
+    }
+    Ok(())
 }
 
 /// Plays each of these pairs. The cells are in the same order, also while some are missing.
@@ -72,12 +78,16 @@ pub(crate) async fn play(
     progress: &mut Progress,
     cells: &mut Vec<Cell>,
 ) -> Result<(), Failure> {
+    // A Redis blocks a thread only for milliseconds, which the long leases of a driver tolerate.
+    let only_wait = pairs.iter().all(|(_, strategy)| Kind::DRIVER(strategy.kind()) && Kind::REDIS(strategy.kind()));
+    let at_once =
+        if only_wait { MOST_WORKERS } else { Handle::current().metrics().num_workers().clamp(2, MOST_WORKERS) };
     let todo: VecDeque<_> = pairs.into_iter().enumerate().collect();
     progress.expect(todo.len());
     let todo = Arc::new(Mutex::new(todo));
     let (done, mut finished) = tokio::sync::mpsc::unbounded_channel();
     let mut workers = JoinSet::new();
-    for _ in 0..Handle::current().metrics().num_workers().clamp(2, MOST_WORKERS) {
+    for _ in 0..at_once {
         let (todo, done, program) = (Arc::clone(&todo), done.clone(), program.to_owned());
         let existing = existing.clone();
         workers.spawn(async move {
@@ -89,7 +99,10 @@ pub(crate) async fn play(
                     Outcome::not_played(scenario.expect(strategy.kind()))
                 } else {
                     if lab.is_none() {
-                        lab = Some(prove::start_lab(&program).await?.with_existing(existing.clone()));
+                        lab = Some(match strategy.driver() {
+                            Some(_) => Lab::at_real_time(&program)?,
+                            None => prove::start_lab(&program).await?.with_existing(existing.clone()),
+                        });
                     }
                     let lab = lab.as_ref().ok_or("the lab was just started")?;
                     // Start the servers here: a server that does not start is an error, not a result.

@@ -107,6 +107,10 @@ impl Observer {
     }
 
     fn start(&self, source: usize, Source { urls, wake_up }: &Source) {
+        // The entries of a driver are unknown.
+        if Kind::DRIVER(self.kind) {
+            return;
+        }
         let answers = Answers { clock: Arc::clone(&self.clock), seen: Arc::clone(&self.seen), source, last: None };
         let (urls, wake_up) = (urls.clone(), Arc::clone(wake_up));
         let (mut tasks, thread) = (lock(&self.tasks), thread().handle());

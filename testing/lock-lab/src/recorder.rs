@@ -15,6 +15,7 @@ use lock_testkit::history::{Event as HistoryEvent, Op, Violation};
 use self::hold::Hold;
 use self::span::Period;
 use self::step::{Step, Who};
+use crate::driver::Driver;
 use crate::figure::Figure;
 use crate::recording::{Event, EventKind, Lane, LaneKind, Recording, Span};
 use crate::strategy::kind::Store;
@@ -23,6 +24,7 @@ use crate::transcript::{Affected, Log};
 /// A play that is over.
 pub(crate) struct Play<'a> {
     pub(crate) store: Store,
+    pub(crate) driver: Option<&'a Driver>,
     /// The name of its lock. The names of its other locks and of its resources contain it.
     pub(crate) key: &'a str,
     pub(crate) events: &'a [HistoryEvent],
@@ -84,7 +86,7 @@ impl Play<'_> {
         let is_about_play =
             |event: &&HistoryEvent| matches!(event.op, Op::Read | Op::Write) || event.key.contains(self.key);
         let history = self.events.iter().filter(is_about_play);
-        let mut steps: Vec<_> = history.filter_map(|event| words::step(event, self.key, holds)).collect();
+        let mut steps: Vec<_> = history.filter_map(|event| words::step(self, event, holds)).collect();
         for (event, explanation) in self.harm.iter().filter_map(|violation| harm::explain(violation)) {
             let is_same = |step: &&mut Step| step.t_ns == event.t_ns && step.who == words::who(event);
             if let Some(step) = steps.iter_mut().find(is_same).filter(|step| step.kind != EventKind::Harm) {
@@ -99,7 +101,7 @@ impl Play<'_> {
             steps.map(|step| step.t_ns).min()
         };
         let (first, first_of_new_client) = (first(None), first(Some(Who::new_client())));
-        let messages = self.log.messages.iter().filter_map(|message| message::step(self.store, self.key, message));
+        let messages = self.log.messages.iter().filter_map(|message| message::step(self, message));
         steps.extend(messages.filter(|step| {
             let first = if step.who == Who::new_client() { first_of_new_client } else { first };
             !step.is_message() || Some(step.t_ns) >= first

@@ -22,7 +22,9 @@ mod requests;
 mod session;
 mod state;
 mod steps;
+mod turn;
 mod waiting;
+mod with_driver;
 
 use std::fmt;
 use std::time::Duration;
@@ -33,6 +35,7 @@ use lock_testkit::repetition;
 
 use self::case::Case;
 use self::need::Need;
+use crate::driver::BadDriver;
 use crate::failure::{Failure, NotPlayable, is_missing_program};
 use crate::figure::Figure;
 use crate::lab::Lab;
@@ -82,15 +85,20 @@ pub enum Expected {
     Overlaps(&'static str),
     /// The scenario does not apply to the strategy.
     CannotApply(&'static str),
+    /// Nothing is expected of a driver.
+    Nothing,
 }
 
 impl Expected {
     /// The reason.
     #[must_use]
     pub const fn reason(self) -> &'static str {
-        let (Self::Breaks(because) | Self::Holds(because) | Self::Overlaps(because) | Self::CannotApply(because)) =
-            self;
-        because
+        match self {
+            Self::Breaks(because) | Self::Holds(because) | Self::Overlaps(because) | Self::CannotApply(because) => {
+                because
+            }
+            Self::Nothing => "nothing is expected of a driver, so this is only what was observed",
+        }
     }
 }
 
@@ -100,7 +108,7 @@ impl fmt::Display for Expected {
             Self::Breaks(_) => "breaks",
             Self::Holds(_) => "holds",
             Self::Overlaps(_) => "overlaps",
-            Self::CannotApply(_) => "-",
+            Self::CannotApply(_) | Self::Nothing => "-",
         })
     }
 }
@@ -121,7 +129,7 @@ pub enum Observed {
     Inconclusive(String),
     /// The scenario does not apply to the strategy.
     NotPlayed,
-    /// The scenario applies to the strategy, but not to the servers that existed before the run, for this reason.
+    /// The scenario does not apply to the user's own servers, or did not take effect on a driver, for this reason.
     LeftOut(&'static str),
 }
 
@@ -157,6 +165,10 @@ pub struct Outcome {
     pub recording: Option<Recording>,
     /// How many inconclusive attempts came before this one.
     pub repeated: usize,
+    /// The number of the request that this play disturbed, if those of a driver's call were disturbed in turn.
+    pub request: Option<usize>,
+    /// Whether a driver broke the protocol. Another attempt would not help.
+    has_bad_driver: bool,
 }
 
 /// What a broken lock can cause.
@@ -194,12 +206,25 @@ impl Outcome {
 
     pub(crate) fn not_played(expected: Expected) -> Self {
         let (seen, figures) = Default::default();
-        Self { expected, observed: Observed::NotPlayed, seen, tolerated: &[], figures, recording: None, repeated: 0 }
+        Self {
+            expected,
+            observed: Observed::NotPlayed,
+            seen,
+            tolerated: &[],
+            figures,
+            recording: None,
+            repeated: 0,
+            request: None,
+            has_bad_driver: false,
+        }
     }
 
     /// Whether the observed effect is the documented one. A scenario that was left out contradicts nothing.
     #[must_use]
     pub fn is_as_documented(&self) -> bool {
+        if self.expected == Expected::Nothing {
+            return !matches!(self.observed, Observed::Inconclusive(_));
+        }
         matches!(
             (self.expected, &self.observed),
             (_, Observed::LeftOut(_))
@@ -219,6 +244,9 @@ impl Scenario {
     /// If the scenario applies, and no row contains the strategy. A test checks that every strategy has a row.
     #[must_use]
     pub fn expect(&self, kind: Kind) -> Expected {
+        if Kind::DRIVER(kind) {
+            return Expected::Nothing;
+        }
         if let Some(lacking) = self.needs.iter().find(|need| !(need.is_met_by)(kind)) {
             return Expected::CannotApply(lacking.reason);
         }
@@ -226,22 +254,30 @@ impl Scenario {
         row.unwrap_or_else(|| panic!("{} has no row for {kind:?}", self.id)).1
     }
 
-    /// Plays the scenario, and repeats it up to twice if it is inconclusive: a busy machine may be too slow for short
-    /// leases. An attempt whose history shows damage is never inconclusive.
+    /// Plays the scenario with a strategy to which it applies.
     pub(crate) async fn run(&self, lab: &Lab, strategy: &Strategy) -> Outcome {
+        match strategy.driver() {
+            Some(_) => with_driver::run(self, lab, strategy).await,
+            None => self.conclude(lab, strategy, 1).await,
+        }
+    }
+
+    /// Plays the scenario, and repeats it up to twice if it is inconclusive: a busy machine may be too slow for short
+    /// leases. An attempt whose history shows damage is never inconclusive. `turn` is as in [`Case`].
+    async fn conclude(&self, lab: &Lab, strategy: &Strategy, turn: usize) -> Outcome {
         const REPETITIONS: usize = 2;
 
-        let mut outcome = self.play_once(lab, strategy).await;
+        let mut outcome = self.play_once(lab, strategy, turn).await;
         for repeated in 1..=REPETITIONS {
-            let Observed::Inconclusive(why) = &outcome.observed else { break };
+            let Outcome { observed: Observed::Inconclusive(why), has_bad_driver: false, .. } = &outcome else { break };
             repetition::report(format_args!("{} with {}", self.id, strategy.name()), why);
-            outcome = Outcome { repeated, ..self.play_once(lab, strategy).await };
+            outcome = Outcome { repeated, ..self.play_once(lab, strategy, turn).await };
         }
         outcome
     }
 
     /// Plays the scenario once, and records it.
-    async fn play_once(&self, lab: &Lab, strategy: &Strategy) -> Outcome {
+    async fn play_once(&self, lab: &Lab, strategy: &Strategy, turn: usize) -> Outcome {
         /// Far more than a scenario takes.
         const LIMIT: Duration = Duration::from_secs(60);
 
@@ -249,14 +285,22 @@ impl Scenario {
         let id: String = self.id.chars().filter(char::is_ascii_alphanumeric).collect();
         // Kubernetes would hash a name with capitals.
         let id = if Kind::KUBERNETES(strategy.kind()) { id.to_ascii_lowercase() } else { id };
-        let key = lab.existing().key(&format!("{id}-{}-{:x}", strategy.name(), fastrand::u64(..)));
+        // The name of a driver may contain anything.
+        let name = if strategy.driver().is_some() { "driver" } else { strategy.name() };
+        let key = lab.existing().key(&format!("{id}-{name}-{:x}", fastrand::u64(..)));
         let transcript = Transcript::start(lab.now(), strategy.kind(), &key);
-        let case = Case::new(lab, *strategy, key, History::with_clock(lab.now()), Some(transcript.clone()));
+        let case =
+            Case::new(lab, *strategy, key, History::with_clock(lab.now()), Some(transcript.clone())).in_turn(turn);
         let playing = transcript.with_actions((self.play)(&case));
         let expected = self.expect(strategy.kind());
         let unfinished = |why| self.judge_unfinished(expected, &case.history, &case.figures(), why);
-        let (observed, seen) = match tokio::time::timeout(LIMIT, playing).await {
-            Ok(Ok(())) => self.judge(violations(&case.history), &case.figures()),
+        let played = tokio::time::timeout(LIMIT, playing).await;
+        let has_bad_driver = matches!(&played, Ok(Err(error)) if error.is::<BadDriver>());
+        let (observed, seen) = match played {
+            Ok(Ok(())) if case.is_driver() && with_driver::was_too_slow(&case) => {
+                unfinished("a long lease ended, because the machine or the driver is too slow".to_owned())
+            }
+            Ok(Ok(())) => self.judge(violations(expected, &case.history), &case.figures()),
             Ok(Err(error)) => match error.downcast_ref() {
                 Some(NotPlayable(reason)) => (Observed::LeftOut(reason), Vec::new()),
                 // Whoever has own servers need not have their program, with which the scenario would start others.
@@ -271,11 +315,18 @@ impl Scenario {
         // A short overlap need not show in every run, so a run without one does not prove that the lock holds.
         let may_overlap = matches!(expected, Expected::Overlaps(_)) && observed == Observed::Holds;
         let observed = if may_overlap { Observed::Overlaps } else { observed };
-        let outcome =
-            Outcome { expected, observed, seen, tolerated: self.tolerated, figures, recording: None, repeated: 0 };
+        let outcome = Outcome {
+            observed,
+            seen,
+            tolerated: self.tolerated,
+            figures,
+            request: case.disturbed_request(),
+            has_bad_driver,
+            ..Outcome::not_played(expected)
+        };
         let (events, log) = (case.history.events(), transcript.finish().await);
         let (store, harm, figures) = (case.store(), outcome.harm(), &outcome.figures[..]);
-        let play = Play { store, key: &case.key, events: &events, harm, figures, log: &log };
+        let play = Play { store, driver: strategy.driver(), key: &case.key, events: &events, harm, figures, log: &log };
         let is_left_out = matches!(outcome.observed, Observed::LeftOut(_));
         let recording = (!is_left_out).then(|| play.recording());
         Outcome { recording, ..outcome }
@@ -292,7 +343,7 @@ impl Scenario {
     ) -> (Observed, Vec<Violation>) {
         use Anomaly::{LostUpdate, LostWakeup, RawOverlap, StaleWriteAccepted, Stuck};
 
-        let mut seen = violations(history);
+        let mut seen = violations(expected, history);
         seen.retain(|seen| match seen.anomaly {
             Stuck | LostWakeup => false,
             RawOverlap | LostUpdate | StaleWriteAccepted => self.breaks_by.contains(&seen.anomaly),
@@ -327,9 +378,10 @@ impl Scenario {
     }
 }
 
-fn violations(history: &History) -> Vec<Violation> {
+fn violations(expected: Expected, history: &History) -> Vec<Violation> {
     let events = history.events();
-    Anomaly::ALL.into_iter().flat_map(|anomaly| anomaly.find(&events)).collect()
+    let all = Anomaly::ALL.into_iter().flat_map(|anomaly| anomaly.find(&events));
+    all.filter(|seen| expected != Expected::Nothing || with_driver::is_certain(seen)).collect()
 }
 
 #[cfg(test)]

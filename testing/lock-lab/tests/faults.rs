@@ -57,7 +57,7 @@ fn the_manual_shows_the_documented_effects() {
             Expected::Breaks(_) => Observed::Breaks,
             Expected::Holds(_) => Observed::Holds,
             Expected::Overlaps(_) => Observed::Overlaps,
-            Expected::CannotApply(_) => Observed::NotPlayed,
+            Expected::CannotApply(_) | Expected::Nothing => Observed::NotPlayed,
         },
     };
     let effects = catalogue::all().flat_map(|scenario| ours::known().into_iter().map(|of| effect(scenario, of)));

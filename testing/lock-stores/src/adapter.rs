@@ -32,6 +32,8 @@ pub struct Adapter {
     pub features: &'static [Feature],
     /// None if it has no server.
     pub network: Option<Network>,
+    /// None if the comparison takes no drivers for it.
+    pub drivers: Option<ForDrivers>,
     /// Starts private servers.
     pub start: fn(&Settings<'_>) -> io::Result<Box<dyn Running>>,
 }
@@ -64,6 +66,17 @@ pub struct Network {
     pub tested_by: Kind,
     /// Changes the URL of a user's own server, so that all keys belong to the run with this name.
     pub url_of_run: fn(url: &str, run: &str) -> String,
+}
+
+/// What is true of every [driver](crate::driver::Driver) on a store.
+#[derive(Debug)]
+pub struct ForDrivers {
+    /// Whether its address names all servers, separated by commas. Otherwise it names one.
+    pub(crate) gets_all_servers: bool,
+    /// What the name of a lock begins with.
+    pub(crate) name_prefix: &'static str,
+    /// The commands that only set up a connection or keep it alive. No fault is aimed at them.
+    pub(crate) connection_commands: &'static [&'static str],
 }
 
 /// How to start private servers. A store ignores what it does not have.

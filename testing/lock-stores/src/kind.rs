@@ -41,6 +41,8 @@ pub enum Kind {
     PostgresLease,
     /// A Lease of Kubernetes.
     Kubernetes,
+    /// An unknown algorithm on this store, in a [driver](crate::driver::Driver).
+    Driver(Store),
 }
 
 /// A group of kinds: a function that returns whether a kind belongs to the group.
@@ -49,6 +51,8 @@ pub type Group = fn(Kind) -> bool;
 impl Kind {
     /// Every kind.
     pub const ANY: Group = |_| true;
+    /// An unknown algorithm in another program.
+    pub const DRIVER: Group = |kind| matches!(kind, Self::Driver(_));
     /// All holders and the store are in one process.
     pub const IN_PROCESS: Group = |kind| kind.store() == Store::Process;
     /// In a folder that the processes of one machine share.
@@ -106,6 +110,7 @@ impl Kind {
             Self::ZooKeeper => Store::ZooKeeper,
             Self::PostgresAdvisory | Self::PostgresLease => Store::Postgres,
             Self::Kubernetes => Store::Kubernetes,
+            Self::Driver(store) => store,
         }
     }
 
@@ -113,15 +118,16 @@ impl Kind {
     ///
     /// # Panics
     ///
-    /// If the feature of its store is off.
+    /// If the feature of its store is off, or if it is a driver, whose guarantees are unknown.
     #[must_use]
     pub fn guarantees(self) -> Guarantees {
+        assert!(!Self::DRIVER(self), "the guarantees of a driver are unknown");
         crate::client(self.store()).expect("only strategies that are built can be chosen").guarantees(self)
     }
 }
 
 /// Where a strategy keeps its locks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[allow(clippy::exhaustive_enums, reason = "the lab must know how to start each store")]
 pub enum Store {
     /// In the process's memory.

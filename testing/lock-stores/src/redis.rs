@@ -7,6 +7,8 @@ pub mod info;
 #[cfg(feature = "rslock")]
 mod peer;
 mod quorum;
+#[cfg(feature = "rslock")]
+pub mod rslock_driver;
 pub mod variant;
 
 use std::sync::Arc;

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use lock_core::backend::Backend;
 use lock_core::{Locks, Options, Result};
 
+use crate::driver::Driver;
 use crate::endpoint::Endpoint;
 use crate::kind::Kind;
 
@@ -18,6 +19,7 @@ pub struct Strategy {
     summary: &'static str,
     kind: Kind,
     connect: Option<Connect>,
+    driver: Option<&'static Driver>,
 }
 
 /// Connects a new client's backend.
@@ -27,7 +29,21 @@ impl Strategy {
     /// Creates a strategy that connects as the one of this kind in [`ours`](crate::ours).
     #[must_use]
     pub const fn new(name: &'static str, peer: &'static str, summary: &'static str, kind: Kind) -> Self {
-        Self { name, peer, summary, kind, connect: None }
+        Self { name, peer, summary, kind, connect: None, driver: None }
+    }
+
+    /// The lock of a driver. It has no backend. The driver is kept until the process ends, as the other strategies are.
+    #[must_use]
+    pub fn of_driver(driver: Driver) -> Self {
+        let driver: &Driver = Box::leak(Box::new(driver));
+        let Driver { name, summary, store, .. } = driver;
+        Self { driver: Some(driver), ..Self::new(name, name, summary, Kind::Driver(*store)) }
+    }
+
+    /// Its driver, if the lock is in another program.
+    #[must_use]
+    pub const fn driver(&self) -> Option<&'static Driver> {
+        self.driver
     }
 
     /// The same strategy with another backend.

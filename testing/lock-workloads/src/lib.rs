@@ -10,6 +10,7 @@ mod floor;
 mod measure;
 pub mod peer;
 pub mod stores;
+mod timed_driver;
 pub mod variant;
 pub mod workload;
 

@@ -1,12 +1,15 @@
 //! The stores of a run: private servers, or the user's own.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use lock_lab::deployment::Deployment;
+use lock_lab::driver::Driver;
 use lock_lab::existing::ExistingServers;
+use lock_lab::failure::Failure;
 use lock_lab::strategy::Strategy;
 use lock_lab::strategy::endpoint::Endpoint;
 use lock_lab::strategy::kind::Store;
@@ -16,8 +19,10 @@ use lock_stores::client;
 use lock_testkit::RedisServer;
 use lock_testkit::fault::{Direction, Proxy};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use tokio::sync::Mutex;
 
 use crate::data::{Durability, StoreInfo};
+use crate::timed_driver::TimedDriver;
 
 /// The stores of a run. Private servers start on first use. Clones share them, and they stop when the last clone is
 /// dropped.
@@ -30,6 +35,8 @@ pub struct Stores {
 struct Inner {
     existing: ExistingServers,
     has_redis: bool,
+    /// The drivers that run on these servers, by name.
+    drivers: Mutex<HashMap<String, Arc<TimedDriver>>>,
     private: OnDemand,
 }
 
@@ -44,7 +51,7 @@ pub(crate) struct Proxied {
 impl Stores {
     /// Uses these servers, and private ones for all other stores. Without `has_redis`, nothing is measured on Redis.
     pub fn new(existing: ExistingServers, has_redis: bool) -> Self {
-        let servers = Arc::new(Inner { existing, has_redis, private: OnDemand::default() });
+        let servers = Arc::new(Inner { existing, has_redis, drivers: Mutex::default(), private: OnDemand::default() });
         Self { servers, has_long_limits: false }
     }
 
@@ -91,6 +98,16 @@ impl Stores {
         let deployment = self.deployment(store)?;
         let proxies = deployment.proxies()?;
         Ok(Proxied { endpoint: self.endpoint_at(store, deployment.urls_through(&proxies), memory), proxies })
+    }
+
+    /// The running program of a driver. The first call starts it.
+    pub(crate) async fn driver(&self, driver: &Driver) -> Result<Arc<TimedDriver>, Failure> {
+        let mut drivers = self.servers.drivers.lock().await;
+        if !drivers.contains_key(&driver.name) {
+            let urls = self.deployment(driver.store)?.urls();
+            drivers.insert(driver.name.clone(), Arc::new(TimedDriver::start(driver, &urls).await?));
+        }
+        Ok(Arc::clone(&drivers[&driver.name]))
     }
 
     fn endpoint_at(&self, store: Store, urls: Vec<String>, memory: &Memory) -> Endpoint {

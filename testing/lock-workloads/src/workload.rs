@@ -157,6 +157,9 @@ impl Workload {
     /// The strategies to which the workload applies with this parameter, the peers that take part, and their floors.
     fn subjects(self, at: Option<u32>, strategies: &[Strategy], peers: &[Peer]) -> Vec<Subject> {
         let applies = |strategy: &&Strategy| match self {
+            // The other workloads would measure the pipe to a driver.
+            Self::Uncontended => strategy.driver().is_none_or(|driver| driver.found.has_timing),
+            _ if strategy.driver().is_some() => false,
             // A session lock has no ttl in the store, and needs a connection for each lock.
             Self::Loss | Self::Renewal if matches!(strategy.kind(), Kind::PostgresAdvisory) => false,
             // The server does not end a Lease, so there is no end to measure from.

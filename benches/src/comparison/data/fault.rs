@@ -60,11 +60,14 @@ pub(crate) struct FaultResult {
     /// and the reports say "overlaps".
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) overlaps: bool,
-    /// Whether the observed effect is the documented one.
+    /// Whether the observed effect is the documented one. Of a driver, every effect is, except `inconclusive`.
     pub(crate) as_documented: bool,
     /// Why the play was inconclusive, or why the fault was not played although it applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inconclusive_because: Option<String>,
+    /// If the requests of a driver's call were disturbed in turn: the number of the one in the recording, from 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) disturbed_request: Option<usize>,
     /// The anomalies in the history, with the events that show them.
     pub(crate) seen: Vec<Seen>,
     /// What the play measured.
@@ -84,7 +87,15 @@ impl FaultResult {
 
     /// The observed effect in a word.
     pub(crate) const fn in_words(&self) -> &'static str {
-        if self.overlaps { "overlaps" } else { self.observed.in_words() }
+        match self.observed {
+            Effect::NotPlayed if self.is_of_driver() => "not run",
+            _ if self.overlaps => "overlaps",
+            effect => effect.in_words(),
+        }
+    }
+
+    pub(crate) const fn is_of_driver(&self) -> bool {
+        matches!(self.expected, Documented::None)
     }
 
     /// Whether the fault cannot happen to the strategy.
@@ -118,12 +129,14 @@ impl From<Cell> for FaultResult {
                 Expected::Breaks(_) => Documented::Breaks,
                 Expected::Holds(_) | Expected::Overlaps(_) => Documented::Holds,
                 Expected::CannotApply(_) => Documented::NotApplicable,
+                Expected::Nothing => Documented::None,
             },
             reason: outcome.expected.reason().to_owned(),
             observed,
             overlaps,
             as_documented,
             inconclusive_because,
+            disturbed_request: outcome.request.filter(|_| outcome.recording.is_some()),
             seen: outcome.seen.iter().map(Seen::new).collect(),
             figures: outcome
                 .figures
@@ -146,6 +159,8 @@ pub(crate) enum Documented {
     Holds,
     /// The fault does not apply to the strategy.
     NotApplicable,
+    /// Nothing is expected, because `--driver` or `--peers` has added the lock.
+    None,
 }
 
 /// The effect of a fault.

@@ -21,17 +21,30 @@ pub(crate) struct StrategyInfo {
     pub(crate) guarantee: String,
     /// Whether it promises that there is only one holder while no fault occurs.
     pub(crate) excludes: bool,
+    /// Whether it is a lock that `--driver` or `--peers` has added. The summary of your own driver is its command.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) driver: bool,
+    /// The version of a library that `--peers` has added.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<String>,
+    /// What was wrong with a driver before any fault, a sentence each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
 }
 
 impl StrategyInfo {
     pub(crate) fn new(strategy: &Strategy) -> Self {
-        let guarantees = strategy.kind().guarantees();
+        let driver = strategy.driver();
+        let guarantees = driver.is_none().then(|| strategy.kind().guarantees());
         Self {
             name: strategy.name().to_owned(),
             summary: strategy.summary().to_owned(),
             group: StrategyGroup::of(strategy),
-            guarantee: in_words(&guarantees),
-            excludes: guarantees.exclusion != Exclusion::BestEffort,
+            guarantee: guarantees.as_ref().map_or_else(|| "unknown".to_owned(), in_words),
+            excludes: guarantees.is_some_and(|promised| promised.exclusion != Exclusion::BestEffort),
+            driver: driver.is_some(),
+            version: driver.and_then(|driver| driver.version.clone()),
+            warnings: driver.iter().flat_map(|driver| driver.found.warnings()).map(str::to_owned).collect(),
         }
     }
 
@@ -57,7 +70,7 @@ fn in_words(guarantees: &Guarantees) -> String {
     format!("{exclusion}; {fencing}")
 }
 
-/// Another lock library, with its default settings. No faults are played with it.
+/// Another lock library, with its default settings. It is measured in the process of the comparison.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct PeerInfo {
@@ -107,6 +120,7 @@ pub(crate) enum StrategyGroup {
 impl StrategyGroup {
     fn of(strategy: &Strategy) -> Self {
         match strategy.kind() {
+            Kind::Driver(store) => Self::of_store(store),
             _ if strategy.name().starts_with("mutant-") => Self::Mutant,
             kind if Kind::NAIVE(kind) => Self::Naive,
             kind => Self::of_store(kind.store()),

@@ -21,8 +21,12 @@ pub(super) struct Subject<'a> {
 pub(super) fn groups<'a>(findings: &Findings<'a>, measured: &[&'a Measurement]) -> Vec<Group<'a>> {
     let run = findings.run;
     let (ours, naive): (Vec<_>, Vec<_>) = run.strategies.iter().partition(|strategy| strategy.is_serious());
-    let strategies = |all: Vec<&'a StrategyInfo>, kind| all.into_iter().map(move |one| (&one.name, one.group, kind));
-    let peers = run.peers.iter().map(|peer| (&peer.name, peer.group, "peer"));
+    let strategies = |all: Vec<&'a StrategyInfo>, kind| {
+        all.into_iter().map(move |one| (&one.name, one.group, if one.driver { "peer" } else { kind }))
+    };
+    // With --peers, a library may also be among the strategies.
+    let peers = run.peers.iter().filter(|peer| run.strategies.iter().all(|one| one.name != peer.name));
+    let peers = peers.map(|peer| (&peer.name, peer.group, "peer"));
     let mut groups: Vec<Group<'a>> = Vec::new();
     for (name, group, kind) in strategies(ours, "ours").chain(peers).chain(strategies(naive, "naive")) {
         let Some(entry) = measured.iter().find(|entry| entry.subject == *name) else { continue };

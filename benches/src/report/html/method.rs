@@ -22,7 +22,7 @@ pub(super) fn method(findings: &Findings<'_>) -> Markup {
                 (environment(run))
                 @if !run.peers.is_empty() {
                     h3 { "Other lock libraries" }
-                    p.note { "They run in the same rounds, with their default settings. No faults are played with them." }
+                    p.note { "They run in the same rounds, with their default settings." }
                     table.facts {
                         tbody {
                             @for peer in &run.peers {

@@ -96,7 +96,10 @@ fn reasons(cell: &FaultResult) -> Markup {
     html! {
         p { (capitalised(&cell.reason)) "." }
         @if let Some(because) = &cell.inconclusive_because { p { (capitalised(because)) "." } }
-        @if !cell.as_documented { p.warning { strong { "This is not as documented." } } }
+        @if let Some(number) = cell.disturbed_request {
+            p { "The requests of the call were disturbed in turn. This play disturbed number " (number) "." }
+        }
+        @if !cell.as_documented && !cell.is_of_driver() { p.warning { strong { "This is not as documented." } } }
         @for (anomaly, means) in anomalies { p.note { b { (anomaly) } ": " (means) "." } }
         @for figure in &cell.figures {
             p.note {
@@ -110,7 +113,10 @@ fn reasons(cell: &FaultResult) -> Markup {
 fn play(findings: &Findings<'_>, cell: &FaultResult) -> Markup {
     let steps = findings.run.scenarios.iter().find(|info| info.id == cell.scenario).map(|info| &info.steps);
     // With all faults, the requests of the many plays that hold would make the file too large.
-    let is_short = findings.run.profile == Profile::Full && cell.observed == Effect::Holds && cell.as_documented;
+    let is_short = findings.run.profile == Profile::Full
+        && cell.observed == Effect::Holds
+        && cell.as_documented
+        && !cell.is_of_driver();
     let detail = if is_short { Detail::Main } else { Detail::All };
     html! {
         @if let Some(steps) = steps.filter(|steps| !steps.is_empty()) {
@@ -125,6 +131,13 @@ fn play(findings: &Findings<'_>, cell: &FaultResult) -> Markup {
         }
         h4 { "What would change it" }
         ul { @for circumstance in circumstances::of_play(findings, cell) { li { (text(&circumstance)) } } }
-        p.note { "To play it again: " code { "./x timeline " (cell.scenario) " --strategy " (cell.strategy) } }
+        p.note {
+            "To play it again: "
+            @if cell.is_of_driver() {
+                code { "./x faults " (cell.scenario) } ", with the same options for stores and drivers"
+            } @else {
+                code { "./x timeline " (cell.scenario) " --strategy " (cell.strategy) }
+            }
+        }
     }
 }

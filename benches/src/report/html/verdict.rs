@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::{heads, number_heads, text};
+use super::{heads, link_to, number_heads, text};
 use crate::comparison::data::StrategyInfo;
 use crate::report::advice::use_when;
 use crate::report::circumstances::Circumstance;
@@ -59,7 +59,8 @@ fn row(findings: &Findings<'_>, strategy: &StrategyInfo, has_faults: bool) -> Ma
     let figure = |figure: Option<String>| figure.unwrap_or_else(|| "–".to_owned());
     html! {
         tr.naive[!strategy.is_serious()] role="row" {
-            th.name role="rowheader" scope="row" id=(strategy.name) { (strategy.name) }
+            // The name of a driver could be the id of another part of the page.
+            th.name role="rowheader" scope="row" id=[(!strategy.driver).then_some(&strategy.name)] { (strategy.name) }
             td role="cell" data-title="guarantee" { (strategy.guarantee) }
             @if has_faults { td role="cell" data-title="breaks" { span { (breaks(findings, &strategy.name)) } } }
             @if !findings.run.measurements.is_empty() {
@@ -82,7 +83,7 @@ fn breaks(findings: &Findings<'_>, strategy: &str) -> Markup {
         }
         @for (at, info) in faults.iter().take(NAMED).enumerate() {
             @if at > 0 { ", " }
-            (info.name) " " a href={ "#" (info.id) "/" (strategy) } { (info.id) }
+            (info.name) " " a href=(link_to(&info.id, strategy)) { (info.id) }
             @if findings.is_surprise(&info.id, strategy) { " " strong { "not as documented" } }
         }
         @if faults.len() > NAMED { ", and " a href="#faults" { (faults.len() - NAMED) " more" } }

@@ -5,17 +5,18 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.StringJoiner;
 import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
-import org.apache.curator.retry.RetryOneTime;
+import org.apache.curator.retry.ExponentialBackoffRetry;
 import org.apache.zookeeper.KeeperException.SessionExpiredException;
 
 public class Driver {
     public static void main(String[] arguments) throws Exception {
         CuratorFramework client = CuratorFrameworkFactory.newClient(
-                arguments[0], Integer.parseInt(arguments[1]), 15_000, new RetryOneTime(100));
+                arguments[0], Integer.parseInt(arguments[1]), 15_000, new ExponentialBackoffRetry(1000, 3));
         client.start();
         client.blockUntilConnected();
         System.out.println("ready");
@@ -23,10 +24,10 @@ public class Driver {
         Map<String, InterProcessMutex> locks = new HashMap<>();
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = lines.readLine()) != null; ) {
-            String[] words = line.split(" ", 2);
+            String[] words = line.split(" ");
             InterProcessMutex lock = locks.computeIfAbsent(words[1], path -> new InterProcessMutex(client, path));
             try {
-                System.out.println(answer(lock, words[0]));
+                System.out.println(answer(lock, words));
             } catch (Exception e) {
                 System.out.println("error " + e);
             }
@@ -34,8 +35,8 @@ public class Driver {
         client.close();
     }
 
-    private static String answer(InterProcessMutex lock, String command) throws Exception {
-        switch (command) {
+    private static String answer(InterProcessMutex lock, String[] words) throws Exception {
+        switch (words[0]) {
             case "try":
                 return lock.acquire(0, TimeUnit.MILLISECONDS) ? "ok" : "busy";
             case "acquire":
@@ -48,8 +49,21 @@ public class Driver {
                 } catch (IllegalMonitorStateException | SessionExpiredException e) {
                     return "lost";
                 }
+            case "time":
+                return time(lock, Integer.parseInt(words[2]));
             default:
                 return "error unknown command";
         }
+    }
+
+    private static String time(InterProcessMutex lock, int count) throws Exception {
+        StringJoiner times = new StringJoiner(" ");
+        for (int pair = 0; pair < count; pair++) {
+            long started = System.nanoTime();
+            lock.acquire();
+            lock.release();
+            times.add(Long.toString(System.nanoTime() - started));
+        }
+        return times.toString();
     }
 }

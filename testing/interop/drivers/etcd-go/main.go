@@ -10,6 +10,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
@@ -62,6 +63,24 @@ func answer(session *concurrency.Session, held map[string]*concurrency.Mutex, co
 		if errors.Is(err, concurrency.ErrLockReleased) {
 			return "lost"
 		}
+	case "token":
+		return fmt.Sprint(held[name].Header().Revision)
+	case "time":
+		var count int
+		if _, err = fmt.Sscan(name, &name, &count); err != nil {
+			break
+		}
+		var times []string
+		for range count {
+			started := time.Now()
+			for _, step := range []string{"acquire", "release"} {
+				if said := answer(session, held, step, name); said != "ok" {
+					return "error " + step + ": " + said
+				}
+			}
+			times = append(times, fmt.Sprint(time.Since(started).Nanoseconds()))
+		}
+		return strings.Join(times, " ")
 	default:
 		return "error unknown command"
 	}

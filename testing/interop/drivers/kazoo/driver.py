@@ -4,6 +4,7 @@ Arguments: the servers' hosts, and the session's timeout in milliseconds. A lock
 """
 
 import sys
+import time
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import SessionExpiredError
@@ -14,7 +15,16 @@ def main(hosts, session):
     client.start()
     locks = {}
 
+    def timed_pair(name: str) -> str:
+        started = time.perf_counter_ns()
+        with client.Lock(name):
+            pass
+        return str(time.perf_counter_ns() - started)
+
     def answer(command, path):
+        if command == "time":
+            path, count = path.split()
+            return " ".join(timed_pair(path) for _ in range(int(count)))
         lock = locks.setdefault(path, client.Lock(path))
         if command in ("try", "acquire"):
             return "ok" if lock.acquire(blocking=command == "acquire") else "busy"

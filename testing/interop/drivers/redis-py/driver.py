@@ -4,6 +4,7 @@ Arguments: the server's URL, and the timeout in milliseconds. The driver does no
 """
 
 import sys
+import time
 
 import redis
 from redis.exceptions import LockError
@@ -14,7 +15,16 @@ def main(url, lease):
     client.ping()
     held = {}
 
+    def timed_pair(name: str) -> str:
+        started = time.perf_counter_ns()
+        with client.lock(name, timeout=lease):
+            pass
+        return str(time.perf_counter_ns() - started)
+
     def answer(command, name):
+        if command == "time":
+            name, count = name.split()
+            return " ".join(timed_pair(name) for _ in range(int(count)))
         if command in ("try", "acquire"):
             lock = client.lock(name, timeout=lease)
             if not lock.acquire(blocking=command == "acquire"):

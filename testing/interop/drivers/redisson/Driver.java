@@ -3,6 +3,7 @@
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
+import java.util.StringJoiner;
 import org.redisson.Redisson;
 import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
@@ -21,7 +22,7 @@ public class Driver {
         BufferedReader lines = new BufferedReader(new InputStreamReader(System.in));
         for (String line; (line = lines.readLine()) != null; ) {
             try {
-                System.out.println(answer(redisson, line.split(" ", 2)));
+                System.out.println(answer(redisson, line.split(" ")));
             } catch (Exception e) {
                 System.out.println("error " + e);
             }
@@ -50,8 +51,21 @@ public class Driver {
                 } catch (IllegalMonitorStateException e) {
                     return "lost";
                 }
+            case "time":
+                return time(lock, Integer.parseInt(words[2]));
             default:
                 return "error unknown command";
         }
+    }
+
+    private static String time(RLock lock, int count) {
+        StringJoiner times = new StringJoiner(" ");
+        for (int pair = 0; pair < count; pair++) {
+            long started = System.nanoTime();
+            lock.lock();
+            lock.unlock();
+            times.add(Long.toString(System.nanoTime() - started));
+        }
+        return times.toString();
     }
 }

@@ -65,6 +65,22 @@ func answer(locks *redsync.Redsync, lease time.Duration, held map[string]*redsyn
 		if errors.As(err, &taken) || errors.Is(err, redsync.ErrLockAlreadyExpired) || (err == nil && !released) {
 			return "lost"
 		}
+	case "time":
+		var count int
+		if _, err = fmt.Sscan(name, &name, &count); err != nil {
+			break
+		}
+		var times []string
+		for range count {
+			started := time.Now()
+			for _, step := range []string{"acquire", "release"} {
+				if said := answer(locks, lease, held, step, name); said != "ok" {
+					return "error " + step + ": " + said
+				}
+			}
+			times = append(times, fmt.Sprint(time.Since(started).Nanoseconds()))
+		}
+		return strings.Join(times, " ")
 	default:
 		return "error unknown command"
 	}

@@ -10,12 +10,13 @@ use super::protocol::{Answer, Command, Limits, LockSpec};
 use super::resource::Resource;
 use super::setup::{Role, STEP_LIMIT};
 use crate::failure::Failure;
+use crate::strategy::Strategy;
 
 /// A client in a contender's process, with its own connections.
 #[derive(Clone)]
 pub(crate) struct RemoteClient {
     link: Arc<Link>,
-    strategy: &'static str,
+    strategy: Strategy,
     urls: Vec<String>,
     limits: Limits,
     name: String,
@@ -30,7 +31,8 @@ impl RemoteClient {
         limits: Limits,
     ) -> Result<Self, Failure> {
         let Role { name, strategy, key } = role;
-        let command = Command::Connect { client: name.into(), strategy: strategy.into(), urls: urls.clone(), limits };
+        let command =
+            Command::Connect { client: name.into(), strategy: strategy.name().into(), urls: urls.clone(), limits };
         link.call(command).await?.done("connects")?;
         Ok(Self { link: Arc::clone(link), strategy, urls, limits, name: name.into(), key: key.into() })
     }
@@ -104,7 +106,7 @@ impl RemoteClient {
     pub(crate) async fn probe(&self, lease: Lease, bound: Duration) -> Result<(), Failure> {
         let (client, spec) = (self.name.clone(), self.spec(lease, None));
         match self.link.call(Command::Probe { client, spec, bound }).await? {
-            Answer::Released | Answer::NotHeld => Ok(()),
+            Answer::Released | Answer::NotHeld | Answer::Done => Ok(()),
             answer if answer.is_error(ErrorKind::TimedOut) => Ok(()),
             other => Err(format!("{} checks that the lock is free: unexpected answer {other:?}", self.name).into()),
         }

@@ -36,7 +36,7 @@ impl Holder {
     pub async fn hold(&self, strategy: &Strategy, at: &Endpoint, key: &str, lease: Lease) -> Result<(), Failure> {
         let lenient = Setup::lenient().limits;
         let limits = Limits { session: at.session.unwrap_or(lenient.session), ..lenient };
-        let role = Role { name: strategy.name(), strategy: strategy.name(), key };
+        let role = Role { name: strategy.name(), strategy: *strategy, key };
         let client = RemoteClient::connect(&self.0, role, at.urls.clone(), limits).await?;
         client.acquire(lease).await.map(drop)
     }
@@ -47,12 +47,12 @@ impl Holder {
     ///
     /// If the process cannot be killed.
     pub fn kill(&self) -> Result<(), Failure> {
-        Ok(self.0.process.kill()?)
+        self.0.kill()
     }
 }
 
 impl std::fmt::Debug for Holder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Holder").field("process", &self.0.process).finish_non_exhaustive()
+        f.debug_struct("Holder").finish_non_exhaustive()
     }
 }

@@ -83,7 +83,7 @@ impl Resource {
     }
 
     /// Reads the counter; zero before the first write.
-    pub(super) async fn read(&self, actor: &Actor) -> Result<u64, Failure> {
+    pub(crate) async fn read(&self, actor: &Actor) -> Result<u64, Failure> {
         let value = match self {
             Self::Sqlite { file, .. } => open(file)?.query_row(SQLITE_READ, [], |row| row.get(0))?,
             Self::Redis { url, key, .. } => {
@@ -118,7 +118,7 @@ impl Resource {
     }
 
     /// Writes, and returns whether the write was accepted. A resource that checks tokens requires one.
-    pub(super) async fn write(&self, actor: &Actor, value: u64, token: Option<FencingToken>) -> Result<bool, Failure> {
+    pub(crate) async fn write(&self, actor: &Actor, value: u64, token: Option<FencingToken>) -> Result<bool, Failure> {
         if !self.is_fenced() {
             match self {
                 Self::Sqlite { file, .. } => drop(open(file)?.execute(SQLITE_WRITE, [value])?),

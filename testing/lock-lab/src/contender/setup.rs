@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use super::protocol::Limits;
+use crate::driver::{LONG_LEASE, SHORT_LEASE};
+use crate::strategy::Strategy;
 
 /// The longest time for one step of a scenario. It is far longer than a lease, because the machine may be busy.
 pub(crate) const STEP_LIMIT: Duration = Duration::from_secs(20);
@@ -11,8 +13,7 @@ pub(crate) const STEP_LIMIT: Duration = Duration::from_secs(20);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Role<'a> {
     pub(crate) name: &'a str,
-    /// The name of its strategy.
-    pub(crate) strategy: &'static str,
+    pub(crate) strategy: Strategy,
     pub(crate) key: &'a str,
 }
 
@@ -22,6 +23,10 @@ pub(crate) struct Setup {
     pub(crate) limits: Limits,
     /// Whether all of it runs on one thread, so that blocking code starves its renewals.
     pub(crate) current_thread: bool,
+    /// A driver gets one lease for all its locks when it starts.
+    pub(crate) driver_lease: Duration,
+    /// How far its wall clock is ahead from the start.
+    pub(crate) clock_ahead: Duration,
 }
 
 impl Setup {
@@ -37,13 +42,18 @@ impl Setup {
             pooler: false,
             sentinel: None,
         };
-        Self { limits, current_thread: false }
+        Self { limits, current_thread: false, driver_lease: LONG_LEASE, clock_ahead: Duration::ZERO }
     }
 
     /// A short session, so that the store frees the locks of a paused or killed holder soon.
     pub(crate) const fn short_session() -> Self {
         let limits = Limits { session: Duration::from_secs(2), ..Self::lenient().limits };
-        Self { limits, ..Self::lenient() }
+        Self { limits, ..Self::short_driver_lease() }
+    }
+
+    /// As [`lenient`](Self::lenient) for our own strategies.
+    pub(crate) const fn short_driver_lease() -> Self {
+        Self { driver_lease: SHORT_LEASE, ..Self::lenient() }
     }
 
     pub(crate) const fn with_request_limit(mut self, limit: Duration) -> Self {

@@ -15,6 +15,7 @@ pub fn all() -> impl Iterator<Item = (Mutant, Sweep)> {
         sweep.disturbances = disturbances;
         sweep.depth = disturbances.len();
         sweep.max_failures = 1;
+        sweep.is_quiet = true;
         sweep
     };
     let aimed = |mut sweep: Sweep| {

@@ -4,21 +4,27 @@ use bytes::Bytes;
 use lock_redis::lab::FAIR_CHANNELS;
 use lock_testkit::fault::Message;
 
+use super::Play;
 use super::reply::{self, short};
 use super::step::{Step, Who};
+use crate::driver::Driver;
 use crate::recording::EventKind;
 use crate::strategy::kind::Store;
 use crate::transcript::WireMessage;
 
 /// Describes a message about the lock, with `LOCK` in place of its key, or a fault of the network. None for other
 /// messages.
-pub(super) fn step(store: Store, key: &str, sent: &WireMessage) -> Option<Step> {
-    let (kind, text) = describe(store, key, &sent.message)?;
+pub(super) fn step(play: &Play<'_>, sent: &WireMessage) -> Option<Step> {
+    let (kind, text) = describe(play.store, play.driver, play.key, &sent.message)?;
     Some(Step { port: sent.port, ..Step::new(sent.t_ns, Who::client(&sent.client), kind, text) })
 }
 
-fn describe(store: Store, key: &str, message: &Message) -> Option<(EventKind, String)> {
+fn describe(store: Store, driver: Option<&Driver>, key: &str, message: &Message) -> Option<(EventKind, String)> {
     let is_about = |words: &[Bytes]| {
+        // The keys of a driver need not contain the name of the lock.
+        if let Some(driver) = driver {
+            return driver.may_concern_a_lock(words);
+        }
         let has_key = |word: &Bytes| word.windows(key.len()).any(|part| part == key.as_bytes());
         // The channels of `Fair` belong to clients and not to locks. Only its constructor uses the other one.
         let hands_over = |word: &Bytes| word.starts_with(FAIR_CHANNELS.as_bytes()) && !word.ends_with(b"probe");
@@ -75,7 +81,7 @@ mod tests {
         let request = |words: &[&str]| {
             Message::Request(words.iter().map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())
         };
-        let about = |words| describe(Store::Redis, "S19/a/1", &request(words));
+        let about = |words| describe(Store::Redis, None, "S19/a/1", &request(words));
         let (_, text) = about(&["SET", "hasp:S19/a/1", "0123456789abcdef0123456789abcdef", "NX"]).unwrap();
         assert_eq!(text, "SET hasp:LOCK 012345.. NX");
         let (_, text) = about(&["hasp release", "/* hasp release */ SELECT f('S19/a/1')"]).unwrap();

@@ -193,6 +193,10 @@ fn postgres(key: &str, mut reply: Bytes) -> Option<String> {
                 }
                 rows.push(values.join(" "));
             }
+            // The tag of a write, such as `UPDATE 1`, ends with the number of rows that it has changed.
+            b'C' if rows.is_empty() && [b"INSERT", b"UPDATE", b"DELETE"].iter().any(|tag| body.starts_with(*tag)) => {
+                rows.push(String::from_utf8_lossy(body.strip_suffix(b"\0")?).into_owned());
+            }
             b'E' => {
                 let field = |letter| body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[letter]));
                 return Some(format!("error: {}", String::from_utf8_lossy(field(b'M')?).replace(key, "LOCK")));
@@ -276,6 +280,7 @@ mod tests {
             ([&row[..], &ready].concat(), "granted 7 true"),
             ([&row[..], &row, &ready].concat(), "[granted 7 true, granted 7 true]"),
             (ready.clone(), "no rows"),
+            ([&message(b'C', b"UPDATE 1\0")[..], &ready].concat(), "UPDATE 1"),
             ([&error[..], &ready].concat(), "error: canceling statement"),
         ] {
             assert_eq!(describe(Store::Postgres, "k", "hasp acquire", &reply.into()), text);

@@ -2,15 +2,21 @@
 
 use lock_testkit::history::{Event, Op, Phase};
 
+use super::Play;
 use super::hold::Hold;
 use super::step::{Step, Who, lock_name};
 use crate::recording::EventKind;
 
 /// Describes an event. None for one that another event of the recording shows better.
-pub(super) fn step(event: &Event, key: &str, holds: &[Hold]) -> Option<Step> {
-    let mut text = describe(event)?;
+pub(super) fn step(play: &Play<'_>, event: &Event, holds: &[Hold]) -> Option<Step> {
+    let mut text = match (play.driver, event.op, event.phase) {
+        // A driver has no guard, and its probe may begin while a lease is still running.
+        (Some(_), Op::Affirm, _) => return None,
+        (Some(_), Op::Probe, Phase::Invoke) => "wants the lock".to_owned(),
+        _ => describe(event)?,
+    };
     let is_access = matches!(event.op, Op::Read | Op::Write);
-    let lock = if is_access { String::new() } else { lock_name(&event.key, key) };
+    let lock = if is_access { String::new() } else { lock_name(&event.key, play.key) };
     if !lock.is_empty() {
         text.push_str(&format!(" ({lock})"));
     }

@@ -1,6 +1,7 @@
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use lock_core::Lease;
@@ -17,6 +18,7 @@ use crate::contender::resource::Resource;
 use crate::contender::row::Row;
 use crate::contender::setup::{Role, STEP_LIMIT, Setup};
 use crate::deployment::Deployment;
+use crate::driver::{self, Driver};
 use crate::failure::{Failure, NotPlayable};
 use crate::figure::Figure;
 use crate::lab::{Clocked, Lab};
@@ -46,6 +48,10 @@ pub(crate) struct Case<'a> {
     /// Records the play, if the caller wants a recording.
     transcript: Option<Transcript>,
     figures: Mutex<Vec<Figure>>,
+    /// The number of the request of a driver's call that is to be disturbed. The first one has the number 1.
+    pub(super) turn: usize,
+    /// Whether that request was sent.
+    pub(super) has_hit: AtomicBool,
 }
 
 impl<'a> Case<'a> {
@@ -56,7 +62,20 @@ impl<'a> Case<'a> {
         history: History,
         transcript: Option<Transcript>,
     ) -> Self {
-        Self { lab, strategy, key, history, transcript, figures: Mutex::new(Vec::new()) }
+        Self {
+            lab,
+            strategy,
+            key,
+            history,
+            transcript,
+            figures: Mutex::new(Vec::new()),
+            turn: 1,
+            has_hit: AtomicBool::new(false),
+        }
+    }
+
+    pub(super) fn in_turn(self, turn: usize) -> Self {
+        Self { turn, ..self }
     }
 }
 
@@ -73,6 +92,27 @@ impl Case<'_> {
 
     pub(crate) fn kind(&self) -> Kind {
         self.strategy.kind()
+    }
+
+    pub(super) const fn driver(&self) -> Option<&'static Driver> {
+        self.strategy.driver()
+    }
+
+    pub(super) const fn is_driver(&self) -> bool {
+        self.driver().is_some()
+    }
+
+    /// Fails if the locks of a driver do not end with their lease. That a lock is still held then proves nothing.
+    pub(super) fn needs_leases(&self) -> Result<(), NotPlayable> {
+        if self.driver().is_some_and(|driver| driver.found.outlasts_its_lease) {
+            Err(NotPlayable::NO_EXPIRY)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn disturbed_request(&self) -> Option<usize> {
+        self.has_hit.load(Ordering::Relaxed).then_some(self.turn)
     }
 
     pub(crate) fn store(&self) -> Store {
@@ -99,6 +139,12 @@ impl Case<'_> {
         self.contender_with(name, Setup::short_session()).await
     }
 
+    /// A contender that is to get the lock after a short lease. A driver has that lease, too, because it may judge the
+    /// age of an entry by its own lease.
+    pub(super) async fn successor(&self, name: &str) -> Result<Contender, Failure> {
+        self.contender_with(name, Setup::short_driver_lease()).await
+    }
+
     pub(crate) async fn contender_with(&self, name: &str, setup: Setup) -> Result<Contender, Failure> {
         self.contender_at(name, &self.lab.deployment(self.store())?, setup).await
     }
@@ -114,7 +160,7 @@ impl Case<'_> {
         if self.lab.existing().contains(self.store()) && !deployment.is_existing() {
             return Err(NotPlayable::NO_CONTROL.into());
         }
-        let role = Role { name, strategy: self.strategy.name(), key: &self.key };
+        let role = Role { name, strategy: self.strategy, key: &self.key };
         Contender::start(self.lab, deployment, setup, role, &self.history, self.transcript.as_ref()).await
     }
 
@@ -137,7 +183,7 @@ impl Case<'_> {
         if self.store() == Store::Process {
             return Ok(SeparateClient { client: contender.client(name).await?, process: None });
         }
-        let process = self.contender(name).await?;
+        let process = self.successor(name).await?;
         Ok(SeparateClient { client: (*process).clone(), process: Some(process) })
     }
 
@@ -163,6 +209,9 @@ impl Case<'_> {
     }
 
     pub(crate) fn short_ttl(&self) -> Duration {
+        if self.is_driver() {
+            return driver::SHORT_LEASE;
+        }
         // Other stores count in seconds, use their own timer to end expired entries, or have nodes that take up to half
         // a second.
         let is_quick = matches!(self.store(), Store::Process | Store::Folder | Store::Redis | Store::Postgres)
@@ -184,6 +233,9 @@ impl Case<'_> {
     /// How long a lock may stay locked after its lease before it counts as stuck. A store may count in whole seconds,
     /// and etcd and ZooKeeper use their own timer to end expired entries.
     pub(crate) fn bound(&self) -> Duration {
+        if self.is_driver() {
+            return driver::PATIENCE;
+        }
         // With the usual tick of 2 s, an existing ZooKeeper ends a session only after 4 to 6 s.
         let is_slow = self.store() == Store::ZooKeeper && self.lab.existing().contains(Store::ZooKeeper);
         self.short_ttl() * 3 + Duration::from_secs(if is_slow { 10 } else { 4 })
@@ -204,7 +256,7 @@ impl Case<'_> {
     /// The same at the scenario's own servers.
     pub(crate) async fn probe_long_after_at(&self, deployment: &Deployment) -> Result<(), Failure> {
         if !self.clock_can_be_set() {
-            let prober = self.contender_at("prober", deployment, Setup::lenient()).await?;
+            let prober = self.contender_at("prober", deployment, Setup::short_driver_lease()).await?;
             return prober.probe(self.short(), self.bound()).await;
         }
         log_action("all clocks move forward by a minute");
@@ -220,6 +272,9 @@ impl Case<'_> {
     /// The same at the scenario's own servers.
     pub(crate) async fn probe_at_once_at(&self, deployment: &Deployment) -> Result<(), Failure> {
         let prober = self.contender_at("prober", deployment, Setup::lenient()).await?;
+        if self.is_driver() {
+            return prober.probe(self.short(), STILL_HELD + STUCK_AFTER).await;
+        }
         // If the store reports the lock as free, a client that is only slow on a busy machine must not count as stuck.
         let bound = match tokio::time::timeout(STILL_HELD, prober.wait_until_free()).await {
             Ok(free) => free.map(|()| STEP_LIMIT)?,
@@ -228,10 +283,11 @@ impl Case<'_> {
         prober.probe(self.short(), bound).await
     }
 
-    /// Whether the lab can set the store's clock.
+    /// Whether the lab can set the store's clock. It does not for a driver, whose own clock might not follow.
     pub(crate) fn clock_can_be_set(&self) -> bool {
         (Kind::NO_SERVER(self.kind()) || self.store().has(Feature::WallClock))
             && !self.lab.existing().contains(self.store())
+            && !self.is_driver()
     }
 
     /// The name of another lock. No request for it counts as a request for the lock of this case.

@@ -112,7 +112,7 @@ mod tests {
                     let agrees = match expected {
                         Expected::Breaks(_) => !promises(&guarantees),
                         Expected::Holds(_) | Expected::Overlaps(_) => promises(&guarantees),
-                        Expected::CannotApply(_) => true,
+                        Expected::CannotApply(_) | Expected::Nothing => true,
                     };
                     assert!(agrees, "{id} {expected}, and {strategy:?} promises {guarantees:?}");
                 }

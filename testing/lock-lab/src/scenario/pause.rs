@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::history::Anomaly;
 
-use crate::failure::Failure;
+use crate::failure::{Failure, NotPlayable};
 use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::{Scenario, need};
@@ -59,9 +59,12 @@ const PAUSE_FENCED: Scenario = Scenario {
 };
 
 async fn pause(case: &Case<'_>, fenced: bool) -> Result<(), Failure> {
+    if fenced && case.driver().is_some_and(|driver| !driver.found.has_token) {
+        return Err(NotPlayable::NO_TOKEN.into());
+    }
     // The table alone shows the fault on a machine without Redis.
     let counters: Vec<_> = [case.table(fenced)].into_iter().chain(case.hash(fenced)).collect();
-    let (a, b) = (case.with_short_session("a").await?, case.contender("b").await?);
+    let (a, b) = (case.with_short_session("a").await?, case.successor("b").await?);
     let held = a.acquire(case.short()).await?;
     let mut read = Vec::new();
     for counter in &counters {

@@ -1,6 +1,7 @@
 //! Renewing the lock.
 
 mod expired;
+mod long_work;
 mod majority;
 mod outlive;
 mod reply;
@@ -8,5 +9,12 @@ mod starved;
 
 use super::Scenario;
 
-pub(super) const ALL: &[Scenario] =
-    &[starved::STARVED, outlive::OUTLIVE, expired::ANOTHERS, reply::LATE_REPLY, expired::EXPIRED, majority::EXTEND];
+pub(super) const ALL: &[Scenario] = &[
+    starved::STARVED,
+    outlive::OUTLIVE,
+    expired::ANOTHERS,
+    reply::LATE_REPLY,
+    expired::EXPIRED,
+    majority::EXTEND,
+    long_work::LONG_WORK,
+];

@@ -6,7 +6,7 @@ use lock_testkit::EtcdCluster;
 use lock_testkit::fault::Proxy;
 use serde_json::json;
 
-use super::{Action, Adapter, Feature, Network, Requests, Running, below_path};
+use super::{Action, Adapter, Feature, ForDrivers, Network, Requests, Running, below_path};
 use crate::deployment::Deployment;
 use crate::kind::{Kind, Store};
 
@@ -22,6 +22,7 @@ pub(crate) const ADAPTER: Adapter = Adapter {
         tested_by: Kind::Etcd,
         url_of_run: below_path,
     }),
+    drivers: Some(ForDrivers { gets_all_servers: false, name_prefix: "", connection_commands: &["LeaseKeepAlive"] }),
     start: |settings| Ok(Box::new(EtcdCluster::builder().members(if settings.has_members { 3 } else { 1 }).start()?)),
 };
 

@@ -17,6 +17,7 @@ pub(crate) const ADAPTER: Adapter = Adapter {
         tested_by: Kind::Kubernetes,
         url_of_run: |url, _| url.to_owned(),
     }),
+    drivers: None,
     // The private server needs TLS, which a comparison of other stores should not build.
     #[cfg(feature = "kubernetes")]
     start: crate::kubernetes::servers::start,

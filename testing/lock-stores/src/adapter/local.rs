@@ -13,6 +13,7 @@ pub(crate) const PROCESS: Adapter = Adapter {
     software: "process",
     features: &[],
     network: None,
+    drivers: None,
     start: |_| Ok(Box::new(Serverless(None))),
 };
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use lock_testkit::PostgresServer;
 use lock_testkit::fault::Proxy;
 
-use super::{Action, Adapter, Feature, Network, Requests, Running, Settings};
+use super::{Action, Adapter, Feature, ForDrivers, Network, Requests, Running, Settings};
 use crate::address::with_setting;
 use crate::deployment::Deployment;
 use crate::kind::{Kind, Store};
@@ -23,6 +23,11 @@ pub(crate) const ADAPTER: Adapter = Adapter {
         tested_by: Kind::PostgresLease,
         // A run has its own schema.
         url_of_run: |url, run| with_setting(url, "search_path", &format!("\"{run}\"")),
+    }),
+    drivers: Some(ForDrivers {
+        gets_all_servers: false,
+        name_prefix: "",
+        connection_commands: &["connect", "Parse", "Sync"],
     }),
     start,
 };

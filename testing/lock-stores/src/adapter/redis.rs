@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 
-use super::{Action, Adapter, Feature, Network, Requests, Running, Settings};
+use super::{Action, Adapter, Feature, ForDrivers, Network, Requests, Running, Settings};
 use crate::deployment::Deployment;
 use crate::kind::{Kind, NODES, Store};
 
@@ -21,14 +21,22 @@ pub(crate) const ONE: Adapter = Adapter {
         tested_by: Kind::Token,
         url_of_run: |url, _| url.to_owned(),
     }),
+    drivers: Some(FOR_DRIVERS),
     start: |settings| Ok(Box::new(start(settings)?)),
 };
 
 pub(crate) const MAJORITY: Adapter = Adapter {
     name: "redlock",
     features: &[Feature::Quota, Feature::WallClock],
+    drivers: Some(ForDrivers { gets_all_servers: true, ..FOR_DRIVERS }),
     start: |settings| Ok(Box::new((0..NODES).map(|_| start(settings)).collect::<io::Result<Vec<_>>>()?)),
     ..ONE
+};
+
+const FOR_DRIVERS: ForDrivers = ForDrivers {
+    gets_all_servers: false,
+    name_prefix: "",
+    connection_commands: &["AUTH", "CLIENT", "HELLO", "PING", "SELECT"],
 };
 
 /// Starts one server.

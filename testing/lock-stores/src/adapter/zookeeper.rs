@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_testkit::ZooKeeperEnsemble;
 use lock_testkit::fault::Proxy;
 
-use super::{Action, Adapter, Feature, Network, Requests, Running, Settings, below_path};
+use super::{Action, Adapter, Feature, ForDrivers, Network, Requests, Running, Settings, below_path};
 use crate::deployment::Deployment;
 use crate::kind::{Kind, Store};
 
@@ -21,6 +21,7 @@ pub(crate) const ADAPTER: Adapter = Adapter {
         tested_by: Kind::ZooKeeper,
         url_of_run: below_path,
     }),
+    drivers: Some(ForDrivers { gets_all_servers: false, name_prefix: "/", connection_commands: &["connect", "ping"] }),
     start,
 };
 

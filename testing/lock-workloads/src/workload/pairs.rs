@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use lock_lab::failure::Failure;
+use lock_lab::strategy::Strategy;
 use lock_memory::Memory;
 
 use super::run::{Effort, Round, Run, shuffled};
@@ -33,7 +34,10 @@ pub(super) async fn round(run: &Run<'_>, tasks: u32) -> Result<Round, Failure> {
     let mut clients = Vec::new();
     for subject in run.subjects {
         let endpoint = run.stores.endpoint(subject.store(), &Memory::new())?;
-        clients.push(Arc::new(subject.run(subject.connect(&endpoint)).await?));
+        clients.push(Arc::new(match subject.strategy().and_then(Strategy::driver) {
+            Some(driver) => Connected::Driver(run.stores.driver(driver).await?),
+            None => subject.run(subject.connect(&endpoint)).await?,
+        }));
     }
     let mut round = take_turns(run, &clients, tasks).await?;
     add_ratios(run.subjects, &mut round);
@@ -87,7 +91,11 @@ pub(super) async fn take_turns(run: &Run<'_>, clients: &[Arc<Connected>], tasks:
             let subject = run.subjects[at];
             let pairs = subject.run(clients[at].pairs(&keys[at], Time(slice)));
             let pairs = Effort::of(run.stores, subject.store(), pairs);
-            let (samples, effort) = work[at].2.add(run.stores.private_redis(subject.store()), pairs).await?;
+            let (samples, mut effort) = work[at].2.add(run.stores.private_redis(subject.store()), pairs).await?;
+            if let Connected::Driver(_) = *clients[at] {
+                // Without the time in the pipe.
+                effort.wall = samples.sum();
+            }
             work[at].0.append(samples);
             work[at].1.add(effort);
         }

@@ -17,6 +17,7 @@ use crate::floor::{FloorKey, FloorKind};
 use crate::measure::{Amount, Samples, Stopwatch};
 use crate::peer::Peer;
 use crate::stores::Stores;
+use crate::timed_driver::TimedDriver;
 use crate::variant::BLOCKING;
 
 /// The subject of a measurement.
@@ -105,6 +106,7 @@ pub(super) enum Connected {
     Blocking(blocking::Locks),
     Peer(Arc<dyn yardstick::Peer>),
     Floor(Arc<dyn Floor>),
+    Driver(Arc<TimedDriver>),
 }
 
 /// One key of a connected subject.
@@ -131,6 +133,9 @@ pub(super) enum AnyGuard {
 impl Connected {
     /// Runs a task for each key, which acquires and releases until it has reached `amount`.
     pub(super) async fn pairs(self: &Arc<Self>, keys: &[String], amount: Amount) -> Result<Samples, Failure> {
+        if let Self::Driver(driver) = &**self {
+            return driver.pairs(amount).await;
+        }
         let watch = Stopwatch::start();
         let task = |name: &String| {
             let (client, name) = (Arc::clone(self), name.clone());
@@ -166,7 +171,7 @@ impl Connected {
     fn key(&self, name: &str) -> Result<ConnectedKey, Failure> {
         Ok(match self {
             Self::Floor(floor) => ConnectedKey::Floor(FloorKey::new(floor, name)),
-            Self::Locks(_) | Self::InMode(..) | Self::Blocking(_) | Self::Peer(_) => {
+            Self::Locks(_) | Self::InMode(..) | Self::Blocking(_) | Self::Peer(_) | Self::Driver(_) => {
                 ConnectedKey::Lock(self.lock(name)?)
             }
         })
@@ -179,6 +184,7 @@ impl Connected {
             Self::InMode(locks, mode) => Ok(AnyLock::Ours(locks.lock(name)?.with_mode(*mode))),
             Self::Peer(client) => Ok(AnyLock::Peer(Arc::clone(client), name.to_owned())),
             Self::Blocking(_) => Err("a task cannot wait for a blocking lock".into()),
+            Self::Driver(_) => Err("a driver measures itself".into()),
             Self::Floor(_) => Err("raw commands cannot wait for a lock".into()),
         }
     }

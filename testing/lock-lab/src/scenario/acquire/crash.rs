@@ -1,14 +1,15 @@
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::select_all;
-use lock_testkit::fault::Request;
+use lock_testkit::fault::{Request, When};
 use lock_testkit::history::Anomaly;
 
 use crate::failure::Failure;
 use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
-use crate::scenario::steps::{all_seen, warm_up};
+use crate::scenario::steps::warm_up;
+use crate::scenario::turn::{Aimed, missed};
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
@@ -40,11 +41,14 @@ pub(super) const CRASH: Scenario = Scenario {
 async fn crash(case: &Case<'_>) -> Result<(), Failure> {
     let a = case.with_short_session("a").await?;
     warm_up(case, &a).await?;
-    let applied: Vec<_> = a.proxies().iter().map(|proxy| proxy.when(takes_the_lock(case)).hold_reply()).collect();
-    let acquiring = a.trying(case.short())?;
-    all_seen(&applied).await;
+    let applied = Aimed::at(case, &a, takes_the_lock(case), When::hold_reply).await;
+    let mut acquiring = a.trying(case.short())?;
+    if !applied.hits(case, || acquiring.is_answered()).await {
+        let outcome = acquiring.outcome().await?;
+        return Err(missed(outcome.is_ok()));
+    }
     // Without a network there is no reply to delay, so A dies just after its request.
-    let _outcome = if applied.is_empty() { Some(acquiring.outcome().await?) } else { None };
+    let _outcome = if a.proxies().is_empty() { Some(acquiring.outcome().await?) } else { None };
     a.kill()?;
     case.probe_long_after().await
 }

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use lock_core::Lease;
-use lock_testkit::fault::Armed;
+use lock_testkit::fault::{Armed, When};
 use lock_testkit::history::Anomaly;
 
 use crate::contender::protocol::Answer;
@@ -12,6 +12,7 @@ use crate::scenario::Expected::{Breaks, CannotApply, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::{begins_the_lease, takes_the_lock};
 use crate::scenario::steps::{all_seen, warm_up};
+use crate::scenario::turn::{Aimed, missed};
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::{Kind, Store};
 
@@ -20,7 +21,7 @@ pub(super) const LOST_REPLY: Scenario = Scenario {
     name: "lost reply to an acquire",
     title: "the reply to the acquire is lost, and the client tries again",
     steps: &[
-        "Without Hasp's driver, which would clean up, A acquires the lock. The reply is lost with its connection.",
+        "Without Hasp's `Locks`, which would clean up, A acquires the lock. The reply is lost with its connection.",
         "A tries again for the same claim until it gets an answer.",
         "If A gets the lock, it releases it. If the answer is \"busy\", A gives up.",
         "No client believes that it holds the lock now, so a new client must get it at once.",
@@ -46,17 +47,26 @@ pub(super) const LOST_REPLY: Scenario = Scenario {
 async fn lost_reply(case: &Case<'_>) -> Result<(), Failure> {
     let a = case.contender("a").await?;
     warm_up(case, &a).await?;
-    let lost: Vec<_> = a.proxies().iter().map(|proxy| proxy.when(takes_the_lock(case)).lose_reply()).collect();
+    let lost = Aimed::at(case, &a, takes_the_lock(case), When::lose_reply).await;
     let claim = a.claim(case.long());
     let mut answer = claim.try_acquire().await?;
-    all_seen(&lost).await;
-    let deadline = case.lab.clocks().lab_now()? + STEP_LIMIT;
+    if !lost.hits(case, || true).await {
+        return Err(missed(matches!(answer, Answer::Granted { .. })));
+    }
+    if case.is_driver() {
+        // The fault may still wait at a server that has already answered.
+        lost.release();
+    }
+    let deadline = case.lab.clocks().lab_now()? + if case.is_driver() { case.bound() } else { STEP_LIMIT };
     while matches!(answer, Answer::Error { .. }) && case.lab.clocks().lab_now()? < deadline {
+        case.pass(Duration::from_millis(20)).await?;
         answer = claim.try_acquire().await?;
     }
     match answer {
         Answer::Granted { .. } => drop(claim.release().await?),
         Answer::Busy => {}
+        // A driver need not connect again.
+        Answer::Error { .. } if case.is_driver() => {}
         other => return Err(format!("A retried its acquire, and got the answer {other:?}").into()),
     }
     case.probe_at_once().await

@@ -4,8 +4,9 @@ use futures_util::FutureExt;
 use lock_testkit::fault::{Armed, Request};
 use lock_testkit::history::Anomaly;
 
-use crate::contender::setup::STEP_LIMIT;
-use crate::failure::Failure;
+use crate::contender::Contender;
+use crate::contender::setup::{STEP_LIMIT, Setup};
+use crate::failure::{Failure, NotPlayable};
 use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::takes_the_lock;
@@ -43,13 +44,39 @@ pub(super) const FAST_CLIENT: Scenario = Scenario {
 };
 
 async fn fast_client(case: &Case<'_>) -> Result<(), Failure> {
-    let (a, b) = (case.contender("a").await?, case.contender("b").await?);
+    const AHEAD: Duration = Duration::from_secs(60);
+
+    // The runtime of a driver may read the wall clock only when it starts.
+    let clock_ahead = if case.is_driver() { AHEAD } else { Duration::ZERO };
+    let a = case.contender("a").await?;
+    let b = case.contender_with("b", Setup { clock_ahead, ..Setup::lenient() }).await?;
+    let has_effect = !case.is_driver() || reads_its_clock(case, &b).await?;
     let held = a.acquire(case.long()).await?;
     log_action_on(b.name(), "its wall clock is set a minute ahead");
-    b.slot().step_wall_forward(Duration::from_secs(60))?;
-    b.try_acquire(case.long()).await?;
+    b.slot().step_wall_forward(AHEAD.saturating_sub(clock_ahead))?;
+    if b.try_acquire(case.long()).await?.is_none() {
+        has_effect.then_some(()).ok_or(NotPlayable::NO_CLOCK)?;
+        case.needs_leases()?;
+    }
     held.is_held().await?;
     Ok(())
+}
+
+/// Whether a driver reads the clock that the lab sets. This looks at its processes during a request for another lock,
+/// because a script may start a program for each command.
+async fn reads_its_clock(case: &Case<'_>, driver: &Contender) -> Result<bool, Failure> {
+    let held: Vec<_> = driver.proxies().iter().map(|proxy| proxy.when(Request::any()).hold_request()).collect();
+    let mut trying = driver.on(&case.unrelated_key()).trying(case.long())?;
+    let has_asked = || Ok(held.iter().any(|held| held.times_seen() > 0) || trying.is_answered());
+    case.until("the driver had sent a request", has_asked).await?;
+    let reads = driver.reads_its_slot()?;
+    drop(held);
+    let outcome = trying.outcome().await?;
+    if let Ok(other) = outcome {
+        other.release().await?;
+    }
+    case.begin_recording();
+    Ok(reads)
 }
 
 pub(super) const SLOW_WAITER: Scenario = Scenario {

@@ -1,13 +1,15 @@
 use futures_util::FutureExt;
 use lock_core::backend::OwnerCheck;
-use lock_testkit::fault::Armed;
+use lock_testkit::fault::{Armed, When};
 use lock_testkit::history::Anomaly;
 
+use crate::contender::protocol::Answer;
 use crate::failure::Failure;
 use crate::scenario::Expected::{Breaks, Holds};
 use crate::scenario::case::Case;
 use crate::scenario::requests::ends_the_release;
-use crate::scenario::steps::take_if_free;
+use crate::scenario::steps::{take_if_free, warm_up};
+use crate::scenario::turn::{AFTERMATH, Aimed, missed};
 use crate::scenario::{Scenario, need};
 use crate::strategy::kind::Kind;
 
@@ -75,6 +77,9 @@ pub(super) const GET_THEN_DEL: Scenario = Scenario {
 };
 
 async fn get_then_del(case: &Case<'_>) -> Result<(), Failure> {
+    if case.is_driver() {
+        return hand_over_at_each_request(case).await;
+    }
     let (a, b) = (case.with_short_session("a").await?, case.contender("b").await?);
     let c = case.contender("c").await?;
     let held = a.acquire(case.short()).await?;
@@ -84,6 +89,30 @@ async fn get_then_del(case: &Case<'_>) -> Result<(), Failure> {
     late[0].seen().await;
     let other = b.acquire(case.long()).await?;
     late.iter().for_each(Armed::release);
+    releasing.answer().await?;
+    take_if_free(case, &c).await?;
+    other.release().await?;
+    Ok(())
+}
+
+/// The same with a driver. It is paused while its request is delayed, because it may go on renewing the lease.
+async fn hand_over_at_each_request(case: &Case<'_>) -> Result<(), Failure> {
+    let a = case.with_short_session("a").await?;
+    warm_up(case, &a).await?;
+    let held = a.acquire(case.short()).await?;
+    let late = Aimed::at(case, &a, ends_the_release(case), When::hold_request).await;
+    let mut releasing = held.releasing()?;
+    if !late.hits(case, || releasing.is_answered()).await {
+        let answer = releasing.answer().await?;
+        return Err(missed(answer == Answer::Released));
+    }
+    a.stop()?;
+    let (b, c) = (case.contender("b").await?, case.contender("c").await?);
+    let other = b.acquire(case.long()).await?;
+    late.release();
+    // A may give up its release as soon as it runs again, so the request must have arrived by then.
+    case.pass(AFTERMATH).await?;
+    a.cont()?;
     releasing.answer().await?;
     take_if_free(case, &c).await?;
     other.release().await?;

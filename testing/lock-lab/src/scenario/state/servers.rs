@@ -40,8 +40,14 @@ impl Servers {
     /// A client. Of Redlock's three servers it reaches two, including the faulty one, so it needs both of them.
     pub(super) async fn client(&self, case: &Case<'_>, name: &str) -> Result<Contender, Failure> {
         let client = case.contender_at(name, &self.deployment(), Setup::lenient()).await?;
-        if let Some(third) = client.proxies().get(2) {
-            third.black_hole();
+        match client.proxies().get(2) {
+            // A driver may have no timeout, and would wait for a silent server for ever.
+            Some(third) if case.is_driver() => {
+                third.refuse_connections();
+                third.cut_connections();
+            }
+            Some(third) => third.black_hole(),
+            None => {}
         }
         Ok(client)
     }

@@ -1,4 +1,4 @@
-//! The driver of rslock. It is part of this program, because rslock is a Rust crate, too.
+//! The driver of rslock. It is a part of the programs that need it, because rslock is a Rust crate, too.
 
 use std::collections::HashMap;
 use std::io;
@@ -7,10 +7,16 @@ use std::time::Duration;
 use rslock::{Lock, LockError, LockManager};
 use tokio::runtime::Runtime;
 
+use crate::Failure;
+
 /// Executes the commands for locks on one or more Redis servers, whose URLs are separated by commas, until standard
 /// input ends. It does not renew the leases.
-pub(crate) fn drive(addresses: &str, lease: Duration) {
-    let runtime = Runtime::new().unwrap();
+///
+/// # Errors
+///
+/// If the runtime does not start, or standard input cannot be read.
+pub fn drive(addresses: &str, lease: Duration) -> Result<(), Failure> {
+    let runtime = Runtime::new()?;
     let patient = LockManager::new(addresses.split(',').collect());
     let mut impatient = patient.clone();
     impatient.set_retry(1, Duration::from_millis(1));
@@ -18,17 +24,18 @@ pub(crate) fn drive(addresses: &str, lease: Duration) {
     println!("ready");
 
     for line in io::stdin().lines() {
-        let line = line.unwrap();
-        let (command, name) = line.split_once(' ').unwrap();
+        let line = line?;
+        let (command, name) = line.split_once(' ').unwrap_or_default();
         let answer = runtime.block_on(async {
             let lock = match command {
                 "try" => impatient.lock(name, lease).await,
                 "acquire" => patient.acquire_no_guard(name, lease).await,
                 "release" => {
-                    held.remove(name).unwrap().release().await;
+                    let Some(lock) = held.remove(name) else { return "lost".to_owned() };
+                    lock.release().await;
                     return "ok".to_owned();
                 }
-                _ => panic!("unknown command `{command}`"),
+                _ => return "error unknown command".to_owned(),
             };
             match lock {
                 Ok(lock) => {
@@ -41,4 +48,5 @@ pub(crate) fn drive(addresses: &str, lease: Duration) {
         });
         println!("{answer}");
     }
+    Ok(())
 }

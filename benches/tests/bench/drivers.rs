@@ -1,0 +1,229 @@
+//! Locks that the comparison knows only as drivers.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use lock_lab::driver::SCENARIOS;
+use lock_testkit::support::block_until;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::program::{ROOT, finish, program};
+
+struct Run {
+    code: i32,
+    stdout: String,
+    stderr: String,
+    folder: TempDir,
+}
+
+impl Run {
+    /// Runs the program, and checks that no process of `lock.sh` is left.
+    fn of(arguments: &str, drivers: &[String]) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let (code, stdout, stderr) = finish(&mut command(arguments, drivers, &folder));
+        assert_eq!(marked_processes(&folder), 0, "{stderr}");
+        Self { code, stdout, stderr, folder }
+    }
+
+    fn file(&self, extension: &str) -> String {
+        let mut files = fs::read_dir(&self.folder).unwrap().map(|entry| entry.unwrap().path());
+        fs::read_to_string(files.find(|path| path.extension().unwrap() == extension).expect(&self.stderr)).unwrap()
+    }
+
+    /// The results of a run that has succeeded.
+    fn json(&self) -> Value {
+        assert_eq!(self.code, 0, "{}{}", self.stdout, self.stderr);
+        serde_json::from_str(&self.file("json")).unwrap()
+    }
+}
+
+fn command(arguments: &str, drivers: &[String], folder: &TempDir) -> Command {
+    let mut command = program(&arguments.split(' ').collect::<Vec<_>>());
+    command.args(drivers.iter().flat_map(|driver| ["--driver", driver])).arg("--out").arg(folder.path());
+    command.env("BENCH", env!("CARGO_BIN_EXE_lock-bench")).env("MARK", folder.path().join("mark"));
+    command.env("HASP_CALLER_FOLDER", format!("{ROOT}/benches/tests/bench/drivers"));
+    command
+}
+
+fn marked_processes(folder: &TempDir) -> usize {
+    let lines =
+        fs::read_dir("/proc").unwrap().filter_map(|entry| fs::read_to_string(entry.ok()?.path().join("cmdline")).ok());
+    lines.filter(|line| line.contains(folder.path().join("mark").to_str().unwrap())).count()
+}
+
+fn script(name: &str, flaw: &str) -> String {
+    format!(r#"{name}=sh lock.sh {flaw} "$MARK""#)
+}
+
+/// One field of each cell of a row.
+fn row(run: &Value, strategy: &str, field: &str) -> Vec<Value> {
+    let cells = run["faults"].as_array().unwrap().iter().filter(|cell| cell["strategy"] == strategy);
+    cells.map(|cell| cell[field].clone()).collect()
+}
+
+/// Runs a strategy beside a driver `mine` with the same lock, and compares their cells.
+fn same_cells(command: &str, strategy: &str, store: &str, faults: usize) -> Run {
+    let driver = format!(r#"mine@{store}="$BENCH" __drive {strategy}"#);
+    let run = Run::of(&format!("{command} --strategy {strategy}"), &[driver]);
+    let json = run.json();
+    assert_eq!(row(&json, "mine", "observed"), row(&json, strategy, "observed"), "{}", run.stdout);
+    assert!(!run.stdout.contains("Warning"), "{}", run.stdout);
+    assert_eq!(row(&json, "mine", "expected"), vec!["none"; faults]);
+    run
+}
+
+#[test]
+fn the_naive_locks_get_the_same_cells_as_unknown_drivers() {
+    std::thread::scope(|scope| {
+        for strategy in ["naive-setnx-expire", "naive-getset", "naive-blind-delete"] {
+            scope.spawn(|| same_cells("faults", strategy, "redis", SCENARIOS.len()));
+        }
+    });
+}
+
+#[test]
+fn token_gets_the_same_cells_as_an_unknown_driver_and_a_row_in_every_report() {
+    let run = same_cells("compare --quick --tiny", "redis-token", "redis", SCENARIOS.len());
+    let line = run.stdout.lines().find(|line| line.starts_with("mine ")).expect(&run.stdout);
+    // After its cost it has no hand-over, and then its marks.
+    assert_eq!(line.split_once('×').expect(line).1.replace(' ', ""), "-..X....XX..");
+    assert!(row(&run.json(), "mine", "recording").iter().all(|recording| recording["events"][0].is_object()));
+    assert!(run.file("html").contains(r#"id="S67/mine""#) && run.file("md").contains("| mine "));
+    let schema = serde_json::from_str(include_str!("../../../docs/compare.schema.json")).unwrap();
+    jsonschema::validate(&schema, &run.json()).unwrap();
+}
+
+const OTHER_STORES: [(&str, &str); 4] =
+    [("redlock", "redlock"), ("etcd", "etcd"), ("zookeeper", "zookeeper"), ("postgres-lease", "postgres")];
+
+#[test]
+fn a_driver_runs_on_each_other_store() {
+    std::thread::scope(|scope| {
+        for (strategy, store) in OTHER_STORES {
+            scope.spawn(move || same_cells("faults S36", strategy, store, 1));
+        }
+    });
+}
+
+#[test]
+fn each_request_of_a_call_is_disturbed_in_turn() {
+    let run = Run::of("faults S01 S19 S67 --stores redis", &[script("mine", "expires-late")]).json();
+    assert_eq!(row(&run, "mine", "observed"), ["stuck", "unsafe", "unsafe"]);
+    assert_eq!(row(&run, "mine", "disturbed_request")[..2], [3, 2]);
+    assert!(row(&run, "mine", "recording")[0].to_string().contains("SETNX"));
+}
+
+#[test]
+fn a_fault_without_effect_is_not_run() {
+    let driver = script("mine", "never-expires").replacen("sh ", "env -u LD_PRELOAD sh ", 1);
+    let run = Run::of("faults S52 S18 S07+f S11 S67 S13 --stores redis", &[driver]);
+    let observed = row(&run.json(), "mine", "observed");
+    assert!(observed[0] == "stuck" && observed[1..] == ["not_played"; 5], "{}", run.stdout);
+    assert!(run.stdout.contains("Not run: S11 with mine, because the clock"), "{}", run.stdout);
+    assert!(run.stdout.starts_with("Warning about mine: Its locks do not end"), "{}", run.stdout);
+}
+
+#[test]
+fn a_lock_that_the_next_client_repairs_is_not_stuck() {
+    let run = Run::of("faults S01 --stores redis", &[script("mine", "repairs")]).json();
+    assert_eq!(row(&run, "mine", "observed"), ["holds"]);
+}
+
+#[test]
+fn every_report_warns_of_a_lock_that_two_clients_get_without_a_fault() {
+    let run = Run::of("faults S36 --stores redis", &[script("mine", "checks-then-sets")]);
+    for report in [run.json().to_string(), run.file("html"), run.file("md"), run.stdout] {
+        assert!(report.contains("both get the lock"), "{report}");
+    }
+}
+
+#[test]
+fn a_driver_that_does_not_work_is_an_error() {
+    for (driver, message) in [
+        ("mine=./missing".to_owned(), "ended (exit status: 127) before it printed `ready`"),
+        ("mine=yes".to_owned(), "instead of `ready`"),
+        (
+            script("mine", "dies"),
+            "(exit status: 3) before it answered `try`\nIts standard error ends with:\n<b>\\u{1b}[",
+        ),
+        (script("mine", "chats"), "answered `try` with `locking "),
+        (script("mine@etcd", "speaks-json"), "uses a protocol that the lab cannot read"),
+        (script("mine", "refuses"), "did not grant a free lock"),
+        (script("mine", "bypasses"), "without a request to the address"),
+    ] {
+        let Run { code, stderr, .. } = Run::of("compare --quick", &[driver]);
+        assert!(code == 64 && stderr.contains("error: the driver `mine` ") && stderr.contains(message), "{stderr}");
+    }
+}
+
+#[test]
+fn a_wrong_option_is_refused() {
+    for (options, message) in [
+        ("--driver mine", "write NAME=COMMAND"),
+        ("--driver =a", "printable characters"),
+        ("--driver redlock=a", "uses this name"),
+        ("--driver mine=a --driver mine=b", "two locks have the name `mine`"),
+        ("--driver mine@kubernetes=a", "redis, redlock, etcd, zookeeper, postgres"),
+        ("--driver mine@etcd=a --stores redis", "not among the stores"),
+        ("--driver mine=a --stores etcd,postgres", "as in `mine@etcd`"),
+        ("--driver mine=a --servers redis=redis://127.0.0.1:1", "cannot be used with"),
+        ("--peers --stores postgres", "has no library"),
+    ] {
+        let Run { code, stderr, .. } = Run::of(&format!("compare {options}"), &[]);
+        assert!(code == 64 && stderr.contains(message), "{options}: {stderr}");
+    }
+}
+
+#[test]
+fn the_name_and_the_output_of_a_driver_that_dies_in_a_fault_stay_text() {
+    let run =
+        Run::of("faults S07 S36 --stores redis", &[script("<i>\"a|b", "dies-in-a-fault"), script("other", "none")]);
+    assert!(
+        run.code == 1 && run.stdout.contains("INCONCLUSIVE  S07, <i>") && !run.stdout.contains('\x1b'),
+        "{}",
+        run.stdout
+    );
+    let json = serde_json::from_str(&run.file("json")).unwrap();
+    assert_eq!(row(&json, "<i>\"a|b", "observed"), ["inconclusive", "unsafe"]);
+    assert_eq!(row(&json, "other", "observed"), ["unsafe", "unsafe"]);
+    for page in ["html", "md"].map(|extension| run.file(extension)) {
+        assert!(page.contains("&lt;i") && page.contains("2Jgone") && !page.contains("<i>") && !page.contains("<b>\\"));
+    }
+}
+
+#[test]
+fn a_comparison_that_is_killed_leaves_no_driver() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut command = command("faults --stores redis", &[script("mine", "hangs")], &folder);
+    let mut running = command.stderr(Stdio::null()).spawn().unwrap();
+    block_until("the driver and its child run", || marked_processes(&folder) >= 2);
+    running.kill().unwrap();
+    running.wait().unwrap();
+    block_until("both have ended", || marked_processes(&folder) == 0);
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn the_locks_of_the_other_stores_get_the_same_cells_as_unknown_drivers() {
+        for (strategy, store) in OTHER_STORES {
+            same_cells("faults", strategy, store, SCENARIOS.len());
+        }
+    }
+
+    #[test]
+    fn a_driver_that_hangs_or_ends_its_locks_early_is_an_error() {
+        for (driver, message) in [
+            (script("mine", "hangs"), "did not answer `try`"),
+            (script("mine", "expires-early"), "long before the end of its lease"),
+            ("mine=sleep 600; :".to_owned(), "did not print `ready`"),
+        ] {
+            let Run { code, stderr, .. } = Run::of("faults --stores redis", &[driver]);
+            assert!(code == 64 && stderr.contains(message), "{stderr}");
+        }
+    }
+}

@@ -1,0 +1,43 @@
+#!/bin/sh
+# A driver that starts redis-cli for each request, and does not renew. Its keys do not contain the names of its locks.
+# The first argument chooses a flaw, and the second one only marks its processes.
+flaw=$1 url=$3 lease=$4
+call() { redis-cli -u "$url" "$@"; }
+take() {
+    case $flaw in
+        refuses) false ;;
+        bypasses) true ;;
+        # Only a crash after the third request leaves a lock without a ttl.
+        expires-late)
+            [ "$(call EXISTS "$key")$(call EXISTS "$key")" = 00 ] && [ "$(call SETNX "$key" $$)" = 1 ] &&
+                call PEXPIRE "$key" "$lease" >&2
+            ;;
+        checks-then-sets) [ "$(call EXISTS "$key")" = 0 ] && call SET "$key" $$ PX "$lease" >&2 ;;
+        # The next client gives its own lease to a lock without a ttl.
+        repairs)
+            taken=$(call SETNX "$key" $$)
+            if [ "$(call PTTL "$key")" = -1 ]; then call PEXPIRE "$key" "$lease" >&2; fi
+            [ "$taken" = 1 ]
+            ;;
+        expires-early) [ "$(call SET "$key" $$ NX PX 3900)" = OK ] ;;
+        speaks-json) bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$0"; echo "POST /v3/kv/txn HTTP/1.1 " >&3; cat <&3' "${url##*:}" >&2 ;;
+        never-expires) [ "$(call SETNX "$key" $$)" = 1 ] ;;
+        *) [ "$(call SET "$key" $$ NX PX "$lease")" = OK ] ;;
+    esac
+}
+
+# This child would outlive the driver.
+sh -c 'sleep 600; :' "$2" >&2 &
+echo ready
+while read -r command name; do
+    key=$(echo "$name" | cksum)
+    case $flaw,$command,$name in
+        dies,* | dies-in-a-fault,*,S07*) printf '<b>\033[2Jgone\n' >&2 && exit 3 ;;
+        chats,*) echo "locking $name" ;;
+        hangs,*) wait ;;
+        *,try,*) if take; then echo ok; else echo busy; fi ;;
+        *,acquire,*) until take; do sleep 0.1; done && echo ok ;;
+        *,release,*) if [ "$(call GET "$key")" = $$ ]; then call DEL "$key" >&2 && echo ok; else echo lost; fi ;;
+        *) echo error unknown command ;;
+    esac
+done

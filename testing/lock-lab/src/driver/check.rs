@@ -1,0 +1,159 @@
+//! Tries a driver before the faults, so that a mistake in it is an error or a warning, and not a misleading cell.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::select_all;
+use lock_core::Moment;
+use lock_stores::adapter::Settings;
+use lock_stores::driver::Found;
+use lock_testkit::fault::Proxy;
+use nix::sys::signal::Signal;
+
+use super::program::Reply;
+use super::{BadDriver, Driver, LONG_LEASE, MOST_REQUESTS, Program, SHORT_LEASE, requests_from, within};
+use crate::deployment::Deployment;
+use crate::failure::Failure;
+use crate::progress::Progress;
+use crate::strategy::Strategy;
+
+/// Checks on private servers that a driver keeps to the protocol, and fills in [what it finds](Driver::found).
+///
+/// # Errors
+///
+/// [`BadDriver`], or the error of a server that does not start.
+///
+/// # Cancel safety
+///
+/// Cancel safe: the servers and the driver end with the future.
+pub async fn check(mut driver: Driver, progress: &Progress) -> Result<Strategy, Failure> {
+    let servers = (driver.store.adapter().start)(&Settings::default())?;
+    let proxies = servers.deployment().proxies()?;
+    let found = find(&driver, &servers.deployment(), &proxies, progress).await;
+    // A proxy that has met another protocol panics when it is dropped.
+    let ends: Vec<_> = proxies.into_iter().map(|proxy| catch_unwind(AssertUnwindSafe(|| drop(proxy)))).collect();
+    if ends.iter().any(Result::is_err) {
+        let problem = "uses a protocol that the lab cannot read, such as TLS or the JSON gateway of etcd";
+        return Err(BadDriver::new(&driver, problem).into());
+    }
+    driver.found = found?;
+    Ok(Strategy::of_driver(driver))
+}
+
+/// Only the first client, A, connects through the proxies.
+async fn find(driver: &Driver, at: &Deployment, proxies: &[Proxy], progress: &Progress) -> Result<Found, Failure> {
+    const NO_GRANT: &str = "did not grant a free lock";
+    const NO_RELEASE: &str = "did not release its lock";
+
+    let [first, second, third] = [(); 3].map(|()| new_key());
+    let a = Program::start(driver, &at.urls_through(proxies), LONG_LEASE, None).await?;
+    expect_ok(&a, "try", &first, NO_GRANT).await?;
+    if !proxies.iter().flat_map(Proxy::recent).any(|request| driver.may_concern_a_lock(&request)) {
+        let problem = "granted a lock without a request to the address in its arguments, so no fault could reach it";
+        return Err(a.fail(problem).await);
+    }
+    expect_ok(&a, "release", &first, NO_RELEASE).await?;
+    let b = Program::start(driver, &at.urls(), LONG_LEASE, None).await?;
+    let halfway = Moment::now().saturating_add(LONG_LEASE / 2);
+    expect_ok(&b, "try", &first, "did not grant a lock that it had released").await?;
+    expect_ok(&a, "try", &second, "did not grant a free lock while one with another name was held").await?;
+    expect_ok(&a, "release", &second, NO_RELEASE).await?;
+
+    let excludes = is_busy(&a, &first).await?;
+    let outlasts_its_lease = outlasts_its_lease(driver, at).await?;
+    if excludes && !is_busy(&a, &first).await? && !halfway.remaining().is_zero() {
+        let problem = "lost a lock long before the end of its lease; use the last argument, which is in milliseconds";
+        return Err(b.fail(problem).await);
+    }
+    b.ask("release", &first).await?;
+    let grants_twice = !excludes || both_win_a_race(&a, proxies, &b).await?;
+
+    // Each optional command has its own process, because a driver may end at a command that it does not know.
+    expect_ok(&b, "acquire", &third, NO_GRANT).await?;
+    let pairs = format!("{second} 2");
+    let answers = tokio::join!(b.numbers("token", &third, 1), a.numbers("time", &pairs, 2));
+    let [has_token, has_timing] = [answers.0, answers.1].map(|answer| {
+        let warn = |error: &Failure| progress.warn(format_args!("going on without an optional command: {error}"));
+        matches!(answer.inspect_err(warn), Ok(Ok(_)))
+    });
+    Ok(Found { has_token, has_timing, grants_twice, outlasts_its_lease })
+}
+
+/// Whether the lock of a paused holder is still held after twice its lease.
+async fn outlasts_its_lease(driver: &Driver, at: &Deployment) -> Result<bool, Failure> {
+    let (key, urls) = (new_key(), at.urls());
+    let holder = Program::start(driver, &urls, SHORT_LEASE, None).await?;
+    expect_ok(&holder, "acquire", &key, "did not grant a free lock with a short lease").await?;
+    holder.processes().signal(Signal::SIGSTOP)?;
+    let time = within(SHORT_LEASE * 2, std::future::pending::<()>());
+    let (next, _) = tokio::join!(Program::start(driver, &urls, SHORT_LEASE, None), time);
+    let next = next?;
+    Ok(next.ask("try", &key).await? == Reply::Busy)
+}
+
+/// Whether A and B both get a free lock if B tries between two requests of A. Each request is delayed in turn.
+async fn both_win_a_race(a: &Program, proxies: &[Proxy], b: &Program) -> Result<bool, Failure> {
+    /// After this time B counts as blocked, for example by A's transaction.
+    const BLOCKED: Duration = Duration::from_secs(2);
+
+    for turn in 2..=MOST_REQUESTS {
+        let (key, (request, _)) = (new_key(), requests_from(&a.driver, turn));
+        let held: Vec<_> = proxies.iter().map(|proxy| proxy.when(request.clone()).hold_request()).collect();
+        let (mut first, mut second) = (pin!(a.ask("try", &key)), pin!(b.ask("try", &key)));
+        let unhindered = tokio::select! {
+            biased;
+            _ = select_all(held.iter().map(|held| held.seen().boxed())) => None,
+            reply = &mut first => Some(reply?),
+        };
+        if let Some(reply) = unhindered {
+            drop(held);
+            return release_if_granted(a, &key, &reply).await.map(|()| false);
+        }
+        let early = within(BLOCKED, &mut second).await.transpose()?;
+        drop(held);
+        let of_a = first.await?;
+        let of_b = match early {
+            Some(reply) => reply,
+            None => second.await?,
+        };
+        release_if_granted(a, &key, &of_a).await?;
+        release_if_granted(b, &key, &of_b).await?;
+        if of_a == Reply::Ok && of_b == Reply::Ok {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn is_busy(program: &Program, key: &str) -> Result<bool, Failure> {
+    match program.ask("try", key).await? {
+        Reply::Error(line) => {
+            Err(program.fail(&format!("answered `try` of a held lock with `{line}` instead of `busy`")).await)
+        }
+        reply => release_if_granted(program, key, &reply).await.map(|()| reply == Reply::Busy),
+    }
+}
+
+/// A simple driver can hold only one lock at a time.
+async fn release_if_granted(program: &Program, key: &str, reply: &Reply) -> Result<(), Failure> {
+    if *reply == Reply::Ok {
+        program.ask("release", key).await?;
+    }
+    Ok(())
+}
+
+async fn expect_ok(program: &Program, command: &str, key: &str, problem: &str) -> Result<(), Failure> {
+    let answer = match program.ask(command, key).await? {
+        Reply::Ok => return Ok(()),
+        Reply::Busy => "busy".to_owned(),
+        Reply::Lost => "lost".to_owned(),
+        Reply::Error(line) => line,
+    };
+    Err(program.fail(&format!("{problem}: it answered `{command}` with `{answer}`")).await)
+}
+
+fn new_key() -> String {
+    format!("check-{:x}", fastrand::u64(..))
+}

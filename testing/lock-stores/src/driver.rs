@@ -1,0 +1,89 @@
+//! A lock in a program of its own, which speaks the protocol of `docs/drivers.md`.
+
+use std::path::PathBuf;
+
+use crate::adapter::ForDrivers;
+use crate::kind::Store;
+
+/// All that the lab and the benchmarks know of a lock that is not ours.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Driver {
+    /// Its name in reports.
+    pub name: String,
+    /// What it is, in half a line.
+    pub summary: String,
+    /// The version of its library, if it is [one that `./x` fetches](crate::library).
+    pub version: Option<String>,
+    /// Where it keeps its locks. The adapter of this store has [`ForDrivers`].
+    pub store: Store,
+    /// The program and its first arguments. The address and the lease follow.
+    pub command: Vec<String>,
+    /// The folder in which it runs.
+    pub folder: PathBuf,
+    /// What the lab's check has found.
+    pub found: Found,
+}
+
+/// What a driver does before any fault is played.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Found {
+    /// It answers `token`.
+    pub has_token: bool,
+    /// It answers `time`.
+    pub has_timing: bool,
+    /// It gives one lock to two clients.
+    pub grants_twice: bool,
+    /// The lock of a paused holder does not end with its lease.
+    pub outlasts_its_lease: bool,
+}
+
+impl Found {
+    /// What a reader of the driver's cells must know, a sentence each.
+    #[must_use]
+    pub fn warnings(self) -> Vec<&'static str> {
+        const TWICE: &str = "Even without a fault, two clients that ask at about the same time both get the lock.";
+        const OUTLASTS: &str = "Its locks do not end with the lease that it is given. So some faults have no effect, \
+                                and a lock that is stuck here may end later.";
+
+        self.grants_twice.then_some(TWICE).into_iter().chain(self.outlasts_its_lease.then_some(OUTLASTS)).collect()
+    }
+}
+
+impl Driver {
+    /// The driver that this line of the shell starts.
+    #[must_use]
+    pub fn of_shell(name: &str, store: Store, line: &str) -> Self {
+        let command = ["sh", "-c", &format!("{line} \"$@\""), "sh"].map(str::to_owned);
+        Self::new(name, line, store, command.into())
+    }
+
+    pub(crate) fn new(name: &str, summary: &str, store: Store, command: Vec<String>) -> Self {
+        let (name, summary, folder) = (name.to_owned(), summary.to_owned(), PathBuf::from("."));
+        Self { name, summary, version: None, store, command, folder, found: Found::default() }
+    }
+
+    /// Its argument for the servers at these URLs.
+    #[must_use]
+    pub fn address(&self, urls: &[String]) -> String {
+        if self.of_store().gets_all_servers { urls.join(",") } else { urls[0].clone() }
+    }
+
+    /// The name of a lock in its commands.
+    #[must_use]
+    pub fn lock_name(&self, key: &str) -> String {
+        format!("{}{key}", self.of_store().name_prefix)
+    }
+
+    /// Whether a request, which is a command and its arguments, may be about a lock.
+    #[must_use]
+    pub fn may_concern_a_lock(&self, request: &[impl AsRef<[u8]>]) -> bool {
+        let is =
+            |name: &&str| request.first().is_some_and(|first| first.as_ref().eq_ignore_ascii_case(name.as_bytes()));
+        !self.of_store().connection_commands.iter().any(is)
+    }
+
+    fn of_store(&self) -> &'static ForDrivers {
+        self.store.adapter().drivers.as_ref().expect("only a store that takes drivers can be chosen")
+    }
+}
