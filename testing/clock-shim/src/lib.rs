@@ -77,7 +77,7 @@ mod slot;
 mod table;
 
 pub use clocks::Clocks;
-pub use reach::reaches;
+pub use reach::Snapshot;
 #[doc(hidden)]
 pub use slot::set_own_boottime;
 pub use slot::{Clock, Slot};

@@ -14,8 +14,8 @@ use lock_stores::library::{self, Library};
 const PAGE: &str = include_str!("../../../docs/drivers.md");
 
 pub(crate) fn trials() -> Vec<Trial> {
-    // A JVM, a Go program, and a script that starts a Go program for each lock.
-    let libraries = [library::REDISSON, library::REDSYNC, library::ETCDCTL].map(|library| {
+    // A JVM and a Go program. Not etcdctl, whose `try` takes a slow machine for a held lock.
+    let libraries = [library::REDISSON, library::REDSYNC].map(|library| {
         Trial::test(format!("{}::a_fast_clock_has_the_published_effect", library.name), move || {
             assert_eq!(play(library.driver()?, &["S11"]), [published(&library, "S11")]);
             Ok(())

@@ -17,7 +17,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_clock::Slot;
+use lock_clock::{Slot, Snapshot};
 use lock_testkit::fault::Proxy;
 use lock_testkit::history::History;
 
@@ -99,10 +99,16 @@ impl Contender {
         &self.slot
     }
 
-    /// Whether all its processes read the clocks of its slot. One that has just ended does not count.
-    pub(crate) fn reads_its_slot(&self) -> Result<bool, Failure> {
-        let reads = |pid| lock_clock::reaches(pid).unwrap_or_else(|error| error.kind() != ErrorKind::PermissionDenied);
-        Ok(self.link.pids()?.into_iter().all(reads))
+    /// Looks at each of its processes. None if one belongs to another user. One that has just ended is left out.
+    pub(crate) fn snapshots(&self) -> Result<Option<Vec<Snapshot>>, Failure> {
+        let mut snapshots = Vec::new();
+        for pid in self.link.pids()? {
+            match Snapshot::of(pid) {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(None),
+                running => snapshots.extend(running),
+            }
+        }
+        Ok(Some(snapshots))
     }
 
     /// Another client in the same process, with its own connections through the same proxies.

@@ -20,7 +20,9 @@ take() {
             [ "$taken" = 1 ]
             ;;
         expires-early) [ "$(call SET "$key" $$ NX PX 3900)" = OK ] ;;
-        speaks-json) bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$0"; echo "POST /v3/kv/txn HTTP/1.1 " >&3; cat <&3' "${url##*:}" >&2 ;;
+        speaks-json)
+            bash -c 'exec 3<>"/dev/tcp/127.0.0.1/$0"; echo "POST /v3/kv/txn HTTP/1.1 " >&3; cat <&3' "${url##*:}" >&2
+            ;;
         never-expires) [ "$(call SETNX "$key" $$)" = 1 ] ;;
         *) [ "$(call SET "$key" $$ NX PX "$lease")" = OK ] ;;
     esac

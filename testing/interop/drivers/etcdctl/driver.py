@@ -15,6 +15,8 @@ TRY_SECONDS = 2
 
 
 def main(url, lease):
+    # A background job ignores SIGINT, and so would an etcdctl that has not yet set its handler.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
     held = {}
 
     def lock(name, wait):

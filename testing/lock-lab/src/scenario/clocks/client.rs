@@ -69,14 +69,13 @@ async fn reads_its_clock(case: &Case<'_>, driver: &Contender) -> Result<bool, Fa
     let mut trying = driver.on(&case.unrelated_key()).trying(case.long())?;
     let has_asked = || Ok(held.iter().any(|held| held.times_seen() > 0) || trying.is_answered());
     case.until("the driver had sent a request", has_asked).await?;
-    let reads = driver.reads_its_slot()?;
+    let snapshots = driver.snapshots()?;
     drop(held);
-    let outcome = trying.outcome().await?;
-    if let Ok(other) = outcome {
-        other.release().await?;
-    }
+    // The grant shows that the process which sent the request had not given up.
+    trying.held().await?.release().await?;
     case.begin_recording();
-    Ok(reads)
+    let Some(snapshots) = snapshots else { return Ok(false) };
+    snapshots.into_iter().try_fold(true, |all, process| Ok(all && process.reads_the_shim()?))
 }
 
 pub(super) const SLOW_WAITER: Scenario = Scenario {
