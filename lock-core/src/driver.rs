@@ -3,9 +3,16 @@
 //! 1. `acquire`: a task waits for its `turn` in the local `queue`, then asks the store, within its `limits`. For
 //!    `fairness`, a busy client sometimes lets other clients go first.
 //! 2. `held_lease`: the grant becomes a lease. Its rules are in `lease_state`, and `schedule` says when it is due.
-//! 3. `keeper`: one task renews all leases and ends them on time. `supervision` and the `watchdog` keep it running.
+//! 3. `keeper`: one task renews all leases and ends them on time. `supervision` and its `watchdog` keep it running.
 //! 4. `release`: the holder ends the lease. What no caller waits for is `pending`, and the keeper sends it.
 //! 5. `shutdown`: all leases end at once. Each lock is released when its `work` has stopped.
+//!
+//! The files around the keeper use each other in one direction:
+//!
+//! ```text
+//! acquire, release, shutdown -> supervision -> keeper -> pending -> release_request
+//!                                                     -> closing, keeper_state
+//! ```
 //!
 //! This file has the state that they share. It always contains everything that is held or still has to be released, so
 //! that a shutdown finds it and a new keeper can take it over. Mutexes are locked in this order: the driver's, a
@@ -19,9 +26,11 @@
 mod acquire;
 mod backoff;
 mod call;
+mod closing;
 mod fairness;
 mod held_lease;
 mod keeper;
+mod keeper_state;
 pub(crate) mod lease_state;
 mod limits;
 #[cfg_attr(not(feature = "metrics"), path = "driver/no_metrics.rs")]
@@ -30,13 +39,13 @@ mod nested;
 mod pending;
 mod queue;
 mod release;
+mod release_request;
 mod report;
 mod retries;
 mod schedule;
 mod shutdown;
 pub(crate) mod supervision;
 mod turn;
-mod watchdog;
 mod work;
 mod worker;
 
@@ -51,9 +60,11 @@ use tokio::sync::Notify;
 
 pub(crate) use self::acquire::{Acquisition, LockRequest};
 pub(crate) use self::backoff::Backoff;
+pub(crate) use self::call::panic_message;
+use self::closing::Closing;
 use self::fairness::Fairness;
 pub(crate) use self::held_lease::HeldLease;
-pub(crate) use self::keeper::panic_message;
+use self::keeper_state::KeeperState;
 use self::lease_state::PlannedEnd;
 use self::pending::{OrphanFuture, OrphanedCall, PendingRelease, PendingReleases};
 use self::queue::LocalQueue;
@@ -61,11 +72,9 @@ pub(crate) use self::release::{release_lease, release_lease_after};
 use self::report::Reporter;
 pub(crate) use self::retries::Retries;
 use self::schedule::Schedule;
-use self::shutdown::Closing;
 pub(crate) use self::shutdown::Shutdown;
-use self::supervision::{KeeperState, Supervisor};
-pub(crate) use self::watchdog::Dependant;
-use self::watchdog::Watchdog;
+pub(crate) use self::supervision::Dependant;
+use self::supervision::{Supervisor, Watchdog};
 pub(crate) use self::work::GuardState;
 pub(crate) use self::worker::Worker;
 use crate::backend::{Backend, Expiry, Guarantees};

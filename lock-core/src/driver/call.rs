@@ -1,5 +1,6 @@
 //! A call of the backend that the keeper can finish if its caller is gone.
 
+use std::any::Any;
 use std::future::pending;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -61,4 +62,10 @@ impl<T> Drop for DropsCall<T> {
     fn drop(&mut self) {
         drop(self.0.take());
     }
+}
+
+/// The text with which a call of the backend has panicked.
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
+    text.unwrap_or("no message")
 }

@@ -3,7 +3,6 @@
 //! All calls of the keeper run concurrently, so that a slow call does not delay the others. Each call has a drop guard
 //! that reschedules its work if the call is dropped or panics, so nothing is forgotten when a runtime ends.
 
-use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,10 +11,11 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::call::panic_message;
+use super::closing::{CloseCall, Closing};
 use super::lease_state::{Early, RenewalId};
 use super::pending::{OrphanFuture, PendingRelease, ReleaseAttempt};
 use super::schedule::BATCH;
-use super::shutdown::{CloseCall, Closing};
 use super::{BoxFuture, Driver, HeldLease, InFlight};
 use crate::backend::{Renew, Renewal};
 use crate::clock::sleep_until;
@@ -238,7 +238,25 @@ impl KeeperTask {
 
 impl Drop for KeeperTask {
     fn drop(&mut self) {
-        self.driver.supervisor().keeper_ended(self.number, std::thread::panicking());
+        let mut state = self.driver.state();
+        if !state.keeper.is_current(self.number) {
+            return;
+        }
+        state.keeper.end();
+        if std::thread::panicking() {
+            // For example because the runtime has no timers.
+            state.keeper.configured_runtime_failed = true;
+            state.keeper.pause_starts(Moment::now());
+        }
+        let unrunnable = state.take_unrunnable_calls();
+        let starting = state.keeper.starting;
+        drop(state);
+        drop(unrunnable);
+        // During a start, only the task that starts the keeper has to react, by trying another runtime. If it were
+        // woken here, it would spin.
+        if !starting {
+            self.driver.keeper_wanted.notify_waiters();
+        }
     }
 }
 
@@ -335,9 +353,4 @@ async fn caught(call: BoxFuture<()>) {
             "the backend panicked in a call of the keeper; the call is repeated"
         );
     }
-}
-
-pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
-    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
-    text.unwrap_or("no message")
 }

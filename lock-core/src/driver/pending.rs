@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::backoff::Backoff;
 use super::metrics::Gauged;
 use super::queue::QueueEntry;
-use super::release::{OnDrop, send_release};
+use super::release_request::{OnDrop, send_release};
 use super::report::Reporter;
 use super::{BoxFuture, Driver, HeldLease};
 use crate::backend::{Claim, Grant, Undone};

@@ -11,8 +11,9 @@ use super::backoff::Backoff;
 use super::call::Call;
 use super::lease_state::PlannedEnd;
 use super::pending::{OrphanedCall, PendingRelease};
+use super::release_request::send_release;
 use super::{Driver, HeldLease, InFlight, LATE, supervision};
-use crate::backend::{Guarantees, Renew};
+use crate::backend::Guarantees;
 use crate::clock::sleep_until;
 use crate::{Effect, ErrorKind, LossReason, Moment, Release, Result};
 
@@ -94,7 +95,12 @@ impl ReleaseCall<'_> {
 
     async fn release_once(&mut self) -> Result<Release> {
         let (driver, held) = (Arc::clone(self.driver), Arc::clone(self.held));
-        let call = async move { send_release(&driver, &held).await };
+        let call = async move {
+            if held.is_renewing() {
+                Box::pin(await_renewal(&driver, &held)).await;
+            }
+            send_release(&driver, &held).await
+        };
         let answer = self.call.insert(Call::new(call)).await;
         self.call = None;
         answer
@@ -122,49 +128,13 @@ impl Drop for ReleaseCall<'_> {
     }
 }
 
-/// Sends one release, or the last renewal if the lock stays held until a planned end. Afterwards the next task of this
-/// process may contend, whatever the result.
-pub(super) async fn send_release(driver: &Arc<Driver>, held: &HeldLease) -> Result<Release> {
-    // A renewal in flight could reach the store after the release.
-    if held.is_renewing() {
-        // The rare cases are in boxes, because each release allocates this future.
-        Box::pin(await_renewal(driver, held)).await;
-    }
-    let _freed = OnDrop(|| held.leave_queue());
-    if let Some(ttl) = held.planned_end().and_then(PlannedEnd::ttl) {
-        return Box::pin(renew_last(driver, held, ttl)).await;
-    }
-    held.begin_release();
-    let answer = driver.backend.release(&held.grant).await;
-    held.end_release(&answer);
-    if answer.is_ok() {
-        driver.fairness.note_release(&held.grant, held.wanted_at, held.granted_at, driver.granted_guarantees().fencing);
-    }
-    answer
-}
-
+/// Waits for the renewal in flight, and replaces the keeper that sends it if that keeper's runtime has stalled.
 async fn await_renewal(driver: &Arc<Driver>, held: &HeldLease) {
-    // The keeper's runtime may not be driven any more.
     driver.wake_keeper_now();
     tokio::select! {
         biased;
         () = held.renewal_ended() => {}
         never = driver.supervisor().supervise(Some(LATE)) => match never {},
-    }
-}
-
-async fn renew_last(driver: &Driver, held: &HeldLease, ttl: Duration) -> Result<Release> {
-    match driver.backend.renew(&[Renew::last(&held.grant, ttl)]).await.pop() {
-        Some(Ok(_)) => Ok(Release::Released),
-        Some(Err(error)) if error.kind() == ErrorKind::Lost => {
-            held.note_missing();
-            Ok(Release::NotHeld)
-        }
-        Some(Err(error)) => Err(error),
-        None => {
-            let message = "the backend returned no answer to a renewal; this is a bug in the backend, report it";
-            Err(driver.error(ErrorKind::Backend, "release_after", message).with_effect(Effect::Unknown))
-        }
     }
 }
 
@@ -222,14 +192,5 @@ impl Drop for KeptLease<'_> {
             self.held.keep(Some(self.end));
             self.driver.reschedule(self.held);
         }
-    }
-}
-
-/// Runs a closure when it is dropped, even if the backend panics.
-pub(super) struct OnDrop<F: Fn()>(pub(super) F);
-
-impl<F: Fn()> Drop for OnDrop<F> {
-    fn drop(&mut self) {
-        (self.0)();
     }
 }

@@ -1,19 +1,15 @@
 //! The shutdown of a `Locks`: held leases are lost, their work and all calls are awaited, and the backend is closed.
 
-use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use futures_util::future::Shared;
-
-use super::keeper::panic_message;
+use super::closing::{CloseCall, Closing};
 use super::schedule::BATCH;
-use super::{BoxFuture, Driver, HeldLease, LATE, Worker};
+use super::{Driver, HeldLease, LATE, Worker};
 use crate::clock::sleep_until;
-use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
+use crate::{Effect, ErrorKind, LossReason, Moment, Result};
 
 /// How long a shutdown waits for a body of its own caller. In a `join!`, that body stops when the task is next polled.
 /// Otherwise it cannot stop before the shutdown has returned.
@@ -32,7 +28,7 @@ impl<'a> Shutdown<'a> {
         let shutdown = Self::begin(driver).await;
         let stopped = shutdown.await_work().await;
         let drained = shutdown.drain().await;
-        let closed = Closing::begin(driver).await;
+        let closed = close_backend(driver).await;
         stopped.and(drained).and(closed)
     }
 
@@ -44,7 +40,7 @@ impl<'a> Shutdown<'a> {
             answer = Self::run(driver) => answer,
             () = sleep_until(give_up_at) => {
                 let (calls, releases) = count_left(driver);
-                drop(Closing::begin(driver));
+                drop(close_backend(driver));
                 let awaited = match at_work(driver).first() {
                     Some(held) => format!("the work under `{}`", held.grant.claim.key),
                     None if releases + calls == 0 => "the backend to close".to_owned(),
@@ -173,41 +169,14 @@ impl Drop for Shutdown<'_> {
     }
 }
 
-/// The single call of the backend's `close`. All callers of `shutdown` share it with the keeper, which runs it to its
-/// end if they are dropped.
-pub(super) type CloseCall = Shared<BoxFuture<Result<()>>>;
-
-pub(super) struct Closing {
-    call: CloseCall,
-    keeper_has_it: bool,
-}
-
-impl Closing {
-    /// Lets the keeper close the backend, once.
-    fn begin(driver: &Arc<Driver>) -> CloseCall {
-        let backend = Arc::clone(&driver.backend);
-        let call: BoxFuture<_> = Box::pin(async move {
-            let closed = AssertUnwindSafe(async { backend.close().await }).catch_unwind().await;
-            closed.unwrap_or_else(|panic| {
-                let message = format!(
-                    "the backend panicked: {}; locks that are left in the store expire with their leases",
-                    panic_message(&*panic)
-                );
-                Err(Error::new(ErrorKind::Backend, Effect::Unknown, backend.name(), "shutdown", message))
-            })
-        });
-        let mut state = driver.state();
-        let closing = state.closing.get_or_insert_with(|| Self { call: call.shared(), keeper_has_it: false });
-        let call = closing.call.clone();
-        driver.wake_keeper_at(&mut state, Moment::now());
-        drop(state);
-        driver.supervisor().ensure_keeper();
-        call
-    }
-
-    pub(super) fn take_for_keeper(&mut self) -> Option<CloseCall> {
-        (!std::mem::replace(&mut self.keeper_has_it, true)).then(|| self.call.clone())
-    }
+/// Lets the keeper close the backend, unless an earlier shutdown has done so.
+fn close_backend(driver: &Arc<Driver>) -> CloseCall {
+    let mut state = driver.state();
+    let call = state.closing.get_or_insert_with(|| Closing::new(Arc::clone(&driver.backend))).call();
+    driver.wake_keeper_at(&mut state, Moment::now());
+    drop(state);
+    driver.supervisor().ensure_keeper();
+    call
 }
 
 /// The leases under which work runs.

@@ -4,6 +4,8 @@
 //! is replaced; the old one only finishes its calls. A failed start wakes no task: another runtime is tried, and after
 //! that there is a pause.
 
+mod watchdog;
+
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
@@ -13,10 +15,11 @@ use futures_util::future::OptionFuture;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use super::backoff::Backoff;
+pub(crate) use self::watchdog::Dependant;
+pub(super) use self::watchdog::Watchdog;
 use super::keeper::KeeperTask;
-use super::watchdog::{Dependant, Watchdog};
-use super::{Driver, HeldLease, LATE};
+use super::keeper_state::Health;
+use super::{Driver, HeldLease};
 use crate::backend::{LossSignal, MovableTask};
 use crate::clock::sleep_until;
 use crate::{LossReason, Moment, runtime_thread};
@@ -135,29 +138,6 @@ impl Supervisor<'_> {
             }
         }
     }
-
-    /// Records the end of a keeper.
-    pub(super) fn keeper_ended(self, number: u64, panicked: bool) {
-        let mut state = self.driver.state();
-        if !state.keeper.is_current(number) {
-            return;
-        }
-        state.keeper.end();
-        if panicked {
-            // For example because the runtime has no timers.
-            state.keeper.configured_runtime_failed = true;
-            state.keeper.pause_starts(Moment::now());
-        }
-        let unrunnable = state.take_unrunnable_calls();
-        let starting = state.keeper.starting;
-        drop(state);
-        drop(unrunnable);
-        // During a start, only the task that starts the keeper has to react, by trying another runtime. If it were
-        // woken here, it would spin.
-        if !starting {
-            self.driver.keeper_wanted.notify_waiters();
-        }
-    }
 }
 
 /// Waits for the loss of a lease. It uses the caller's clock, so it depends neither on the keeper nor on a reply.
@@ -203,112 +183,4 @@ async fn watch<T>(driver: &Weak<Driver>, held: &HeldLease, check: impl Fn() -> R
             Some(never) = OptionFuture::from(supervise) => match never {},
         }
     }
-}
-
-/// The state of the keeper, as its users see it.
-pub(super) struct KeeperState {
-    /// The number of the running keeper, if there is one.
-    running: Option<u64>,
-    /// Its task, once it is spawned.
-    pub(super) task: Option<Arc<MovableTask>>,
-    /// How many keepers have been started.
-    pub(super) started: u64,
-    /// Whether the last start is still in progress.
-    starting: bool,
-    /// When the keeper runs next, by its own plan or because it was woken.
-    pub(super) planned: Option<Moment>,
-    /// Whether the keeper had a renewal in flight when it made that plan.
-    pub(super) is_renewing: bool,
-    /// Since when the keeper is late. `Instant` does not count suspend, because after a suspend every keeper is late.
-    late_since: Option<Instant>,
-    /// After a failed start, no keeper is started before this moment.
-    no_start_before: Option<Moment>,
-    pause: Backoff,
-    /// How often the running keeper has looked for work.
-    checks: u64,
-    /// Whether the runtime of `Options::keeper_on` has failed.
-    configured_runtime_failed: bool,
-}
-
-impl Default for KeeperState {
-    fn default() -> Self {
-        Self {
-            running: None,
-            task: None,
-            started: 0,
-            starting: false,
-            planned: None,
-            is_renewing: false,
-            late_since: None,
-            no_start_before: None,
-            pause: Backoff::of_outage(),
-            checks: 0,
-            configured_runtime_failed: false,
-        }
-    }
-}
-
-impl KeeperState {
-    pub(super) fn runs(&self) -> bool {
-        self.running.is_some()
-    }
-
-    /// Whether this keeper is the running one, and has not been replaced.
-    pub(super) fn is_current(&self, number: u64) -> bool {
-        self.running == Some(number)
-    }
-
-    /// Records that the keeper looks for work.
-    pub(super) fn note_check(&mut self) {
-        (self.planned, self.late_since) = (None, None);
-        self.checks += 1;
-        if self.checks == 2 {
-            // The keeper has slept and was woken again, so its runtime works.
-            self.pause = Backoff::of_outage();
-        }
-    }
-
-    /// Records that the keeper has ended.
-    pub(super) fn end(&mut self) {
-        (self.running, self.task, self.planned, self.late_since) = (None, None, None, None);
-        self.is_renewing = false;
-    }
-
-    fn begin(&mut self) -> u64 {
-        self.started += 1;
-        self.starting = true;
-        self.running = Some(self.started);
-        (self.late_since, self.checks) = (None, 0);
-        self.started
-    }
-
-    fn pause_starts(&mut self, now: Moment) -> Moment {
-        let until = now.saturating_add(self.pause.pause());
-        self.no_start_before = Some(until);
-        until
-    }
-
-    /// Checks whether the running keeper is on time.
-    fn check_health(&mut self, now: Moment) -> Health {
-        /// A timer may fire one tick late.
-        const TOLERANCE: Duration = Duration::from_millis(10);
-
-        match (self.planned, self.late_since) {
-            (_, Some(since)) if since.elapsed() >= LATE => Health::Stalled,
-            (_, Some(since)) => Health::Late(since + LATE),
-            (Some(planned), None) if planned.saturating_add(TOLERANCE) < now => {
-                let since = Instant::now();
-                self.late_since = Some(since);
-                Health::Late(since + LATE)
-            }
-            _ => Health::OnTime,
-        }
-    }
-}
-
-enum Health {
-    OnTime,
-    /// It is late, and has to be checked again at this instant.
-    Late(Instant),
-    Stalled,
 }

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 
-use super::{Driver, LATE};
+use crate::driver::{Driver, LATE};
 use crate::{Moment, runtime_thread};
 
 /// How late a keeper may be. The watchdog checks a busy keeper at most once in this time.
@@ -24,7 +24,7 @@ const TOLERANCE: Duration = Duration::from_millis(50);
 
 /// The watchdog of one `Locks`. Its task ends when this is dropped.
 #[derive(Default)]
-pub(super) struct Watchdog {
+pub(crate) struct Watchdog {
     task: Option<JoinSet<()>>,
     wake: Arc<Notify>,
     /// The next check follows this moment by `TOLERANCE`.
@@ -52,7 +52,7 @@ impl Watchdog {
     }
 
     /// Notes that the keeper has to run at `at`.
-    pub(super) fn expect_keeper(&mut self, at: Moment) {
+    pub(crate) fn expect_keeper(&mut self, at: Moment) {
         if self.due.is_none_or(|due| at < due) {
             self.due = Some(at);
             self.wake.notify_one();
