@@ -1,10 +1,10 @@
 //! The part of a lock that does not depend on its store. Its files follow the life of a lock:
 //!
-//! 1. `acquire`: a task waits for its `turn` in the local `queue`, then asks the store, within its `limits`. For
+//! 1. `acquire`: a task waits for its `turn` in the local `queue`, then asks the store, within its `timeouts`. For
 //!    `fairness`, a busy client sometimes lets other clients go first.
 //! 2. `held_lease`: the grant becomes a lease. Its rules are in `lease_state`, and `schedule` says when it is due.
 //! 3. `keeper`: one task renews all leases and ends them on time. `supervision` and its `watchdog` keep it running.
-//! 4. `release`: the holder ends the lease. What no caller waits for is `pending`, and the keeper sends it.
+//! 4. `release`: the holder ends the lease. The keeper sends `pending` releases, for which no caller waits.
 //! 5. `shutdown`: all leases end at once. Each lock is released when its `work` has stopped.
 //!
 //! The files around the keeper use each other in one direction:
@@ -14,14 +14,14 @@
 //!                                                     -> closing, keeper_state
 //! ```
 //!
-//! This file has the state that they share. It always contains everything that is held or still has to be released, so
+//! This file has the state that all share. It always contains everything that is held or still has to be released, so
 //! that a shutdown finds it and a new keeper can take it over. Mutexes are locked in this order: the driver's, a
 //! lease's, the local queue's. None is held across an await.
 //!
-//! Unfinished work is not in one list, because each kind needs another place. A user's call is only counted, so an
-//! acquisition needs no further mutex or allocation. A renewal in flight is under the mutex of its lease. A call
-//! without a caller is a future, which ends with its runtime. A pending release is plain data, which outlives that
-//! runtime.
+//! There are four kinds of unfinished work, and each is kept in its own way. A user's call is only counted, so that an
+//! acquisition needs no further mutex or allocation. A renewal in flight is recorded in its lease. An *orphaned call*,
+//! whose caller was cancelled, is a future that ends with its runtime. A pending release is plain data, so it outlives
+//! any runtime.
 
 mod acquire;
 mod backoff;
@@ -32,7 +32,6 @@ mod held_lease;
 mod keeper;
 mod keeper_state;
 pub(crate) mod lease_state;
-mod limits;
 #[cfg_attr(not(feature = "metrics"), path = "driver/no_metrics.rs")]
 mod metrics;
 mod nested;
@@ -45,6 +44,7 @@ mod retries;
 mod schedule;
 mod shutdown;
 pub(crate) mod supervision;
+mod timeouts;
 mod turn;
 mod work;
 mod worker;
@@ -91,7 +91,7 @@ pub(crate) struct Driver {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) options: Options,
     pub(crate) report: Arc<Reporter>,
-    /// The backend's guarantees, once it has granted a lock. One that connects on first use knows them only then.
+    /// The backend's guarantees, from its first grant on. A backend that connects on first use knows them no earlier.
     guarantees: OnceLock<Guarantees>,
     /// Whether sessions keep the backend's entries, as far as is known. The keeper does not call `guarantees`, because
     /// the call may panic.
@@ -174,7 +174,7 @@ impl Driver {
         }
     }
 
-    /// Updates the due time of a lease after its state has changed. A lease that has ended is not handled any more.
+    /// Updates the due time of a lease after its state has changed. A lease that has ended leaves the schedule.
     pub(crate) fn reschedule(&self, held: &Arc<HeldLease>) {
         self.reschedule_all(std::slice::from_ref(held), Moment::now());
     }
@@ -192,7 +192,8 @@ impl Driver {
         self.release_in_background(held, None);
     }
 
-    /// Does the same for a guard that has had jobs. A delayed release may have been cancelled while it waited for them.
+    /// Like `drop_guard`, after the last job has ended. If the holder had asked for a delayed release and was cancelled
+    /// while it waited for the jobs, the delay still applies.
     pub(crate) fn drop_guard_after_jobs(&self, held: &Arc<HeldLease>) {
         let Some(delay) = held.release_delay().filter(|_| held.loss().is_none()) else { return self.drop_guard(held) };
         match PlannedEnd::after(delay, self.granted_guarantees()) {
@@ -219,7 +220,7 @@ impl Driver {
         id
     }
 
-    /// Ends a job, and schedules the release if that has waited only for this job.
+    /// Ends a job. If the lock was kept only for this job, schedules its release.
     pub(crate) fn end_job(&self, held: &Arc<HeldLease>, id: u64) {
         let _blocks_shutdown = InFlight::of(self);
         match held.end_job(id) {
@@ -258,7 +259,6 @@ impl Driver {
         true
     }
 
-    /// Schedules a release. Without a keeper, it wakes the waiting tasks, so that one of them starts a keeper.
     fn add_pending_release(&self, pending: PendingRelease) {
         let mut state = self.state();
         let due = pending.due;
@@ -297,7 +297,7 @@ impl Driver {
         }
     }
 
-    /// Makes the keeper run now, so that a keeper that does not run is replaced.
+    /// Makes the keeper due now. A stalled keeper then counts as late, and is replaced.
     fn wake_keeper_now(&self) {
         self.wake_keeper_at(&mut self.state(), Moment::now());
     }
@@ -330,7 +330,7 @@ impl Driver {
         Error::new(kind, Effect::None, self.backend.name(), operation, message)
     }
 
-    /// Returns the guarantees of the backend. They are asked for until the first grant, and are final then.
+    /// Returns the guarantees of the backend. They can change until the first grant, and are cached from then on.
     pub(crate) fn guarantees(&self) -> Guarantees {
         self.guarantees.get().copied().unwrap_or_else(|| self.ask_for_guarantees())
     }

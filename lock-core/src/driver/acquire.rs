@@ -11,10 +11,10 @@ use tracing::Instrument;
 use super::backoff::Backoff;
 use super::call::Call;
 use super::fairness::Contest;
-use super::limits::{Limits, timed_out};
 use super::pending::{OrphanedCall, PendingRelease};
 use super::queue::{Delay, Outage, QueueEntry};
 use super::report::Reporter;
+use super::timeouts::{Timeouts, timed_out};
 use super::turn::{try_for_turn, wait_for_turn};
 use super::{Driver, HeldLease, InFlight, LATE, Retries, nested};
 use crate::backend::{Claim, ClaimId, Grant, Stop};
@@ -54,7 +54,7 @@ pub(crate) struct LockRequest<'a> {
 }
 
 impl<'a> Acquisition<'a> {
-    /// Waits for the lock, at most for the caller's limit `within`. A limit of zero means one attempt.
+    /// Waits for the lock, until the caller's timeout `within`. A timeout of zero means one attempt.
     pub(crate) async fn acquire(
         driver: &'a Arc<Driver>,
         request: &LockRequest<'_>,
@@ -79,27 +79,27 @@ impl<'a> Acquisition<'a> {
         }
         let in_flight = InFlight::begin(driver, "acquire")?;
         check(driver, request, "acquire")?;
-        let mut limits = Limits::new(within);
+        let mut timeouts = Timeouts::new(within);
         let entry = match request.owner {
-            None => wait_for_turn(driver, request.key, request.mode, &mut limits).await?,
+            None => wait_for_turn(driver, request.key, request.mode, &mut timeouts).await?,
             // Two tasks of one owner would wait for each other.
             Some(_) => driver.queue.bypass(request.key),
         };
         let mut acquisition = Self::new(driver, in_flight, request, entry);
-        acquisition.has_waited = limits.arrived.is_some() && acquisition.entry().was_ever_answered();
-        let held = acquisition.wait(limits).await;
+        acquisition.has_waited = timeouts.arrived.is_some() && acquisition.entry().was_ever_answered();
+        let held = acquisition.wait(timeouts).await;
         held.map_err(|error| acquisition.with_effect(error).after_wait(acquisition.has_waited))
     }
 
-    /// Gets one answer, and retries for `patience` until then. Needs no request if a holder in this process excludes the
-    /// claim.
+    /// Asks for the lock without waiting for its holder. A failed request is retried for `retry_for`. No request is
+    /// sent if a holder in this process excludes the claim.
     pub(crate) async fn try_acquire(
         driver: &'a Arc<Driver>,
         request: &LockRequest<'_>,
-        patience: Duration,
+        retry_for: Duration,
     ) -> Result<Option<Arc<HeldLease>>> {
         let report = driver.report.acquisition(request.key);
-        let held = Self::try_once(driver, request, "try_acquire", patience).instrument(report.span()).await;
+        let held = Self::try_once(driver, request, "try_acquire", retry_for).instrument(report.span()).await;
         report.end(held.as_ref().map(|held| held.as_ref().map(|held| &held.grant)));
         held
     }
@@ -108,7 +108,7 @@ impl<'a> Acquisition<'a> {
         driver: &'a Arc<Driver>,
         request: &LockRequest<'_>,
         operation: &'static str,
-        patience: Duration,
+        retry_for: Duration,
     ) -> Result<Option<Arc<HeldLease>>> {
         consume_budget().await;
         let in_flight = InFlight::begin(driver, operation)?;
@@ -120,10 +120,10 @@ impl<'a> Acquisition<'a> {
         };
         let Some(entry) = entry else { return Ok(None) };
         let mut acquisition = Self::new(driver, in_flight, request, entry);
-        let answer = match patience {
+        let answer = match retry_for {
             Duration::ZERO => acquisition.ask().await,
-            // In a box, because the future of every acquisition would have room for it.
-            _ => Box::pin(acquisition.ask_patiently(patience)).await,
+            // Boxed, so that this rare case does not enlarge the future of every acquisition.
+            _ => Box::pin(acquisition.ask_with_retries(retry_for)).await,
         };
         let held = answer.and_then(|grant| grant.map(|grant| acquisition.accept_grant(grant, None)).transpose());
         held.map_err(|error| acquisition.with_effect(error))
@@ -144,18 +144,18 @@ impl<'a> Acquisition<'a> {
         }
     }
 
-    async fn wait(&mut self, mut limits: Limits) -> Result<Arc<HeldLease>> {
+    async fn wait(&mut self, mut timeouts: Timeouts) -> Result<Arc<HeldLease>> {
         let mut backoff = Backoff::of_outage();
         // The first call may take as long as the backend allows, even in an outage that other tasks have already seen,
         // because the store may be back.
-        let mut call_limits = Limits { has_outage_limit: false, ..limits };
+        let mut call_timeouts = Timeouts { has_outage_timeout: false, ..timeouts };
         let arrived_at = Moment::now();
-        let contest = self.enter_contest(arrived_at, limits);
+        let contest = self.enter_contest(arrived_at, timeouts);
         let mut since = arrived_at;
         loop {
             self.driver.check_open("acquire")?;
             self.driver.supervisor().ensure_keeper_at(since);
-            let error = match self.wait_once(call_limits).await {
+            let error = match self.wait_once(call_timeouts).await {
                 Ok(grant) => {
                     let wanted_at =
                         contest.as_ref().map_or(arrived_at, |contest| contest.wanted_at(arrived_at, &self.stop));
@@ -167,16 +167,16 @@ impl<'a> Acquisition<'a> {
                 Err(error) => error,
             };
             self.has_waited |= self.stop.is_waiting();
-            // Proxies report their outages with all kinds of codes. If the same requests have worked before, an unknown
-            // error is one of those.
-            let may_pass =
+            // Proxies report their outages with all kinds of codes. So if the same requests have worked before, an
+            // unknown error counts as an outage.
+            let is_temporary =
                 error.kind() == ErrorKind::Unavailable || error.kind() == ErrorKind::Backend && self.has_waited;
-            // A call that is still running has reached a limit.
-            if !may_pass || self.call.is_some() {
+            // If the call is still running, the error is a timeout of the acquisition or a shutdown.
+            if !is_temporary || self.call.is_some() {
                 return Err(error);
             }
-            limits.arrived.get_or_insert(since);
-            call_limits = limits;
+            timeouts.arrived.get_or_insert(since);
+            call_timeouts = timeouts;
             // A call that waited for its turn had an answer from the store, so the outage starts now.
             if self.stop.is_waiting() {
                 backoff = Backoff::of_outage();
@@ -184,28 +184,28 @@ impl<'a> Acquisition<'a> {
             }
             self.stop = Stop::new();
             let outage = self.entry_mut().note_failure(since, &error);
-            // In a box, because outages are rare.
-            if !Box::pin(pause(self.driver, &outage, limits, &mut backoff)).await
-                && let Some(cause) = limits.cause(self.driver, self.entry().outage(), Delay::Outage(outage))
+            // Boxed, so that this rare case does not enlarge the future of every acquisition.
+            if !Box::pin(pause(self.driver, &outage, timeouts, &mut backoff)).await
+                && let Some(cause) = timeouts.cause(self.driver, self.entry().outage(), Delay::Outage(outage))
             {
-                return Err(limits.error(self.driver, &self.claim.key, self.claim.mode, &cause));
+                return Err(timeouts.error(self.driver, &self.claim.key, self.claim.mode, &cause));
             }
             since = Moment::now();
         }
     }
 
-    /// If the last release of this lock has left waiters, returns that contest, and lets the first call step back if
-    /// that is due. It is in a box, because most locks have none.
-    fn enter_contest(&self, now: Moment, limits: Limits) -> Option<Box<Contest>> {
+    /// Returns the contest, if other clients were waiting at our last release of this lock. If it is time to step back,
+    /// tells the first call to do so. The contest is boxed, because most locks have none.
+    fn enter_contest(&self, now: Moment, timeouts: Timeouts) -> Option<Box<Contest>> {
         let Self { driver, claim, stop, .. } = self;
         let contest = driver.fairness.enter(&claim.key, now).filter(|_| claim.mode.is_exclusive())?;
-        let gives_up_at = limits.own.map_or(Moment::NEVER, |(end, _)| end);
+        let gives_up_at = timeouts.own.map_or(Moment::NEVER, |(end, _)| end);
         let is_re_entry =
             || driver.queue.holders(&claim.key, 1).iter().any(|held| held.grant.claim.owner == claim.owner);
         if let Some(step_back) = contest.step_back(&driver.backend, &claim.key, self.owner.is_some(), gives_up_at)
             && !is_re_entry()
         {
-            // The store has just answered. So a task that reaches its limit during the gap has met contention.
+            // The store has just answered the release. So a timeout during the gap means contention, not an outage.
             if now < step_back.released_at.saturating_add(step_back.gap) {
                 stop.report_waiting();
             }
@@ -214,8 +214,8 @@ impl<'a> Acquisition<'a> {
         Some(Box::new(contest))
     }
 
-    /// Runs one waiting call of the backend, within the limits.
-    async fn wait_once(&mut self, limits: Limits) -> Result<Grant> {
+    /// Runs one waiting call of the backend, within the timeouts.
+    async fn wait_once(&mut self, timeouts: Timeouts) -> Result<Grant> {
         let (backend, claim, stop) = (Arc::clone(&self.driver.backend), self.claim.clone(), self.stop.clone());
         let step_back = stop.notes().step_back.take_if(|step_back| !step_back.has_messages);
         self.call = Some(Call::new(async move {
@@ -229,7 +229,7 @@ impl<'a> Acquisition<'a> {
         }));
         let (driver, mut waiting) = (self.driver, false);
         loop {
-            let outage = if limits.are_set() && !waiting { self.entry().outage() } else { None };
+            let outage = if timeouts.are_set() && !waiting { self.entry().outage() } else { None };
             let call = self.call.as_mut().expect("the call is removed only after it has ended");
             let key = &self.claim.key;
             tokio::select! {
@@ -238,7 +238,7 @@ impl<'a> Acquisition<'a> {
                     self.call = None;
                     return self.take(answer);
                 }
-                event = Event::next(driver, key, &self.stop, waiting, limits, outage.as_ref()) => match event {
+                event = Event::next(driver, key, &self.stop, waiting, timeouts, outage.as_ref()) => match event {
                     Event::Waiting => {
                         driver.report.waiting(key, "another client");
                         let stop = self.stop.clone();
@@ -246,9 +246,9 @@ impl<'a> Acquisition<'a> {
                         waiting = true;
                     }
                     Event::Closing => return Err(driver.closed_error("acquire")),
-                    Event::LimitReached => {
-                        if let Some(cause) = limits.cause(driver, self.entry().outage(), self.entry().delay()) {
-                            return Err(limits.error(driver, &self.claim.key, self.claim.mode, &cause));
+                    Event::TimedOut => {
+                        if let Some(cause) = timeouts.cause(driver, self.entry().outage(), self.entry().delay()) {
+                            return Err(timeouts.error(driver, &self.claim.key, self.claim.mode, &cause));
                         }
                     }
                 },
@@ -283,7 +283,7 @@ impl<'a> Acquisition<'a> {
         if self.has_effect || self.call.is_some() { error.with_effect(Effect::Unknown) } else { error }
     }
 
-    /// Runs a call that does not wait to its end.
+    /// Calls the backend's `try_acquire` once.
     async fn ask(&mut self) -> Result<Option<Grant>> {
         let (backend, claim) = (Arc::clone(&self.driver.backend), self.claim.clone());
         let answer = self.call.insert(Call::new(async move { backend.try_acquire(&claim).await })).await;
@@ -296,12 +296,12 @@ impl<'a> Acquisition<'a> {
         answer
     }
 
-    /// Repeats that call with the same claim, which finds its own grant after a lost reply.
-    async fn ask_patiently(&mut self, patience: Duration) -> Result<Option<Grant>> {
-        let mut retries = Retries::new(self.driver, patience);
+    /// Retries `ask` with the same claim, so that a retry finds its own grant after a lost reply.
+    async fn ask_with_retries(&mut self, retry_for: Duration) -> Result<Option<Grant>> {
+        let mut retries = Retries::new(self.driver, retry_for);
         loop {
             match self.ask().await {
-                // Other strategies would take their own entry for that of another client.
+                // Without `idempotent_acquire`, a retry would mistake its own entry for that of another client.
                 Err(error) if !self.uncertain || self.driver.guarantees().idempotent_acquire => {
                     retries.pause(error).await?;
                 }
@@ -358,14 +358,14 @@ impl<'a> Acquisition<'a> {
     }
 }
 
-/// Waits between two attempts. Returns false if a limit is reached first.
-async fn pause(driver: &Driver, outage: &Outage, limits: Limits, backoff: &mut Backoff) -> bool {
-    let next = backoff.next_before(limits.end(driver, Some(outage)).unwrap_or(Moment::NEVER));
+/// Waits between two attempts. Returns false if the acquisition times out first.
+async fn pause(driver: &Driver, outage: &Outage, timeouts: Timeouts, backoff: &mut Backoff) -> bool {
+    let next = backoff.next_before(timeouts.end(driver, Some(outage)).unwrap_or(Moment::NEVER));
     let hurried = join(outage.retry.notified(), tokio::time::sleep(Backoff::HURRIED));
     tokio::select! {
         biased;
         () = driver.closing.raised() => true,
-        () = limits.reached(driver, Some(outage)) => false,
+        () = timeouts.reached(driver, Some(outage)) => false,
         () = sleep_until(next) => true,
         _ = hurried => true,
     }
@@ -376,28 +376,28 @@ enum Event {
     /// The store has answered that the lock is busy.
     Waiting,
     Closing,
-    LimitReached,
+    TimedOut,
 }
 
 impl Event {
-    /// Waits for the next event. `waiting` means that the event of this name has passed.
+    /// Waits for the next event. `waiting` says that `Event::Waiting` has already happened.
     async fn next(
         driver: &Arc<Driver>,
         key: &LockKey,
         stop: &Stop,
         waiting: bool,
-        limits: Limits,
+        timeouts: Timeouts,
         outage: Option<&Outage>,
     ) -> Self {
         let after_some_time = async move {
-            if !waiting && !limits.are_set() {
+            if !waiting && !timeouts.are_set() {
                 return pending().await;
             }
-            // In a box, because the future of every acquisition would have room for these timers.
+            // Boxed, so that these timers do not enlarge the future of every acquisition.
             Box::pin(async move {
                 tokio::select! {
                     biased;
-                    () = limits.reached(driver, outage) => Self::LimitReached,
+                    () = timeouts.reached(driver, outage) => Self::TimedOut,
                     // The waiter may depend on a release that only a keeper sends.
                     never = driver.supervisor().supervise(Some(LATE)), if waiting => match never {},
                     never = nested::warn_of_long_wait(driver, key), if waiting => match never {},
@@ -445,7 +445,7 @@ fn claim(driver: &Driver, request: &LockRequest<'_>) -> Claim {
     }
 }
 
-/// Runs a call whose caller is gone to its end. Returns what has to be released then, together with the queue entry.
+/// Finishes a call whose caller was cancelled. Returns what has to be released then, together with the queue entry.
 async fn finish(
     report: Arc<Reporter>,
     call: Call<Result<Option<Grant>>>,

@@ -11,7 +11,7 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// No reason to hurry shortens a pause below this.
+    /// The pause of a caller that is short of time, for example during a shutdown.
     pub(crate) const HURRIED: Duration = Duration::from_millis(40);
 
     /// For acquiring and releasing while the store cannot be reached.
@@ -46,7 +46,8 @@ impl Backoff {
         pause.mul_f64(0.75 + fastrand::f64() / 2.0).max(Duration::from_millis(1))
     }
 
-    /// Returns when to try again. The pauses shrink towards `end`, so that an outage that is over by then is survived.
+    /// Returns when to try again. The pauses shrink towards `end`, so that the call succeeds if the store is back by
+    /// then.
     pub(crate) fn next_before(&mut self, end: Moment) -> Moment {
         Moment::now().saturating_add(self.pause()).min(Self::halfway_to(end))
     }

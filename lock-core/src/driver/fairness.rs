@@ -26,22 +26,22 @@ const PERIOD: Duration = Duration::from_millis(1_800);
 const SKEW: Duration = Duration::from_millis(50);
 
 /// How much longer each request of a distant waiter may take: 25 ms in each direction.
-const DISTANCE: Duration = Duration::from_millis(50);
+const EXTRA_LATENCY: Duration = Duration::from_millis(50);
 
-/// The rest of a gap, for the work of the store and of the waiter.
+/// The part of a gap that allows for processing in the store and in the waiter.
 const SLACK: Duration = Duration::from_millis(30);
 
 /// A client is busy when it has held or wanted a lock for this long without a break, while others waited.
-const BUSY: Duration = Duration::from_millis(200);
+const BUSY_AFTER: Duration = Duration::from_millis(200);
 
 /// How long waiters still count when releases no longer see them. On PostgreSQL, a woken waiter leaves the queue for a
 /// round trip.
-const MEMORY: Duration = Duration::from_millis(200);
+const WAITERS_REMEMBERED: Duration = Duration::from_millis(200);
 
 /// What one `Locks` knows about the locks that it has recently released to waiters.
 #[derive(Debug, Default)]
 pub(super) struct Fairness {
-    /// So that locks without waiters need neither the mutex nor the clock.
+    /// Lets locks without waiters skip the mutex and the clock.
     has_contests: AtomicBool,
     state: Mutex<State>,
 }
@@ -53,7 +53,7 @@ struct State {
     clean_at: Option<Moment>,
 }
 
-/// A lock that other clients want too, as its last release has left it.
+/// What our last release has found out about a lock that other clients want too.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Contest {
     waiters: Waiters,
@@ -78,7 +78,7 @@ impl Fairness {
         let last = state.contests.remove(&grant.claim.key);
         let (waiters, waiters_seen_at) = match (reported, last) {
             (Some(waiters), _) => (waiters, now),
-            (None, Some(last)) if now < last.waiters_seen_at.saturating_add(MEMORY) => {
+            (None, Some(last)) if now < last.waiters_seen_at.saturating_add(WAITERS_REMEMBERED) => {
                 (last.waiters, last.waiters_seen_at)
             }
             (None, _) => return,
@@ -96,7 +96,7 @@ impl Fairness {
             released_at: now,
             period_began_at,
             round_trip: granted_at.saturating_duration_since(grant.sent_at),
-            should_step_back: is_due && busy_since.saturating_add(BUSY) <= now,
+            should_step_back: is_due && busy_since.saturating_add(BUSY_AFTER) <= now,
         };
         state.contests.insert(grant.claim.key.clone(), contest);
         self.has_contests.store(true, Ordering::Relaxed);
@@ -148,7 +148,7 @@ impl Contest {
         }
         let has_messages = backend.guarantees().wake_up == WakeUp::Push;
         if !has_messages {
-            // A client that only looks at the lock sends many requests, and no release counts it as a waiter.
+            // Without messages the client polls, which costs many requests, and no release counts it as a waiter.
             longest = longest.min(PERIOD / 2);
         }
         Some(StepBack {
@@ -163,14 +163,14 @@ impl Contest {
         })
     }
 
-    /// Returns since when a granted call has wanted the lock, without leaving the waiters a gap.
+    /// Returns since when this client has wanted the lock without a break. Only a pause of a whole gap is a break.
     pub(super) fn wanted_at(&self, arrived_at: Moment, stop: &Stop) -> Moment {
         let is_without_break = stop.is_waiting() || arrived_at < self.released_at.saturating_add(self.gap());
         stop.notes().unwanted_at.unwrap_or(if is_without_break { self.released_at } else { arrived_at })
     }
 
     fn gap(&self) -> Duration {
-        DISTANCE * self.waiters.requests.into() + SLACK
+        EXTRA_LATENCY * self.waiters.requests.into() + SLACK
     }
 
     fn is_recent(&self, now: Moment) -> bool {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::lease_state::{Early, Extended, LeaseState, Phase, PlannedEnd, RenewalId};
-use super::metrics::Gauged;
+use super::metrics::GaugeGuard;
 use super::queue::{LocalQueue, QueueEntry};
 use super::report::Reporter;
 use super::{GuardState, Worker};
@@ -35,16 +35,16 @@ pub(crate) struct HeldLease {
 #[derive(Debug)]
 struct HeldState {
     lease: LeaseState,
-    /// The local queue, until the next task may contend. The lease must leave it.
+    /// The local queue, until the lease leaves it and so lets the next task contend.
     queue: Option<Arc<LocalQueue>>,
     /// Whether the entry in the queue had a turn.
     had_turn: bool,
-    /// Until the lease has ended.
-    counted: Option<Gauged>,
+    /// Counts the lock as held in the metrics, until the lease ends.
+    counted: Option<GaugeGuard>,
     /// When the lease has ended.
     ended_at: Option<Moment>,
-    /// The number of the lease's group in the keeper's list.
-    group: Option<NonZeroU32>,
+    /// The lease's bucket in the schedule.
+    bucket: Option<NonZeroU32>,
     /// How many releases may have reached the store.
     releases: u8,
     /// Whether the holder has given up its guard, and the lease goes on only until its jobs have stopped.
@@ -77,7 +77,7 @@ impl HeldLease {
             had_turn: entry.has_turn(),
             counted: Some(report.held()),
             ended_at: None,
-            group: None,
+            bucket: None,
             releases: 0,
             is_given_up: false,
         };
@@ -113,8 +113,8 @@ impl HeldLease {
         self.with(|state, _| state.lease.end(Phase::Lost(reason)));
     }
 
-    /// Ends the lease because its holder releases it. Returns false if it was already lost. If not, the lock stays held
-    /// in the store until the planned end.
+    /// Ends the lease because its holder releases it. Returns false if it was already lost; `end` is then ignored.
+    /// Otherwise the lock stays held in the store until `end`.
     pub(crate) fn mark_released(&self, end: Option<PlannedEnd>, now: Moment) -> bool {
         self.at(now, |state| {
             let was_held = state.lease.loss().is_none();
@@ -239,11 +239,11 @@ impl HeldLease {
         self.wait_until(|lease| lease.is_over() || !lease.work.workers().any(&matches)).await;
     }
 
-    async fn wait_until(&self, is_so: impl Fn(&LeaseState) -> bool + Send) {
+    async fn wait_until(&self, condition: impl Fn(&LeaseState) -> bool + Send) {
         loop {
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
-            if is_so(&self.state().lease) {
+            if condition(&self.state().lease) {
                 return;
             }
             changed.await;
@@ -266,7 +266,7 @@ impl HeldLease {
         state.releases = state.releases.saturating_add(1);
     }
 
-    /// Reports a loss if this release finds the lock gone, and no other one can have freed it.
+    /// Reports a loss if this release finds the lock gone, and no earlier release can have freed it.
     pub(crate) fn end_release(&self, answer: &Result<Release>) {
         match answer {
             Ok(Release::NotHeld) if self.state().releases == 1 => self.note_missing(),
@@ -275,12 +275,12 @@ impl HeldLease {
         }
     }
 
-    /// Reports the loss of a lock that the store no longer has, unless its holder knows of one. After the deadline or
-    /// the planned end, the entry may simply have expired.
+    /// Reports a loss because the store no longer has the lock. Does nothing if the holder already knows of a loss, or
+    /// if the deadline or the planned end has passed, because then the entry may simply have expired.
     pub(crate) fn note_missing(&self) {
-        let is_news = matches!(self.loss(), Some(LossReason::Released | LossReason::ShutDown));
+        let is_unreported = matches!(self.loss(), Some(LossReason::Released | LossReason::ShutDown));
         let end = self.planned_end().map_or(Moment::NEVER, |end| end.at).min(self.deadline());
-        if is_news
+        if is_unreported
             && Moment::now() < end
             && let Some(report) = self.report.upgrade()
         {
@@ -355,8 +355,8 @@ impl HeldLease {
         self.with(|state, now| state.lease.forget_renewal(now));
     }
 
-    /// Returns when the keeper has to handle this new lease; `None` if it has already ended. One of many leases is
-    /// renewed earlier, at a random moment.
+    /// Returns when the keeper has to handle this new lease; `None` if it has already ended. If there are many leases,
+    /// the first renewal moves to a random earlier moment, which spreads the load.
     pub(super) fn begin_tracking(&self, now: Moment, is_one_of_many: bool) -> Option<Moment> {
         let mut state = self.state();
         if is_one_of_many {
@@ -366,20 +366,19 @@ impl HeldLease {
         state.lease.next_due(now)
     }
 
-    /// Records the group of the lease in the keeper's list.
-    pub(super) fn track_in(&self, group: Option<NonZeroU32>) {
-        self.state().group = group;
+    /// Records the lease's bucket in the schedule.
+    pub(super) fn track_in(&self, bucket: Option<NonZeroU32>) {
+        self.state().bucket = bucket;
     }
 
-    /// Returns the group of the lease, and when the keeper has to handle the lease; `None` if it has ended. Returns
-    /// nothing if the lease is not in the keeper's list.
+    /// If the lease is in the schedule, returns its bucket and its due time. A lease that has ended has no due time.
     pub(super) fn tracked(&self, now: Moment) -> Option<(NonZeroU32, Option<Moment>)> {
         let state = self.state();
-        Some((state.group?, state.lease.next_due(now)))
+        Some((state.bucket?, state.lease.next_due(now)))
     }
 
-    /// Makes every change of the state. First it applies a loss that is due by now, then the change. Afterwards,
-    /// without the mutex, it wakes the waiting tasks and reports the end of the lease.
+    /// Applies a loss that is due by now, and then `change`. After unlocking the mutex, it wakes the waiting tasks and
+    /// reports the end of the lease. Every change that can end a lease goes through here.
     fn with<T>(&self, change: impl FnOnce(&mut HeldState, Moment) -> T) -> T {
         let now = Moment::now();
         self.at(now, |state| change(state, now))

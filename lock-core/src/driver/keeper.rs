@@ -22,34 +22,35 @@ use crate::clock::sleep_until;
 use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
 
 /// After this many steps the keeper yields to the other tasks of its runtime.
-const STEPS: usize = 256;
+const STEPS_PER_YIELD: usize = 256;
 
 /// The maximum number of releases that the keeper has in flight. More would only wait in the backend, and delay other
 /// calls.
-const RELEASES: usize = 256;
+const MAX_RELEASES: usize = 256;
 
 /// How long the keeper stays awake after the last activity, so that a loop that acquires and releases a lock does not
 /// wake it each time.
-const TICK: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
 
 /// A keeper. It counts as running until it is dropped with its task.
 pub(super) struct KeeperTask {
     driver: Arc<Driver>,
     number: u64,
     releases: Arc<Semaphore>,
-    /// Each batch of renewals in flight has a clone.
+    /// Counts the batches of renewals in flight: each holds a clone of this `Arc`.
     renewals: Arc<()>,
 }
 
 /// The work that is due now.
 #[derive(Default)]
-struct Work {
+struct DueWork {
     leases: Vec<Arc<HeldLease>>,
     early: Early,
-    /// Each has its permit already, because the keeper may take more work before it first polls a call.
+    /// Each release takes its semaphore permit here, because the keeper may take more work before it first polls a
+    /// call.
     pending_releases: Vec<(u64, PendingRelease, OwnedSemaphorePermit)>,
     orphaned_calls: Vec<(u64, OrphanFuture)>,
-    listen: Vec<Arc<HeldLease>>,
+    loss_signals: Vec<Arc<HeldLease>>,
     close: Option<CloseCall>,
 }
 
@@ -67,7 +68,7 @@ impl KeeperTask {
         Self {
             driver: Arc::clone(driver),
             number,
-            releases: Arc::new(Semaphore::new(RELEASES)),
+            releases: Arc::new(Semaphore::new(MAX_RELEASES)),
             renewals: Arc::default(),
         }
     }
@@ -83,14 +84,14 @@ impl KeeperTask {
             steps += work.leases.len();
             for call in self.start(work) {
                 steps += 1;
-                calls.push(Box::pin(caught(call)));
+                calls.push(Box::pin(catch_panic(call)));
             }
             let wake_at = match self.next_step(calls.is_empty()) {
                 NextStep::Sleep(until) => until,
                 NextStep::Replaced => break,
                 NextStep::End => return,
             };
-            if steps >= STEPS {
+            if steps >= STEPS_PER_YIELD {
                 steps = 0;
                 tokio::task::yield_now().await;
             }
@@ -101,7 +102,7 @@ impl KeeperTask {
                 () = until(wake_at) => steps += 1,
             }
         }
-        // Another keeper has replaced this one, which still runs its calls to their ends.
+        // This keeper was replaced. It only finishes the calls that it has started.
         while calls.next().await.is_some() {}
     }
 
@@ -124,7 +125,7 @@ impl KeeperTask {
 
     /// Takes the work that is due, and the renewals that are due soon, so that they share a request. Takes at most one
     /// batch. Returns `None` if this keeper was replaced.
-    fn take_due(&self, now: Moment) -> Option<Work> {
+    fn take_due(&self, now: Moment) -> Option<DueWork> {
         let is_slow = self.driver.backend.grown_request_limit().is_some();
         let state = &mut *self.driver.state();
         if !state.keeper.is_current(self.number) {
@@ -134,10 +135,11 @@ impl KeeperTask {
             self.driver.report.keeper_runs(now.saturating_duration_since(planned));
         }
         state.keeper.note_check();
-        let mut work = Work { close: state.closing.as_mut().and_then(Closing::take_for_keeper), ..Work::default() };
+        let mut work =
+            DueWork { close: state.closing.as_mut().and_then(Closing::take_for_keeper), ..DueWork::default() };
         let orphaned = &mut state.pending_releases.orphaned_calls;
         work.orphaned_calls.extend(orphaned.drain(..orphaned.len().min(BATCH)));
-        work.listen = state.unwatched_signals.split_off(state.unwatched_signals.len().saturating_sub(BATCH));
+        work.loss_signals = state.unwatched_signals.split_off(state.unwatched_signals.len().saturating_sub(BATCH));
         while let Ok(permit) = Arc::clone(&self.releases).try_acquire_owned() {
             let Some((id, pending)) = state.pending_releases.take_due(now) else { break };
             work.pending_releases.push((id, pending, permit));
@@ -155,7 +157,7 @@ impl KeeperTask {
     }
 
     /// Creates the backend calls for the work. Lost leases need none.
-    fn start(&self, work: Work) -> Vec<BoxFuture<()>> {
+    fn start(&self, work: DueWork) -> Vec<BoxFuture<()>> {
         let driver = &self.driver;
         let mut calls: Vec<BoxFuture<()>> = Vec::new();
         let now = Moment::now();
@@ -177,7 +179,7 @@ impl KeeperTask {
         for (id, pending, permit) in work.pending_releases {
             let (attempt, driver) = (self.attempt(id), Arc::clone(driver));
             calls.push(Box::pin(async move {
-                let _one_of_them = permit;
+                let _permit = permit;
                 attempt.end(pending.send(&driver).await);
             }));
         }
@@ -185,12 +187,12 @@ impl KeeperTask {
             let (attempt, driver, releases) = (self.attempt(id), Arc::clone(driver), Arc::clone(&self.releases));
             calls.push(Box::pin(async move {
                 let Some(pending) = call.await else { return attempt.end(None) };
-                let _one_of_them = releases.acquire().await;
+                let _permit = releases.acquire().await;
                 attempt.end(pending.send(&driver).await);
             }));
         }
-        for held in work.listen {
-            calls.push(Box::pin(listen(Arc::clone(driver), held)));
+        for held in work.loss_signals {
+            calls.push(Box::pin(watch_loss_signal(Arc::clone(driver), held)));
         }
         if let Some(close) = work.close {
             // The callers of `shutdown` get the result.
@@ -206,7 +208,7 @@ impl KeeperTask {
             return NextStep::Replaced;
         }
         if idle && state.handles_gone && state.schedule.next_due().is_none() && state.pending_releases.is_empty() {
-            // In the same critical section, so that the next caller starts another keeper.
+            // Record the end before unlocking the mutex, so that the next caller starts another keeper.
             state.keeper.end();
             return NextStep::End;
         }
@@ -215,7 +217,7 @@ impl KeeperTask {
         let due = state.schedule.next_due().into_iter().chain(pending).min();
         let has_more = !state.pending_releases.orphaned_calls.is_empty() || !state.unwatched_signals.is_empty();
         let at_once = has_more.then(Moment::now);
-        let next = at_once.or(due).or_else(|| was_active.then(|| Moment::now().saturating_add(TICK)));
+        let next = at_once.or(due).or_else(|| was_active.then(|| Moment::now().saturating_add(LINGER)));
         state.plan_keeper(next);
         state.keeper.is_renewing = Arc::strong_count(&self.renewals) > 1;
         if state.keeper.is_renewing {
@@ -244,7 +246,7 @@ impl Drop for KeeperTask {
         }
         state.keeper.end();
         if std::thread::panicking() {
-            // For example because the runtime has no timers.
+            // A keeper panics if its runtime has no timers, for example.
             state.keeper.configured_runtime_failed = true;
             state.keeper.pause_starts(Moment::now());
         }
@@ -328,7 +330,7 @@ fn end_renewal(driver: &Arc<Driver>, held: &Arc<HeldLease>, id: RenewalId, answe
 }
 
 /// Waits until the backend reports the loss of a grant.
-async fn listen(driver: Arc<Driver>, held: Arc<HeldLease>) {
+async fn watch_loss_signal(driver: Arc<Driver>, held: Arc<HeldLease>) {
     let Some(signal) = held.grant.loss.clone() else { return };
     tokio::select! {
         biased;
@@ -346,7 +348,7 @@ async fn until(moment: Option<Moment>) {
 
 /// Catches a panic of the backend, so that it does not end the renewal of other locks. The call's drop guard
 /// reschedules the work.
-async fn caught(call: BoxFuture<()>) {
+async fn catch_panic(call: BoxFuture<()>) {
     if let Err(panic) = AssertUnwindSafe(call).catch_unwind().await {
         tracing::error!(
             panic = panic_message(&*panic),

@@ -23,7 +23,8 @@ pub(super) struct KeeperState {
     pub(super) planned: Option<Moment>,
     /// Whether the keeper had a renewal in flight when it made that plan.
     pub(super) is_renewing: bool,
-    /// Since when the keeper is late. `Instant` does not count suspend, because after a suspend every keeper is late.
+    /// Since when the keeper is late. This is an `Instant`, which ignores a suspend: after one, every keeper would
+    /// otherwise look stalled.
     late_since: Option<Instant>,
     /// After a failed start, no keeper is started before this moment.
     pub(super) no_start_before: Option<Moment>,

@@ -91,7 +91,7 @@ impl PlannedEnd {
 pub(crate) enum Early {
     #[default]
     Usual,
-    /// Each request occupies a connection for seconds, so there must be fewer.
+    /// Each request occupies a connection for seconds, so more leases must share one.
     SlowStore,
 }
 
@@ -108,7 +108,7 @@ impl Early {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RenewalId(u64);
 
-/// What most leases never have. So it is allocated only when it is needed: a program may hold 100,000 leases.
+/// State that most leases never need. It is allocated on first use, because a program may hold 100,000 leases.
 #[derive(Debug, Default)]
 struct Rare {
     extensions: Vec<Extension>,
@@ -336,7 +336,7 @@ impl LeaseState {
         self.rare.as_ref()?.grace_ends.filter(|_| !self.finished)
     }
 
-    /// Whether such an entry gets another renewal. It does not if the lease has ended by itself.
+    /// Whether a lost lease is renewed once more during its grace. A lease that has expired is not.
     fn renews_in_grace(&self, now: Moment) -> bool {
         let is_in_time = self.grace_ends().is_some_and(|end| self.renew_at.max(now) < end.min(self.kept_until));
         is_in_time && self.renewed && self.phase != Phase::Lost(LossReason::Expired)
@@ -451,7 +451,7 @@ impl LeaseState {
         (needs_release, answered.into_iter().map(|extension| (extension.answer, outcome.clone())).collect())
     }
 
-    /// The answer moves the end of the entry, but not the holder's deadline.
+    /// Handles the answer to a renewal during the grace. It moves the end of the entry, but not the holder's deadline.
     fn note_answer_in_grace(&mut self, answer: Result<Renewal>, now: Moment) {
         match answer {
             Ok(renewal) => self.note_renewal(renewal, now),
@@ -471,8 +471,9 @@ impl LeaseState {
         self.changed = true;
     }
 
-    /// Whether the backend has answered with the late reply to an earlier request, so that an extension would end too
-    /// soon. An answer that is no newer than the last one does not count, because a repetition might never end.
+    /// Whether the answer comes from a request that was sent before `extend` was called. A backend may pass on such a
+    /// late reply, and the extension would then end too soon. The answer must be newer than the last one, or the
+    /// extension might be repeated for ever.
     fn predates_extension(&self, id: RenewalId, renewal: &Renewal) -> bool {
         let is_later = |extension: &Extension| extension.sent_with == Some(id) && renewal.sent_at < extension.asked_at;
         self.phase == Phase::Held && self.answered_at < renewal.sent_at && self.extensions().iter().any(is_later)
@@ -520,7 +521,7 @@ impl LeaseState {
         self.deadline = asked.min(self.kept_until);
         if self.take_failure().is_some() {
             self.spread(now);
-            // After an outage, every lease has one.
+            // Free the memory, because an outage makes every lease allocate it.
             drop(self.rare.take_if(|rare| rare.extensions.is_empty()));
         }
         self.expire(false, now);
@@ -532,8 +533,8 @@ impl LeaseState {
         self.kept_until = lease::deadline(renewal.sent_at, renewal.ttl);
         let given = self.ttl.min(renewal.ttl);
         // If the store gives a tiny ttl, there is still a pause before the next renewal.
-        let floor = now.saturating_add(Backoff::of_renewal(self.ttl).first());
-        self.renew_at = renewal.sent_at.saturating_add(given / 3).max(floor);
+        let earliest = now.saturating_add(Backoff::of_renewal(self.ttl).first());
+        self.renew_at = renewal.sent_at.saturating_add(given / 3).max(earliest);
     }
 
     /// When the keeper has to handle the lease next. `None` if it has ended and no renewal is in flight.
@@ -549,7 +550,7 @@ impl LeaseState {
             return Some(end);
         }
         Some(match (self.renewing, !self.is_extended(), self.renewed) {
-            // To detect a keeper that does not run when the answer arrives.
+            // Stay due during the renewal, so that a keeper that stalls meanwhile counts as late.
             (true, _, _) => end.min(now.saturating_add(LATE)),
             (false, true, false) => end,
             (false, true, true) => end.min(self.renew_at),

@@ -23,7 +23,7 @@ pub(super) struct Metrics {
 
 /// Counts something that exists now, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Gauged(Gauge);
+pub(crate) struct GaugeGuard(Gauge);
 
 /// The time series of a backend. All values of a label exist from the start, because Prometheus does not see the first
 /// increase of a counter that begins with 1.
@@ -51,16 +51,16 @@ impl Metrics {
         Self { backend: Arc::clone(backend), first: OnceLock::new(), connected: OnceLock::new() }
     }
 
-    pub(super) fn waiter(&self) -> Gauged {
-        Gauged::new(&self.series().waiters)
+    pub(super) fn waiter(&self) -> GaugeGuard {
+        GaugeGuard::new(&self.series().waiters)
     }
 
-    pub(super) fn held(&self) -> Gauged {
-        Gauged::new(&self.series().held)
+    pub(super) fn held(&self) -> GaugeGuard {
+        GaugeGuard::new(&self.series().held)
     }
 
-    pub(super) fn pending_release(&self) -> Gauged {
-        Gauged::new(&self.series().pending_releases)
+    pub(super) fn pending_release(&self) -> GaugeGuard {
+        GaugeGuard::new(&self.series().pending_releases)
     }
 
     pub(super) fn acquisition(&self, outcome: &'static str, duration: impl FnOnce() -> Duration) {
@@ -193,14 +193,14 @@ impl Name<'_> {
     }
 }
 
-impl Gauged {
+impl GaugeGuard {
     fn new(gauge: &Gauge) -> Self {
         gauge.increment(1.0);
         Self(gauge.clone())
     }
 }
 
-impl Drop for Gauged {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.decrement(1.0);
     }

@@ -1,4 +1,4 @@
-//! Tells a caller that it waits for its own process, as code does that expects every lock to be re-entrant.
+//! Reports a caller that waits for a lock of its own process. That happens if code expects every lock to be re-entrant.
 //!
 //! Such a wait is not refused, because the task may have passed its guard on, or may poll both futures.
 
@@ -13,7 +13,7 @@ use crate::{LockKey, Mode, Moment};
 const LONG_WAIT: Duration = Duration::from_secs(10);
 
 /// How many holders of a key are examined, because thousands of tasks may wait for a large semaphore.
-const HOLDERS: usize = 64;
+const MAX_HOLDERS: usize = 64;
 
 /// Returns the message for a wait that has timed out, if this process holds the lock.
 pub(super) fn explain_timeout(
@@ -54,5 +54,5 @@ pub(super) async fn warn_of_long_wait(driver: &Driver, key: &LockKey) -> Infalli
 
 fn own_lease(driver: &Driver, key: &LockKey, since: Moment) -> Option<Arc<HeldLease>> {
     let caller = Worker::current();
-    driver.queue.holders(key, HOLDERS).into_iter().find(|held| held.is_held_by(caller, since))
+    driver.queue.holders(key, MAX_HOLDERS).into_iter().find(|held| held.is_held_by(caller, since))
 }

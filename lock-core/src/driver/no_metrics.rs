@@ -14,23 +14,23 @@ pub(super) struct Metrics;
 pub(super) const IS_ENABLED: bool = false;
 
 #[derive(Debug)]
-pub(crate) struct Gauged;
+pub(crate) struct GaugeGuard;
 
 impl Metrics {
     pub(super) fn new(_: &Arc<dyn Backend>) -> Self {
         Self
     }
 
-    pub(super) fn waiter(&self) -> Gauged {
-        Gauged
+    pub(super) fn waiter(&self) -> GaugeGuard {
+        GaugeGuard
     }
 
-    pub(super) fn held(&self) -> Gauged {
-        Gauged
+    pub(super) fn held(&self) -> GaugeGuard {
+        GaugeGuard
     }
 
-    pub(super) fn pending_release(&self) -> Gauged {
-        Gauged
+    pub(super) fn pending_release(&self) -> GaugeGuard {
+        GaugeGuard
     }
 
     pub(super) fn acquisition(&self, _outcome: &'static str, _duration: impl FnOnce() -> Duration) {}

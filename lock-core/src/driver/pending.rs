@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::backoff::Backoff;
-use super::metrics::Gauged;
+use super::metrics::GaugeGuard;
 use super::queue::QueueEntry;
 use super::release_request::{OnDrop, send_release};
 use super::report::Reporter;
@@ -89,8 +89,8 @@ impl PendingRelease {
         }
     }
 
-    /// Waits until the planned end of the lock, because an abandon would end it earlier. The store has answered the
-    /// release, so a shutdown does not wait.
+    /// Postpones an abandon until the planned end of the lock, which it would otherwise cut short. The store has
+    /// answered the release, so a shutdown does not wait for the abandon.
     fn after(mut self, planned_end: Option<Moment>) -> Self {
         if let Some(end) = planned_end {
             (self.due, self.undone) = (end, true);
@@ -106,7 +106,7 @@ impl PendingRelease {
     /// Sends the release once, if it is due, and returns what is still pending.
     pub(super) async fn send(mut self, driver: &Arc<Driver>) -> Option<Self> {
         if self.due > Moment::now() {
-            // The call of a caller that is gone has left the lock held until then.
+            // An orphaned call was a delayed release, so its abandon must wait for the planned end.
             return Some(self);
         }
         let entry = self.queue_entry.take();
@@ -144,8 +144,8 @@ impl PendingRelease {
         self.retry_later(driver, error.kind() != ErrorKind::Unavailable, &error.to_string())
     }
 
-    /// Returns the same release, due after a pause, or `None` if its ttl has passed. An entry that a session keeps does
-    /// not end with its ttl, so there the store must also have answered, even with an error.
+    /// Returns the same release, due after a pause, or `None` if its ttl has passed. On a store with sessions, an entry
+    /// can outlive its ttl. So there the retries go on until the store answers, even if only with an error.
     fn retry_later(mut self, driver: &Driver, is_answered: bool, why: &str) -> Option<Self> {
         let now = Moment::now();
         let next = now.saturating_add(self.backoff.pause());
@@ -155,7 +155,7 @@ impl PendingRelease {
             return Some(self);
         }
         if self.until <= now {
-            // Once the claim is undone, only a late copy of a request was awaited.
+            // If the claim is undone, nothing has failed: the retries only guarded against a late request.
             if !self.undone {
                 driver.report.release_given_up(&self.claim().key, why);
             }
@@ -165,7 +165,8 @@ impl PendingRelease {
         Some(self)
     }
 
-    /// Forgets the pauses of a past outage, which can be longer than a shutdown waits. It does so only once.
+    /// Makes the release due now and resets its backoff, which can be longer than a shutdown waits. Only the first call
+    /// has an effect.
     fn hurry(&mut self) {
         if self.is_unanswered() && !std::mem::replace(&mut self.is_hurried, true) {
             self.due = self.due.min(Moment::now());
@@ -243,8 +244,8 @@ impl Drop for ReleaseAttempt {
     }
 }
 
-/// A backend call whose caller is gone. The keeper runs it to its end, and it returns what has to be released then. If
-/// the runtime ends before that, `pending` has to be released.
+/// A backend call whose caller was cancelled. The keeper finishes `call`, which returns what has to be released. If the
+/// keeper's runtime ends first, the next keeper sends `pending` instead.
 pub(super) struct OrphanedCall {
     pub(super) call: OrphanFuture,
     pub(super) pending: PendingRelease,
@@ -256,9 +257,9 @@ pub(super) type OrphanFuture = BoxFuture<Option<PendingRelease>>;
 /// can take it over.
 pub(super) struct PendingReleases {
     entries: BTreeMap<u64, Entry>,
-    /// Contains no release that is being sent.
+    /// The due time and id of each release, except those that are being sent.
     due: BTreeSet<(Moment, u64)>,
-    /// How many of them the store has not confirmed.
+    /// How many releases the store has not confirmed.
     unanswered: usize,
     report: Arc<Reporter>,
     /// The orphaned calls that no keeper runs yet. Each has an entry with the same id.
@@ -270,7 +271,7 @@ struct Entry {
     /// The key in `due`, if the release is not being sent.
     due: Option<Moment>,
     /// Set if the store has not confirmed the release.
-    _unconfirmed: Option<Gauged>,
+    _unconfirmed: Option<GaugeGuard>,
 }
 
 impl PendingReleases {
@@ -331,7 +332,7 @@ impl PendingReleases {
         Some(entry)
     }
 
-    /// Makes every release due that no call takes care of.
+    /// For a new keeper: makes the releases due again that the old keeper was sending.
     pub(super) fn take_over(&mut self, now: Moment) {
         let with_call: BTreeSet<_> = self.orphaned_calls.iter().map(|(id, _)| *id).collect();
         for (id, entry) in &mut self.entries {

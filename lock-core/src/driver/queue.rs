@@ -2,18 +2,18 @@
 //! to contend at the store. A writer has its turn alone, until it has released the lock. Readers and permits have theirs
 //! [together](turns), until their grants.
 //!
-//! Waiting tasks share the outage that the tasks ahead of them see, but only from their own arrival. They also cut
-//! short the retry pauses of those tasks, so that no task gives up without a fresh attempt.
+//! If the tasks ahead meet an outage, it also counts against the timeout of each waiting task, from that task's
+//! arrival. A waiting task cuts their retry pauses short, so that it does not give up without a recent attempt.
 
-mod slot;
+mod key_queue;
 mod turns;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use self::slot::{Contender, Slot, WaiterState};
-pub(super) use self::slot::{Delay, Outage};
+use self::key_queue::{Contender, KeyQueue, WaiterState};
+pub(super) use self::key_queue::{Delay, Outage};
 use super::HeldLease;
 use crate::backend::Stop;
 use crate::{Error, LockKey, Mode, Moment};
@@ -21,98 +21,98 @@ use crate::{Error, LockKey, Mode, Moment};
 /// One queue per key that a task of this process wants or holds. Other keys use no memory.
 #[derive(Debug, Default)]
 pub(crate) struct LocalQueue {
-    slots: Mutex<HashMap<LockKey, Slot>>,
+    by_key: Mutex<HashMap<LockKey, KeyQueue>>,
     next_ticket: AtomicU64,
 }
 
 impl LocalQueue {
     /// Returns an entry with a turn, or a waiter.
     pub(super) fn join(self: &Arc<Self>, key: &LockKey, mode: Mode) -> Result<QueueEntry, Waiter> {
-        let mut slots = self.slots();
-        let slot = slots.entry(key.clone()).or_default();
-        if slot.is_open(mode) {
-            return Ok(self.enter(slot, key, Contender::new(mode, true)));
+        let mut by_key = self.by_key();
+        let queue = by_key.entry(key.clone()).or_default();
+        if queue.is_open(mode) {
+            return Ok(self.enter(queue, key, Contender::new(mode, true)));
         }
         let waiter = Arc::new(WaiterState { mode, ..WaiterState::default() });
         let ticket = self.next_ticket.fetch_add(1, Ordering::Relaxed);
-        slot.add_waiter(ticket, &waiter);
-        Err(Waiter { queue: Arc::clone(self), key: key.clone(), ticket, state: Some(waiter), answers: slot.answers })
+        queue.add_waiter(ticket, &waiter);
+        Err(Waiter { queue: Arc::clone(self), key: key.clone(), ticket, state: Some(waiter), answers: queue.answers })
     }
 
     /// Returns what the backend has named as the reason why the tasks that want `key` must wait.
     pub(super) fn blocker(&self, key: &LockKey) -> Option<String> {
-        self.slots().get(key)?.blocker()
+        self.by_key().get(key)?.blocker()
     }
 
     /// Returns when the tasks that want `key` have last seen the lock change hands.
     pub(super) fn changed_hands_at(&self, key: &LockKey) -> Option<Moment> {
-        self.slots().get(key)?.changed_hands_at()
+        self.by_key().get(key)?.changed_hands_at()
     }
 
     /// Returns at most `count` of the leases that hold `key` in this process, or are being released.
     pub(super) fn holders(&self, key: &LockKey, count: usize) -> Vec<Arc<HeldLease>> {
-        self.slots().get(key).into_iter().flat_map(Slot::holders).take(count).filter_map(Weak::upgrade).collect()
+        self.by_key().get(key).into_iter().flat_map(KeyQueue::holders).take(count).filter_map(Weak::upgrade).collect()
     }
 
     /// Whether the holders in this process alone leave no room for a claim with `mode`.
     pub(super) fn is_filled(&self, key: &LockKey, mode: Mode) -> bool {
-        self.slots().get(key).is_some_and(|slot| slot.is_filled(mode))
+        self.by_key().get(key).is_some_and(|queue| queue.is_filled(mode))
     }
 
     /// Returns a writer's entry that never waits for a turn.
     pub(super) fn bypass(self: &Arc<Self>, key: &LockKey) -> QueueEntry {
-        self.enter(self.slots().entry(key.clone()).or_default(), key, Contender::new(Mode::Exclusive, false))
+        self.enter(self.by_key().entry(key.clone()).or_default(), key, Contender::new(Mode::Exclusive, false))
     }
 
     /// Returns an entry for one attempt, with a turn if one is free. Fails with the holders if this process holds or
     /// is releasing the lock, and either a holder or `mode` is exclusive.
     pub(super) fn try_join(self: &Arc<Self>, key: &LockKey, mode: Mode) -> Result<QueueEntry, Vec<Arc<HeldLease>>> {
-        let mut slots = self.slots();
-        let slot = slots.entry(key.clone()).or_default();
-        if slot.writers > 0 || (mode.is_exclusive() && slot.holders().next().is_some()) {
-            return Err(slot.holders().filter_map(Weak::upgrade).collect());
+        let mut by_key = self.by_key();
+        let queue = by_key.entry(key.clone()).or_default();
+        if queue.writers > 0 || (mode.is_exclusive() && queue.holders().next().is_some()) {
+            return Err(queue.holders().filter_map(Weak::upgrade).collect());
         }
-        let contender = Contender::new(mode, slot.is_open(mode));
-        Ok(self.enter(slot, key, contender))
+        let contender = Contender::new(mode, queue.is_open(mode));
+        Ok(self.enter(queue, key, contender))
     }
 
     /// Removes a lease, which has taken over an entry.
     pub(super) fn leave(&self, held: &HeldLease, had_turn: bool) {
-        self.change(&held.grant.claim.key, |slot| slot.remove_holder(held, had_turn));
+        self.change(&held.grant.claim.key, |queue| queue.remove_holder(held, had_turn));
     }
 
     /// Wakes every waiter, to check its state again.
     pub(super) fn wake_all(&self) {
-        self.slots().values().for_each(Slot::wake);
+        self.by_key().values().for_each(KeyQueue::wake);
     }
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        self.slots().is_empty()
+        self.by_key().is_empty()
     }
 
-    fn enter(self: &Arc<Self>, slot: &mut Slot, key: &LockKey, contender: Contender) -> QueueEntry {
-        slot.add_contender(contender);
-        QueueEntry::new(Arc::clone(self), key.clone(), contender, slot.answers)
+    fn enter(self: &Arc<Self>, queue: &mut KeyQueue, key: &LockKey, contender: Contender) -> QueueEntry {
+        queue.add_contender(contender);
+        QueueEntry::new(Arc::clone(self), key.clone(), contender, queue.answers)
     }
 
-    /// Changes the queue of `key`, and lets those continue that then may.
-    fn change(&self, key: &LockKey, change: impl FnOnce(&mut Slot)) {
-        let mut slots = self.slots();
-        let Some(slot) = slots.get_mut(key) else { return };
-        change(slot);
-        slot.pass_turns();
-        if slot.is_idle() {
-            slots.remove(key);
+    /// Changes the queue of `key`, and gives a turn to each waiter that may then contend.
+    fn change(&self, key: &LockKey, change: impl FnOnce(&mut KeyQueue)) {
+        let mut by_key = self.by_key();
+        let Some(queue) = by_key.get_mut(key) else { return };
+        change(queue);
+        queue.pass_turns();
+        if queue.is_idle() {
+            by_key.remove(key);
         }
     }
 
-    fn slots(&self) -> MutexGuard<'_, HashMap<LockKey, Slot>> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    fn by_key(&self) -> MutexGuard<'_, HashMap<LockKey, KeyQueue>> {
+        self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn outage(&self, key: &LockKey) -> Option<Outage> {
-        self.slots().get(key).and_then(|slot| slot.outage().cloned())
+        self.by_key().get(key).and_then(|queue| queue.outage().cloned())
     }
 }
 
@@ -123,7 +123,7 @@ pub(crate) struct Waiter {
     key: LockKey,
     ticket: u64,
     state: Option<Arc<WaiterState>>,
-    /// How many answers were known when the task arrived.
+    /// The key's count of answers from the store when the task arrived.
     answers: u32,
 }
 
@@ -160,15 +160,15 @@ impl Waiter {
 
     /// Returns what is ahead. The first waiter is woken when it changes.
     pub(super) fn ahead(&self) -> Ahead {
-        let slots = self.queue.slots();
-        let Some(slot) = slots.get(&self.key) else { return Ahead::Waiters };
-        if !slot.is_first(self.ticket) {
+        let by_key = self.queue.by_key();
+        let Some(queue) = by_key.get(&self.key) else { return Ahead::Waiters };
+        if !queue.is_first(self.ticket) {
             return Ahead::Waiters;
         }
-        if slot.writers == 0 {
+        if queue.writers == 0 {
             return Ahead::Contender;
         }
-        slot.holders().find_map(Weak::upgrade).map_or(Ahead::Contender, Ahead::Holder)
+        queue.holders().find_map(Weak::upgrade).map_or(Ahead::Contender, Ahead::Holder)
     }
 
     /// Returns the outage that the tasks ahead have seen.
@@ -178,8 +178,8 @@ impl Waiter {
 
     /// Returns why the turn has not arrived.
     pub(super) fn delay(&self) -> Delay {
-        match (self.queue.slots().get(&self.key), &self.state) {
-            (Some(slot), Some(waiter)) if !slot.is_busy() => slot.delay(waiter.mode, self.answers),
+        match (self.queue.by_key().get(&self.key), &self.state) {
+            (Some(queue), Some(waiter)) if !queue.is_busy() => queue.delay(waiter.mode, self.answers),
             _ => Delay::Contended,
         }
     }
@@ -188,12 +188,12 @@ impl Waiter {
 impl Drop for Waiter {
     fn drop(&mut self) {
         let Some(waiter) = self.state.take() else { return };
-        self.queue.change(&self.key, |slot| {
+        self.queue.change(&self.key, |queue| {
             // The turn cannot arrive after this check, because the mutex is locked.
             if waiter.has_turn.load(Ordering::Acquire) {
-                slot.remove_contender(Contender::new(waiter.mode, true));
+                queue.remove_contender(Contender::new(waiter.mode, true));
             } else {
-                slot.remove_waiter(self.ticket);
+                queue.remove_waiter(self.ticket);
             }
         });
     }
@@ -205,7 +205,7 @@ pub(crate) struct QueueEntry {
     pub(super) queue: Arc<LocalQueue>,
     key: LockKey,
     contender: Contender,
-    /// How many answers were known when the task arrived.
+    /// The key's count of answers from the store when the task arrived.
     answers: u32,
     is_left: AtomicBool,
 }
@@ -223,50 +223,50 @@ impl QueueEntry {
     /// it is held. The lease must [leave](LocalQueue::leave) the queue instead of this entry.
     pub(super) fn hold(self, held: &Arc<HeldLease>) {
         self.is_left.store(true, Ordering::Release);
-        if let Some(slot) = self.queue.slots().get_mut(&self.key) {
-            slot.add_holder(self.contender, held);
-            slot.pass_turns();
-            slot.wake_first();
+        if let Some(queue) = self.queue.by_key().get_mut(&self.key) {
+            queue.add_holder(self.contender, held);
+            queue.pass_turns();
+            queue.wake_first();
         }
     }
 
     /// Records that the store did not answer, at least since `since`. Returns the outage.
     pub(super) fn note_failure(&mut self, since: Moment, error: &Error) -> Outage {
-        self.set_waiting(false, |slot| slot.note_failure(since, error))
+        self.set_waiting(false, |queue| queue.note_failure(since, error))
     }
 
     /// Whether the store has answered any task of this queue.
     pub(super) fn was_ever_answered(&self) -> bool {
-        self.queue.slots().get(&self.key).is_some_and(|slot| slot.answers > 0)
+        self.queue.by_key().get(&self.key).is_some_and(|queue| queue.answers > 0)
     }
 
     /// Records that the store has answered.
     pub(super) fn note_answer(&self) {
-        self.queue.change(&self.key, Slot::note_answer);
+        self.queue.change(&self.key, KeyQueue::note_answer);
     }
 
-    /// Records that the store has answered, and that the call with these signals waits there.
+    /// Records that the store has answered "busy" to the call that `stop` belongs to.
     pub(super) fn note_waiting(&mut self, stop: &Stop) {
-        self.set_waiting(true, |slot| {
-            slot.note_waiting(stop);
-            slot.pass_turns();
-            slot.wake_first();
+        self.set_waiting(true, |queue| {
+            queue.note_waiting(stop);
+            queue.pass_turns();
+            queue.wake_first();
         });
     }
 
-    fn set_waiting<T>(&mut self, is_waiting: bool, then: impl FnOnce(&mut Slot) -> T) -> T {
-        let mut slots = self.queue.slots();
-        let slot = slots.get_mut(&self.key).expect("the slot has this entry");
-        slot.remove_contender(self.contender);
+    fn set_waiting<T>(&mut self, is_waiting: bool, then: impl FnOnce(&mut KeyQueue) -> T) -> T {
+        let mut by_key = self.queue.by_key();
+        let queue = by_key.get_mut(&self.key).expect("the queue has this entry");
+        queue.remove_contender(self.contender);
         self.contender.is_waiting = is_waiting;
-        slot.add_contender(self.contender);
-        then(slot)
+        queue.add_contender(self.contender);
+        then(queue)
     }
 
     /// Returns why the grant has not arrived.
     pub(super) fn delay(&self) -> Delay {
-        match self.queue.slots().get(&self.key) {
-            Some(slot) if !self.contender.is_waiting => slot.delay(self.contender.mode, self.answers),
+        match self.queue.by_key().get(&self.key) {
+            Some(queue) if !self.contender.is_waiting => queue.delay(self.contender.mode, self.answers),
             _ => Delay::Contended,
         }
     }
@@ -281,7 +281,7 @@ impl QueueEntry {
         if self.is_left.swap(true, Ordering::AcqRel) {
             return;
         }
-        self.queue.change(&self.key, |slot| slot.remove_contender(self.contender));
+        self.queue.change(&self.key, |queue| queue.remove_contender(self.contender));
     }
 }
 

@@ -23,13 +23,13 @@ pub(crate) async fn release_lease(
     driver: &Arc<Driver>,
     held: Arc<HeldLease>,
     planned_end: Option<PlannedEnd>,
-    patience: Duration,
+    retry_for: Duration,
 ) -> Result<Release> {
     let _blocks_shutdown = InFlight::of(driver);
     let was_held = driver.end_hold(&held, planned_end);
     held.mark_release_pending();
     let mut release = ReleaseCall { driver, held: &held, call: None, is_over: false };
-    let answer = release.run(was_held, patience).await;
+    let answer = release.run(was_held, retry_for).await;
     release.is_over = true;
     let answer = if planned_end.is_some() && !was_held { answer.map(|_| Release::NotHeld) } else { answer };
     if let Some(pending) = PendingRelease::after_release(&held, &answer) {
@@ -50,14 +50,14 @@ struct ReleaseCall<'a> {
 }
 
 impl ReleaseCall<'_> {
-    /// Sends the release until the store answers. While the store is unavailable, it retries for `patience`,
+    /// Sends the release until the store answers. While the store is unavailable, it retries for `retry_for`,
     /// but not beyond the deadline. There is always at least one retry, because a process that was paused for longer
     /// than its lease finds its connections dead.
     ///
-    /// If a reply was lost and the retry finds before the deadline that the lock is not held, then the first request
-    /// was applied, unless the lock was already lost before. With a planned end, this is so if the retry finds it after
-    /// that end.
-    async fn run(&mut self, was_held: bool, patience: Duration) -> Result<Release> {
+    /// After a lost reply, a retry may find that the lock is not held. That counts as released if the lock was held
+    /// when the release began, and the first request explains the answer: before the deadline for a plain release, and
+    /// after the planned end for a delayed one.
+    async fn run(&mut self, was_held: bool, retry_for: Duration) -> Result<Release> {
         let (deadline, planned_end) = (self.held.deadline(), self.held.planned_end());
         let is_expected = |now| planned_end.map_or(now < deadline, |end| end.at <= now);
         let mut backoff = Backoff::of_outage();
@@ -75,7 +75,7 @@ impl ReleaseCall<'_> {
             may_be_done |= error.effect() == Effect::Unknown;
             let now = Moment::now();
             let is_first = give_up_at.is_none();
-            let give_up_at = *give_up_at.get_or_insert_with(|| now.saturating_add(patience).min(deadline));
+            let give_up_at = *give_up_at.get_or_insert_with(|| now.saturating_add(retry_for).min(deadline));
             let next = backoff.next_before(give_up_at);
             if error.kind() != ErrorKind::Unavailable || !is_first && give_up_at <= next {
                 let effect = if may_be_done { Effect::Unknown } else { Effect::None };
@@ -138,19 +138,19 @@ async fn await_renewal(driver: &Arc<Driver>, held: &HeldLease) {
     }
 }
 
-/// Releases a lease after `delay`. The store keeps the lock until then, if it can. Otherwise this keeps it, and returns
-/// only after the release.
+/// Releases a lease after `delay`. The store keeps the lock until then, if it can. Otherwise the driver renews the
+/// lock, and this function returns only after the release.
 pub(crate) async fn release_lease_after(
     driver: &Arc<Driver>,
     held: Arc<HeldLease>,
     delay: Duration,
     guarantees: Guarantees,
-    patience: Duration,
+    retry_for: Duration,
 ) -> Result<Release> {
     if delay.is_zero() {
-        release_lease(driver, held, None, patience).await
+        release_lease(driver, held, None, retry_for).await
     } else if let Some(end) = PlannedEnd::after(delay, &guarantees) {
-        release_lease(driver, held, Some(end), patience).await
+        release_lease(driver, held, Some(end), retry_for).await
     } else {
         keep_until(driver, held, Moment::now().saturating_add(delay)).await
     }

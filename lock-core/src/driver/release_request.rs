@@ -12,7 +12,7 @@ use crate::{Effect, ErrorKind, Release, Result};
 pub(super) async fn send_release(driver: &Driver, held: &HeldLease) -> Result<Release> {
     // A renewal in flight could reach the store after the release.
     if held.is_renewing() {
-        // The rare cases are in boxes, because each release allocates this future.
+        // The rare cases are boxed to keep this future small, because each release allocates it.
         Box::pin(held.renewal_ended()).await;
     }
     let _freed = OnDrop(|| held.leave_queue());

@@ -12,7 +12,7 @@ use tracing::field::display;
 use tracing::{Level, Span};
 
 use super::lease_state::HoldEnd;
-use super::metrics::{self, Gauged, Metrics};
+use super::metrics::{self, GaugeGuard, Metrics};
 use crate::backend::{Backend, Grant};
 use crate::{Error, ErrorKind, FencingToken, LockKey, LossReason, Moment, Release, Result};
 
@@ -51,7 +51,7 @@ impl Reporter {
     }
 
     /// Counts a lock as held until the result is dropped.
-    pub(super) fn held(&self) -> Gauged {
+    pub(super) fn held(&self) -> GaugeGuard {
         self.metrics.held()
     }
 
@@ -148,7 +148,7 @@ impl Reporter {
 
     pub(crate) fn election_failed(&self, key: &LockKey, error: &Error) {
         let (error, key, backend) = (self.error(key, error), self.key(key), self.backend.name());
-        tracing::error!(%key, backend, %error, "the election has ended; this process is no candidate any more");
+        tracing::error!(%key, backend, %error, "the election has ended with an error; this process is no longer a candidate");
     }
 
     /// Reports a job that has succeeded, and whose record is not confirmed.
@@ -158,7 +158,7 @@ impl Reporter {
     }
 
     /// Counts a release that the store has not confirmed, until the result is dropped.
-    pub(super) fn pending_release(&self) -> Gauged {
+    pub(super) fn pending_release(&self) -> GaugeGuard {
         self.metrics.pending_release()
     }
 
@@ -199,7 +199,7 @@ pub(super) struct AcquisitionReport<'a> {
     key: &'a LockKey,
     since: Option<Moment>,
     is_over: bool,
-    _waits: Gauged,
+    _waits: GaugeGuard,
 }
 
 impl AcquisitionReport<'_> {

@@ -4,7 +4,7 @@ use super::{Backoff, Driver};
 use crate::clock::sleep_until;
 use crate::{Error, Moment, Result};
 
-/// Repeats a request that does not wait for a lock, while it fails for a cause that can pass.
+/// Paces the retries after temporary errors, for a request that does not wait for a lock.
 pub(crate) struct Retries<'a> {
     driver: &'a Driver,
     backoff: Backoff,
@@ -12,12 +12,12 @@ pub(crate) struct Retries<'a> {
 }
 
 impl<'a> Retries<'a> {
-    /// The `patience` counts from now.
-    pub(crate) fn new(driver: &'a Driver, patience: Duration) -> Self {
-        Self { driver, backoff: Backoff::of_outage(), end: Moment::now().saturating_add(patience) }
+    /// `retry_for` counts from now.
+    pub(crate) fn new(driver: &'a Driver, retry_for: Duration) -> Self {
+        Self { driver, backoff: Backoff::of_outage(), end: Moment::now().saturating_add(retry_for) }
     }
 
-    /// Waits for the next attempt, or returns `error` if there is none.
+    /// Waits until the next attempt is due. Returns `error` if it is permanent, or if the time for retries is over.
     pub(crate) async fn pause(&mut self, error: Error) -> Result<()> {
         if !error.is_temporary() || self.end <= Moment::now() {
             return Err(error);

@@ -11,52 +11,52 @@ use crate::Moment;
 /// short, and the other tasks of the runtime go on.
 pub(super) const BATCH: usize = 256;
 
-/// From this number on, new leases are renewed at random times instead of in the rhythm of their grants.
-const MANY: usize = 1_000;
+/// With at least this many leases, a new lease is first renewed at a random time, which spreads the load.
+const SPREAD_THRESHOLD: usize = 1_000;
 
-/// Every lease from its grant until its guard has released it or its loss was handled, and until no renewal of it is in
+/// Contains a lease from its grant until it is released or its loss is handled. A lease stays while a renewal is in
 /// flight.
 ///
-/// Leases that are due at the same time form a group. A group that is renewed together is usually due together again,
-/// so only the time of the group changes. With 100,000 leases, most of the work of a renewal would otherwise be to sort
-/// the lease in again.
+/// Leases that are due at the same time share a bucket. After their renewal they are usually due together again, so
+/// only the time of the bucket changes. With 100,000 leases, most of the work of a renewal would otherwise be to
+/// reinsert the lease.
 #[derive(Default)]
 pub(super) struct Schedule {
-    /// A lease knows the number of its group: the index plus one. Groups without leases are used again.
-    groups: Vec<Group>,
+    /// A lease knows the number of its bucket: the index plus one. Buckets without leases are used again.
+    buckets: Vec<Bucket>,
     unused: Vec<NonZeroU32>,
     order: BTreeMap<Place, NonZeroU32>,
-    /// How many places there were.
+    /// The `count` of the latest `Place`.
     places: u64,
     len: usize,
 }
 
-struct Group {
+struct Bucket {
     place: Place,
     leases: Vec<Arc<HeldLease>>,
 }
 
-/// Where a group is in the order. If several groups are due at the same time, the last of them may have room.
+/// Where a bucket is in the order. If several buckets are due at the same time, the last of them may have room.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     due: Moment,
-    /// Grows with each place.
+    /// Distinguishes buckets with the same due time: a later bucket has a higher count.
     count: u64,
 }
 
 impl Schedule {
     /// Adds a lease. Returns when the keeper has to handle it.
     pub(super) fn insert(&mut self, held: &Arc<HeldLease>, now: Moment) -> Option<Moment> {
-        let due = held.begin_tracking(now, self.len >= MANY)?;
+        let due = held.begin_tracking(now, self.len >= SPREAD_THRESHOLD)?;
         self.put(Arc::clone(held), due);
         Some(due)
     }
 
-    /// Sorts leases in again after their state has changed, and removes those that have ended. Returns when the keeper
-    /// has to handle the first of them, if that has changed.
+    /// Reinserts leases after their state has changed, and removes those that have ended. Returns the earliest due time
+    /// that has changed.
     pub(super) fn update(&mut self, leases: &[Arc<HeldLease>], now: Moment) -> Option<Moment> {
         if let Some((number, due)) = self.common_place(leases, now) {
-            let place = self.group(number).place;
+            let place = self.bucket(number).place;
             if place.due == due {
                 return None;
             }
@@ -64,7 +64,7 @@ impl Schedule {
             self.place(number, due);
             return Some(due);
         }
-        // In reverse, because a lease is taken from the end of its group at once.
+        // In reverse, because `update_one` searches a bucket from its end.
         leases.iter().rev().filter_map(|held| self.update_one(held, now)).min()
     }
 
@@ -73,12 +73,12 @@ impl Schedule {
         self.order.first_key_value().map(|(place, _)| place.due).filter(|due| *due != Moment::NEVER)
     }
 
-    /// The first groups that are due by `now`, with at most [`BATCH`] leases. They stay due until they are updated, so
+    /// The first buckets that are due by `now`, with at most [`BATCH`] leases. They stay due until they are updated, so
     /// a keeper that panics forgets none.
     pub(super) fn due(&self, now: Moment) -> impl Iterator<Item = &Arc<HeldLease>> {
         let due = self.order.range(..=Place { due: now, count: u64::MAX });
         let mut count = 0;
-        due.map(|(_, number)| &self.groups[index(*number)].leases)
+        due.map(|(_, number)| &self.buckets[index(*number)].leases)
             .take_while(move |leases| {
                 count += leases.len();
                 count <= BATCH
@@ -87,35 +87,35 @@ impl Schedule {
     }
 
     pub(super) fn all(&self) -> Vec<Arc<HeldLease>> {
-        self.groups.iter().flat_map(|group| &group.leases).map(Arc::clone).collect()
+        self.buckets.iter().flat_map(|bucket| &bucket.leases).map(Arc::clone).collect()
     }
 
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    /// If these leases are a whole group, and are due together again, returns the group and the time.
+    /// If these leases are a whole bucket, and are due together again, returns the bucket and the time.
     fn common_place(&self, leases: &[Arc<HeldLease>], now: Moment) -> Option<(NonZeroU32, Moment)> {
         let first = leases.first()?.tracked(now)?;
         let (number, due) = (first.0, first.1?);
-        let is_whole = self.groups[index(number)].leases.len() == leases.len();
+        let is_whole = self.buckets[index(number)].leases.len() == leases.len();
         (is_whole && leases.iter().all(|held| held.tracked(now) == Some(first))).then_some((number, due))
     }
 
     fn update_one(&mut self, held: &HeldLease, now: Moment) -> Option<Moment> {
         let (number, due) = held.tracked(now)?;
-        let group = &mut self.groups[index(number)];
-        if due == Some(group.place.due) {
+        let bucket = &mut self.buckets[index(number)];
+        if due == Some(bucket.place.due) {
             return None;
         }
-        let position = group.leases.iter().rposition(|lease| std::ptr::eq(&**lease, held))?;
-        let taken = group.leases.swap_remove(position);
+        let position = bucket.leases.iter().rposition(|lease| std::ptr::eq(&**lease, held))?;
+        let taken = bucket.leases.swap_remove(position);
         self.len -= 1;
-        if group.leases.is_empty() {
-            // Some groups keep room for a few leases, so that a loop that uses one lock needs no allocation. Not all
-            // do, because after an outage each lease has a group of its own.
-            group.leases.shrink_to(if self.unused.len() < BATCH { 4 } else { 0 });
-            self.order.remove(&group.place);
+        if bucket.leases.is_empty() {
+            // Some buckets keep room for a few leases, so that a loop that uses one lock needs no allocation. Not all
+            // do, because after an outage each lease has a bucket of its own.
+            bucket.leases.shrink_to(if self.unused.len() < BATCH { 4 } else { 0 });
+            self.order.remove(&bucket.place);
             self.unused.push(number);
         }
         match due {
@@ -128,19 +128,19 @@ impl Schedule {
     fn put(&mut self, held: Arc<HeldLease>, due: Moment) {
         let last = self.order.range(..=Place { due, count: u64::MAX }).next_back();
         let last = last.filter(|(place, _)| place.due == due).map(|(_, number)| *number);
-        let with_room = last.filter(|number| self.groups[index(*number)].leases.len() < BATCH);
+        let with_room = last.filter(|number| self.buckets[index(*number)].leases.len() < BATCH);
         let number = with_room.unwrap_or_else(|| self.open(due));
         held.track_in(Some(number));
-        self.group(number).leases.push(held);
+        self.bucket(number).leases.push(held);
         self.len += 1;
     }
 
-    /// Returns a group without leases that is due at `due`.
+    /// Returns a bucket without leases that is due at `due`.
     fn open(&mut self, due: Moment) -> NonZeroU32 {
         let number = self.unused.pop().unwrap_or_else(|| {
-            self.groups.push(Group { place: Place { due, count: 0 }, leases: Vec::new() });
-            let number = u32::try_from(self.groups.len()).ok().and_then(NonZeroU32::new);
-            number.expect("each group has a lease, and 2^32 leases do not fit into the memory")
+            self.buckets.push(Bucket { place: Place { due, count: 0 }, leases: Vec::new() });
+            let number = u32::try_from(self.buckets.len()).ok().and_then(NonZeroU32::new);
+            number.expect("each bucket has a lease, and 2^32 leases do not fit into the memory")
         });
         self.place(number, due);
         number
@@ -149,16 +149,16 @@ impl Schedule {
     fn place(&mut self, number: NonZeroU32, due: Moment) {
         self.places += 1;
         let place = Place { due, count: self.places };
-        self.group(number).place = place;
+        self.bucket(number).place = place;
         self.order.insert(place, number);
     }
 
-    fn group(&mut self, number: NonZeroU32) -> &mut Group {
-        &mut self.groups[index(number)]
+    fn bucket(&mut self, number: NonZeroU32) -> &mut Bucket {
+        &mut self.buckets[index(number)]
     }
 }
 
-/// The index of the group with this number.
+/// The index of the bucket with this number.
 fn index(number: NonZeroU32) -> usize {
     number.get() as usize - 1
 }

@@ -11,9 +11,9 @@ use super::{Driver, HeldLease, LATE, Worker};
 use crate::clock::sleep_until;
 use crate::{Effect, ErrorKind, LossReason, Moment, Result};
 
-/// How long a shutdown waits for a body of its own caller. In a `join!`, that body stops when the task is next polled.
-/// Otherwise it cannot stop before the shutdown has returned.
-const OWN_WORK: Duration = Duration::from_millis(100);
+/// How long a shutdown waits for a body that runs in the task that has called it. If both are in a `join!`, the body
+/// stops when the task is next polled. Any other such body cannot stop before the shutdown has returned.
+const OWN_BODY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A running shutdown.
 pub(crate) struct Shutdown<'a> {
@@ -32,7 +32,7 @@ impl<'a> Shutdown<'a> {
         stopped.and(drained).and(closed)
     }
 
-    /// Like `run`, but leaves to the keeper what is not done at the limit.
+    /// Like `run`, but returns after `limit`. The keeper continues what is left.
     pub(crate) async fn run_within(driver: &'a Arc<Driver>, limit: Duration) -> Result<()> {
         let give_up_at = Moment::now().saturating_add(limit);
         tokio::select! {
@@ -79,7 +79,7 @@ impl<'a> Shutdown<'a> {
     async fn await_work(&self) -> Result<()> {
         let (driver, grace) = (self.driver, self.driver.options.grace);
         let caller = Some(Worker::current());
-        for held in self.still_at_work(|worker| worker == caller, OWN_WORK).await {
+        for held in self.still_at_work(|worker| worker == caller, OWN_BODY_TIMEOUT).await {
             driver.report.kept_for_caller(&held.grant.claim.key);
         }
         let Some(held) = self.still_at_work(|worker| worker != caller, grace).await.pop() else { return Ok(()) };
@@ -104,7 +104,7 @@ impl<'a> Shutdown<'a> {
             }
         };
         let is_late = async {
-            // However late this task runs, its other futures are polled once before the limit ends.
+            // Let the other futures of this task be polled once before the timeout starts.
             tokio::task::yield_now().await;
             sleep_until(Moment::now().saturating_add(limit)).await;
         };
@@ -119,12 +119,12 @@ impl<'a> Shutdown<'a> {
     }
 
     /// Waits until no call is running and the store has answered every release. Gives up if there is no progress for
-    /// twice the backend's request limit, but not before a late keeper has been replaced.
+    /// twice the backend's request timeout, but not before a late keeper has been replaced.
     async fn drain(&self) -> Result<()> {
         let driver = self.driver;
-        let answer_limit = driver.request_limit().saturating_mul(2).max(LATE);
+        let answer_timeout = driver.request_limit().saturating_mul(2).max(LATE);
         let (mut least, mut progress) = (usize::MAX, 0);
-        let (mut give_up_at, mut at_last) = (Moment::now(), Moment::now());
+        let (mut give_up_at, mut latest) = (Moment::now(), Moment::now());
         loop {
             let mut settled = pin!(driver.settled.notified());
             settled.as_mut().enable();
@@ -136,22 +136,22 @@ impl<'a> Shutdown<'a> {
             let seen = std::mem::replace(&mut progress, driver.progress.load(Ordering::Relaxed));
             if left < least || progress != seen {
                 least = left.min(least);
-                give_up_at = Moment::now().saturating_add(answer_limit);
-                at_last = Moment::now().saturating_add(answer_limit.max(LATE * 3));
+                give_up_at = Moment::now().saturating_add(answer_timeout);
+                latest = Moment::now().saturating_add(answer_timeout.max(LATE * 3));
             }
             tokio::select! {
                 biased;
                 () = settled => {}
                 () = sleep_until(give_up_at) => {
-                    let is_late = driver.supervisor().ensure_keeper().is_some() && give_up_at < at_last;
+                    let is_late = driver.supervisor().ensure_keeper().is_some() && give_up_at < latest;
                     if is_late {
-                        give_up_at = at_last;
+                        give_up_at = latest;
                     }
                     if is_late || driver.progress.load(Ordering::Relaxed) != progress {
                         continue;
                     }
                     let message = format!(
-                        "no answer arrived for {answer_limit:?}, and the shutdown was still waiting for {}; check the \
+                        "no answer arrived for {answer_timeout:?}, and the shutdown was still waiting for {}; check the \
                          store; locks that are left in it expire with their leases",
                         unfinished(releases, calls)
                     );

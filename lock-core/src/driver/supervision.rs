@@ -1,8 +1,8 @@
 //! Every task that depends on the keeper also makes sure that one runs.
 //!
-//! The runtime of a keeper may have ended, may lack timers, or may not be driven. So a keeper that does not run on time
-//! is replaced; the old one only finishes its calls. A failed start wakes no task: another runtime is tried, and after
-//! that there is a pause.
+//! The runtime of a keeper may have ended, may lack timers, or may not be polled by any thread. So a keeper that does
+//! not run on time is replaced, and only finishes the calls that it has started. If a keeper cannot start on the
+//! configured runtime, it starts on the caller's. If that fails too, the next start follows after a pause.
 
 mod watchdog;
 
@@ -49,12 +49,12 @@ impl Supervisor<'_> {
                     return Some(until);
                 }
                 Health::Stalled => {
-                    // The late keeper will find that it was replaced, and report nothing.
+                    // Report the lag here, because a keeper that was replaced reports nothing.
                     if let Some(planned) = state.keeper.planned {
                         self.driver.report.keeper_runs(now.saturating_duration_since(planned));
                     }
                     tracing::warn!("the keeper's runtime is not driven; another runtime renews the leases from now on");
-                    // So that the next keeper does not start there again.
+                    // The next keeper must not start on the stalled runtime.
                     state.keeper.configured_runtime_failed = true;
                     state.keeper.end();
                 }
@@ -115,7 +115,7 @@ impl Supervisor<'_> {
     /// Makes sure that a keeper runs while this future is polled: it starts a missing keeper and replaces a late one.
     /// `every` is the interval of additional checks, for a caller that needs the keeper's work now.
     pub(crate) async fn supervise(self, every: Option<Duration>) -> Infallible {
-        // In a box, because many futures have room for this one, and few of them poll it.
+        // Boxed to keep the callers' futures small: many contain this future, but few poll it.
         Box::pin(self.supervise_in_place(every)).await
     }
 
@@ -163,7 +163,7 @@ pub(crate) async fn expires_within(driver: &Weak<Driver>, held: &HeldLease, marg
     watch(driver, held, check).await;
 }
 
-/// Repeats `check` after each change of the lease, and at the moment that it returns, until it succeeds.
+/// Repeats `check` until it succeeds: after each change of the lease, and at the moment that its `Err` names.
 async fn watch<T>(driver: &Weak<Driver>, held: &HeldLease, check: impl Fn() -> Result<T, Moment>) -> T {
     loop {
         let mut changed = pin!(held.changed.notified());

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::Arc;
 
-use super::limits::Limits;
 use super::queue::{Ahead, Outage, QueueEntry, Waiter};
+use super::timeouts::Timeouts;
 use super::{Backoff, Driver, LATE, nested, supervision};
 use crate::clock::sleep_until;
 use crate::{Effect, LockKey, Mode, Moment, Result};
@@ -27,14 +27,14 @@ pub(super) async fn wait_for_turn(
     driver: &Arc<Driver>,
     key: &LockKey,
     mode: Mode,
-    limits: &mut Limits,
+    timeouts: &mut Timeouts,
 ) -> Result<QueueEntry> {
     match driver.queue.join(key, mode) {
         Ok(entry) => Ok(entry),
         Err(waiter) => {
-            limits.arrived = Some(Moment::now());
-            // In a box, because the future of every acquisition would have room for it.
-            Box::pin(wait_behind(driver, key, mode, *limits, waiter)).await
+            timeouts.arrived = Some(Moment::now());
+            // Boxed, so that this case does not enlarge the future of every acquisition.
+            Box::pin(wait_behind(driver, key, mode, *timeouts, waiter)).await
         }
     }
 }
@@ -44,7 +44,7 @@ async fn wait_behind(
     driver: &Arc<Driver>,
     key: &LockKey,
     mode: Mode,
-    limits: Limits,
+    timeouts: Timeouts,
     mut waiter: Waiter,
 ) -> Result<QueueEntry> {
     driver.supervisor().ensure_keeper();
@@ -53,19 +53,19 @@ async fn wait_behind(
     loop {
         driver.check_open("acquire")?;
         let outage = waiter.outage();
-        // The limit comes first. Otherwise a waiter whose turn comes at the end of an outage would start a new retry
-        // limit.
+        // Check the timeout first. During an outage, a waiter gets its turn just when the task ahead gives up, and
+        // would otherwise start its own retries although its time is over.
         tokio::select! {
             biased;
-            () = limits.reached(driver, outage.as_ref()) => {
-                if let Some(cause) = limits.cause(driver, waiter.outage(), waiter.delay()) {
+            () = timeouts.reached(driver, outage.as_ref()) => {
+                if let Some(cause) = timeouts.cause(driver, waiter.outage(), waiter.delay()) {
                     // This waiter has not sent any request.
-                    return Err(limits.error(driver, key, mode, &cause).with_effect(Effect::None));
+                    return Err(timeouts.error(driver, key, mode, &cause).with_effect(Effect::None));
                 }
             }
             () = waiter.woken() => {}
             never = &mut warning => match never {},
-            never = hurry_ahead(driver, outage.as_ref(), limits) => match never {},
+            never = hurry_ahead(driver, outage.as_ref(), timeouts) => match never {},
             never = supervise_ahead(driver, waiter.ahead()) => match never {},
         }
         if let Some(entry) = waiter.take_entry() {
@@ -75,8 +75,8 @@ async fn wait_behind(
 }
 
 /// Makes the task ahead try again before this one gives up, because the store may be back.
-async fn hurry_ahead(driver: &Driver, outage: Option<&Outage>, limits: Limits) -> Infallible {
-    let Some((outage, end)) = outage.zip(limits.end(driver, outage)) else { return std::future::pending().await };
+async fn hurry_ahead(driver: &Driver, outage: Option<&Outage>, timeouts: Timeouts) -> Infallible {
+    let Some((outage, end)) = outage.zip(timeouts.end(driver, outage)) else { return std::future::pending().await };
     loop {
         outage.retry.notify_one();
         sleep_until(Backoff::halfway_to(end)).await;

@@ -7,7 +7,7 @@ use super::Worker;
 
 #[derive(Debug)]
 pub(crate) struct Work {
-    /// What runs the body of `run`, or else has acquired the lock.
+    /// The task or thread that runs the body of `run`. Without a body, the one that has acquired the lock.
     holder: Worker,
     has_body: bool,
     guard: GuardState,
@@ -20,7 +20,7 @@ pub(crate) struct Work {
 /// The closures of `spawn_blocking`.
 #[derive(Debug, Default)]
 struct Jobs {
-    /// By their ids, with their workers once they have started.
+    /// The id of each job, and its worker once the job has started.
     running: BTreeMap<u64, Option<Worker>>,
     /// The delay of the release that waits for them.
     release_delay: Duration,

@@ -1,15 +1,15 @@
 //! How many readers and permits of one key contend at the store together.
 //!
-//! No task follows a permit that waits at the store. Up to `WAITING_READERS` readers wait there together, because
-//! otherwise a writer of another process could come between any two of them.
+//! While a permit waits at the store, no other task gets a turn. But up to `WAITING_READERS` readers wait there
+//! together, because otherwise a writer of another process could come between any two of them.
 
 use crate::Mode;
 
 /// How many readers wait at the store together. Each costs the store an entry, and requests to keep it.
 const WAITING_READERS: u32 = 100;
 
-/// How many ask together at most. More would only wait in the backend, and delay its renewals.
-const WIDEST: u32 = 256;
+/// How many claims are in flight at most. More would only wait in the backend, and delay its renewals.
+const MAX_IN_FLIGHT: u32 = 256;
 
 /// The readers and permits that have a turn, and no grant yet.
 #[derive(Debug, Default)]
@@ -18,21 +18,21 @@ pub(super) struct SharedTurns {
     asking: u32,
     waiting_readers: u32,
     waiting_permits: u32,
-    /// The smallest size among the permits that ask. Others must not overtake them and use up their room.
+    /// The smallest semaphore size among the permits in flight. Later claims must not overtake these and fill it.
     smallest: Option<u32>,
-    /// How many were granted in a row without a wait. Each doubles the number that may ask together. So a free key
-    /// fills in a few round trips, and a full semaphore, whose other holders are unknown here, gets few waiters.
+    /// How many claims were granted in a row without a wait. Each doubles the number that may be in flight. So a free
+    /// key fills in a few round trips, and a semaphore that other processes have filled gets only a few waiters.
     streak: u32,
 }
 
 impl SharedTurns {
-    /// Whether a claim may follow them now. `entries` counts all that hold the key or contend for it in this process.
+    /// Whether another claim gets a turn now. `entries` counts the holders and contenders of the key in this process.
     pub(super) fn admit(&self, mode: Mode, entries: u32, is_outage: bool) -> bool {
         let are_too_many = self.waiting_readers > 0 && self.waiting_readers + self.asking >= WAITING_READERS;
         if self.waiting_permits > 0 || are_too_many {
             return false;
         }
-        let width = 2_u32.saturating_pow(self.streak).min(WIDEST);
+        let width = 2_u32.saturating_pow(self.streak).min(MAX_IN_FLIGHT);
         let width = match mode {
             Mode::Shared if !is_outage => width.max(WAITING_READERS),
             Mode::Permit { .. } if !is_outage => width,

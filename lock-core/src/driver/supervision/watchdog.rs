@@ -27,7 +27,7 @@ const TOLERANCE: Duration = Duration::from_millis(50);
 pub(crate) struct Watchdog {
     task: Option<JoinSet<()>>,
     wake: Arc<Notify>,
-    /// The next check follows this moment by `TOLERANCE`.
+    /// When the keeper is expected to run. The watchdog checks `TOLERANCE` later.
     due: Option<Moment>,
     /// The runtimes of the [`Dependant`]s, and how many each has.
     dependants: Vec<(Handle, usize)>,
@@ -60,8 +60,8 @@ impl Watchdog {
     }
 }
 
-/// A task or job that depends on the keeper, but cannot replace it while it blocks. Until this is dropped, the watchdog
-/// lets another worker of its runtime do that.
+/// Registers the runtime of a task or job that depends on the keeper. While that task blocks, it cannot replace a
+/// stalled keeper. So the watchdog lets another worker of the same runtime replace it.
 pub(crate) struct Dependant {
     driver: Arc<Driver>,
     runtime: Id,
@@ -135,7 +135,7 @@ fn check(driver: &Arc<Driver>, rescues: &mut Vec<(Id, AbortHandle)>) -> Option<M
     due
 }
 
-/// Runs on a free worker.
+/// Runs on a free worker. Moves the keeper to this worker, or supervises a keeper of another runtime.
 fn rescue(driver: &Arc<Driver>) {
     let keeper = driver.state().keeper.task.clone();
     match keeper {

@@ -12,7 +12,7 @@ use crate::driver::HeldLease;
 use crate::{Error, Mode, Moment};
 
 #[derive(Debug, Default)]
-pub(super) struct Slot {
+pub(super) struct KeyQueue {
     /// The number of contenders and holders.
     entries: u32,
     /// How many answers of the store were seen, for any task. It may wrap around.
@@ -22,23 +22,23 @@ pub(super) struct Slot {
     writer_has_turn: bool,
     /// The lease that holds the lock or is being released.
     holder: Option<Weak<HeldLease>>,
-    crowd: Option<Box<Crowd>>,
+    contention: Option<Box<Contention>>,
 }
 
-/// What a key with only one holder does not have, so that such a key needs little memory.
+/// The state of a key that several tasks use. It is allocated on first use, so that other keys need little memory.
 #[derive(Debug, Default)]
-struct Crowd {
-    /// Further leases that hold the lock or are being released. Empty if the slot has no holder.
+struct Contention {
+    /// Further leases that hold the lock or are being released. Empty if `KeyQueue::holder` is `None`.
     holders: BTreeMap<u64, Weak<HeldLease>>,
     /// Sorted by ticket, and so by arrival.
     waiters: BTreeMap<u64, Arc<WaiterState>>,
     shared: SharedTurns,
     /// How many contenders wait at the store.
     waiting: usize,
-    /// The number of answers when a wait at the store, or the hold of a writer, has last ended.
+    /// The value of `answers` when the lock was last known to be busy.
     last_busy: Option<u32>,
     outage: Option<Outage>,
-    /// The signals of the call that has last begun to wait at the store.
+    /// The `Stop` of the latest call that waits at the store. It carries the backend's notes about the wait.
     contender: Option<Stop>,
     /// When a writer of this process has last passed the lock on, or got it after a wait at the store.
     changed_hands_at: Option<Moment>,
@@ -74,7 +74,7 @@ pub(crate) struct Outage {
 pub(crate) enum Delay {
     /// Another client holds the lock.
     Contended,
-    /// The store grants it to the readers and permits ahead.
+    /// The store is still granting the lock to the readers and permits ahead.
     Queued,
     /// The store has not answered yet.
     Unanswered,
@@ -89,7 +89,7 @@ pub(super) struct WaiterState {
     pub(super) wake: Notify,
 }
 
-impl Slot {
+impl KeyQueue {
     /// Whether a task that arrives now gets a turn.
     pub(super) fn is_open(&self, mode: Mode) -> bool {
         self.waiters().next().is_none() && self.admits(mode)
@@ -98,25 +98,25 @@ impl Slot {
     pub(super) fn add_contender(&mut self, Contender { mode, has_turn, is_waiting }: Contender) {
         self.entries += 1;
         if is_waiting {
-            self.crowd().waiting += 1;
+            self.contention().waiting += 1;
         }
         if has_turn && mode.is_exclusive() {
             self.writer_has_turn = true;
         } else if has_turn {
-            self.crowd().shared.add(mode, is_waiting);
+            self.contention().shared.add(mode, is_waiting);
         }
     }
 
     pub(super) fn remove_contender(&mut self, Contender { mode, has_turn, is_waiting }: Contender) {
         self.entries -= 1;
         if is_waiting {
-            self.crowd().waiting -= 1;
+            self.contention().waiting -= 1;
             self.note_busy();
         }
         if has_turn && mode.is_exclusive() {
             self.writer_has_turn = false;
         } else if has_turn {
-            self.crowd().shared.remove(mode, is_waiting);
+            self.contention().shared.remove(mode, is_waiting);
         }
     }
 
@@ -128,14 +128,14 @@ impl Slot {
             self.writers += 1;
             self.writer_has_turn |= contender.has_turn;
             if contender.is_waiting {
-                self.crowd().changed_hands_at = Some(held.granted_at);
+                self.contention().changed_hands_at = Some(held.granted_at);
             }
-        } else if let Some(crowd) = &mut self.crowd {
-            crowd.shared.note_grant(contender.is_waiting);
+        } else if let Some(contention) = &mut self.contention {
+            contention.shared.note_grant(contender.is_waiting);
         }
         match self.holder {
             None => self.holder = Some(Arc::downgrade(held)),
-            Some(_) => drop(self.crowd().holders.insert(held.id, Arc::downgrade(held))),
+            Some(_) => drop(self.contention().holders.insert(held.id, Arc::downgrade(held))),
         }
         self.note_answer();
     }
@@ -145,12 +145,12 @@ impl Slot {
         if held.grant.claim.mode.is_exclusive() {
             self.writers -= 1;
             self.writer_has_turn &= !had_turn;
-            if let Some(crowd) = self.crowd.as_mut().filter(|_| self.writers == 0) {
-                crowd.changed_hands_at = Some(Moment::now());
+            if let Some(contention) = self.contention.as_mut().filter(|_| self.writers == 0) {
+                contention.changed_hands_at = Some(Moment::now());
             }
             self.note_busy();
         }
-        let further = self.crowd.as_mut().map(|crowd| &mut crowd.holders);
+        let further = self.contention.as_mut().map(|contention| &mut contention.holders);
         if self.holder.take_if(|holder| std::ptr::eq(holder.as_ptr(), held)).is_some() {
             self.holder = further.and_then(BTreeMap::pop_first).map(|(_, next)| next);
         } else if let Some(further) = further {
@@ -159,13 +159,14 @@ impl Slot {
     }
 
     pub(super) fn holders(&self) -> impl Iterator<Item = &Weak<HeldLease>> {
-        let further = self.crowd.iter().flat_map(|crowd| crowd.holders.values());
+        let further = self.contention.iter().flat_map(|contention| contention.holders.values());
         self.holder.iter().chain(further)
     }
 
     /// Whether the holders leave no room for a claim with `mode`.
     pub(super) fn is_filled(&self, mode: Mode) -> bool {
-        let holders = usize::from(self.holder.is_some()) + self.crowd.as_ref().map_or(0, |crowd| crowd.holders.len());
+        let holders = usize::from(self.holder.is_some())
+            + self.contention.as_ref().map_or(0, |contention| contention.holders.len());
         match mode {
             _ if self.writers > 0 => true,
             Mode::Exclusive => holders > 0,
@@ -175,12 +176,12 @@ impl Slot {
     }
 
     pub(super) fn add_waiter(&mut self, ticket: u64, waiter: &Arc<WaiterState>) {
-        self.crowd().waiters.insert(ticket, Arc::clone(waiter));
+        self.contention().waiters.insert(ticket, Arc::clone(waiter));
     }
 
     pub(super) fn remove_waiter(&mut self, ticket: u64) {
         let was_first = self.is_first(ticket);
-        self.crowd().waiters.remove(&ticket);
+        self.contention().waiters.remove(&ticket);
         if was_first {
             self.pass_turns();
             self.wake_first();
@@ -204,26 +205,26 @@ impl Slot {
         }
     }
 
-    /// Gives a turn to each waiter that may contend now, and forgets what no task needs. It follows every change.
+    /// Gives a turn to each waiter that may contend now, and frees unused state. Call this after every change.
     pub(super) fn pass_turns(&mut self) {
         while self.waiters().next().is_some_and(|(_, first)| self.admits(first.mode)) {
-            let (_, next) = self.crowd().waiters.pop_first().expect("there is a first waiter");
+            let (_, next) = self.contention().waiters.pop_first().expect("there is a first waiter");
             self.add_contender(Contender::new(next.mode, true));
             next.has_turn.store(true, Ordering::Release);
             next.wake.notify_one();
         }
-        let Some(crowd) = &self.crowd else { return };
-        let contenders = self.entries as usize - usize::from(self.holder.is_some()) - crowd.holders.len();
-        if contenders == 0 && crowd.holders.is_empty() && crowd.waiters.is_empty() {
-            self.crowd = None;
-        } else if contenders == crowd.waiting {
-            // No task would notice that the store is back.
+        let Some(contention) = &self.contention else { return };
+        let contenders = self.entries as usize - usize::from(self.holder.is_some()) - contention.holders.len();
+        if contenders == 0 && contention.holders.is_empty() && contention.waiters.is_empty() {
+            self.contention = None;
+        } else if contenders == contention.waiting {
+            // No task is retrying, so none would notice that the store is back.
             self.end_outage();
         }
     }
 
     pub(super) fn outage(&self) -> Option<&Outage> {
-        self.crowd.as_ref()?.outage.as_ref()
+        self.contention.as_ref()?.outage.as_ref()
     }
 
     pub(super) fn note_failure(&mut self, since: Moment, error: &Error) -> Outage {
@@ -231,8 +232,8 @@ impl Slot {
             self.wake();
         }
         let (since, retry) =
-            self.crowd().outage.take().map_or_else(|| (since, Arc::default()), |old| (old.since, old.retry));
-        self.crowd().outage.insert(Outage { since, last_error: error.clone(), retry }).clone()
+            self.contention().outage.take().map_or_else(|| (since, Arc::default()), |old| (old.since, old.retry));
+        self.contention().outage.insert(Outage { since, last_error: error.clone(), retry }).clone()
     }
 
     pub(super) fn note_answer(&mut self) {
@@ -240,31 +241,31 @@ impl Slot {
         self.end_outage();
     }
 
-    /// Records that the call with these signals waits at the store.
+    /// Records that the call that `stop` belongs to waits at the store.
     pub(super) fn note_waiting(&mut self, stop: &Stop) {
-        self.crowd().changed_hands_at = self.changed_hands_at();
-        self.crowd().contender = Some(stop.clone());
+        self.contention().changed_hands_at = self.changed_hands_at();
+        self.contention().contender = Some(stop.clone());
         self.note_answer();
     }
 
     pub(super) fn blocker(&self) -> Option<String> {
-        self.crowd.as_ref()?.contender.as_ref()?.notes().blocker.clone()
+        self.contention.as_ref()?.contender.as_ref()?.notes().blocker.clone()
     }
 
     pub(super) fn changed_hands_at(&self) -> Option<Moment> {
-        let crowd = self.crowd.as_ref()?;
-        crowd.changed_hands_at.max(crowd.contender.as_ref().and_then(|stop| stop.notes().changed_hands_at))
+        let contention = self.contention.as_ref()?;
+        contention.changed_hands_at.max(contention.contender.as_ref().and_then(|stop| stop.notes().changed_hands_at))
     }
 
     /// Whether a writer holds the lock here, or a contender waits at the store.
     pub(super) fn is_busy(&self) -> bool {
-        self.writers > 0 || self.crowd.as_ref().is_some_and(|crowd| crowd.waiting > 0)
+        self.writers > 0 || self.contention.as_ref().is_some_and(|contention| contention.waiting > 0)
     }
 
-    /// What has delayed a task without an answer of its own, which arrived when `answers` were known.
+    /// What has delayed a task that the store has not answered. `answers` is the count at that task's arrival.
     pub(super) fn delay(&self, mode: Mode, answers: u32) -> Delay {
         let age = |answers| self.answers.wrapping_sub(answers);
-        let last_busy = self.crowd.as_ref().and_then(|crowd| crowd.last_busy);
+        let last_busy = self.contention.as_ref().and_then(|contention| contention.last_busy);
         let was_busy = self.is_busy() || last_busy.is_some_and(|busy| age(busy) <= age(answers));
         match self.outage() {
             Some(outage) => Delay::Outage(outage.clone()),
@@ -279,28 +280,29 @@ impl Slot {
     }
 
     fn admits(&self, mode: Mode) -> bool {
-        let follows = |crowd: &Crowd| crowd.shared.admit(mode, self.entries, crowd.outage.is_some());
-        !self.writer_has_turn && self.crowd.as_deref().is_none_or(follows)
+        let follows =
+            |contention: &Contention| contention.shared.admit(mode, self.entries, contention.outage.is_some());
+        !self.writer_has_turn && self.contention.as_deref().is_none_or(follows)
     }
 
     fn note_busy(&mut self) {
-        if let Some(crowd) = &mut self.crowd {
-            crowd.last_busy = Some(self.answers);
+        if let Some(contention) = &mut self.contention {
+            contention.last_busy = Some(self.answers);
         }
     }
 
     fn end_outage(&mut self) {
-        if let Some(outage) = self.crowd.as_mut().and_then(|crowd| crowd.outage.take()) {
+        if let Some(outage) = self.contention.as_mut().and_then(|contention| contention.outage.take()) {
             outage.retry.notify_waiters();
             self.wake();
         }
     }
 
     fn waiters(&self) -> impl Iterator<Item = (&u64, &Arc<WaiterState>)> {
-        self.crowd.iter().flat_map(|crowd| &crowd.waiters)
+        self.contention.iter().flat_map(|contention| &contention.waiters)
     }
 
-    fn crowd(&mut self) -> &mut Crowd {
-        self.crowd.get_or_insert_default()
+    fn contention(&mut self) -> &mut Contention {
+        self.contention.get_or_insert_default()
     }
 }

@@ -5,41 +5,43 @@ use super::{Driver, nested};
 use crate::clock::sleep_until;
 use crate::{Advice, Effect, Error, ErrorKind, LockKey, Mode, Moment, Remedy};
 
-/// The time limits of one acquisition.
+/// When an acquisition gives up: at the caller's timeout, or else after a long outage.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
-    /// The caller's limit: the instant at which it ends, and the duration that was passed.
+pub(super) struct Timeouts {
+    /// The caller's timeout: the instant at which it ends, and the duration that was passed.
     pub(super) own: Option<(Moment, Duration)>,
-    /// Whether a long outage ends the acquisition. Only if the caller has not set a limit.
-    pub(super) has_outage_limit: bool,
+    /// Whether a long outage ends the acquisition. It does only if the caller has set no timeout.
+    pub(super) has_outage_timeout: bool,
     /// When the task began to wait. An earlier part of an outage does not count against it.
     pub(super) arrived: Option<Moment>,
 }
 
-impl Limits {
+impl Timeouts {
     pub(super) fn new(within: Option<Duration>) -> Self {
         Self {
-            // A limit beyond the clock's range means no limit.
+            // A timeout beyond the clock's range never ends.
             own: within.and_then(|within| Some((Moment::now().checked_add(within)?, within))),
-            has_outage_limit: within.is_none(),
+            has_outage_timeout: within.is_none(),
             arrived: None,
         }
     }
 
     pub(super) fn are_set(self) -> bool {
-        self.own.is_some() || self.has_outage_limit
+        self.own.is_some() || self.has_outage_timeout
     }
 
     /// Returns when the task gives up, unless the `outage` ends before.
     pub(super) fn end(self, driver: &Driver, outage: Option<&Outage>) -> Option<Moment> {
         match self.own {
             Some((end, _)) => Some(end),
-            None if self.has_outage_limit => self.arrived.max(Some(outage?.since))?.checked_add(outage_limit(driver)),
+            None if self.has_outage_timeout => {
+                self.arrived.max(Some(outage?.since))?.checked_add(outage_timeout(driver))
+            }
             None => None,
         }
     }
 
-    /// Waits until a limit is reached.
+    /// Waits until the acquisition times out.
     pub(super) async fn reached(self, driver: &Driver, outage: Option<&Outage>) {
         match self.end(driver, outage) {
             Some(moment) => sleep_until(moment).await,
@@ -47,8 +49,8 @@ impl Limits {
         }
     }
 
-    /// Returns why the wait ends after [`reached`](Self::reached), given what is known by now. It is `None` if the
-    /// caller has no limit of its own, and the store has answered meanwhile, if only late.
+    /// After [`reached`](Self::reached), returns what has delayed the acquisition. Returns `None` if the wait goes on:
+    /// the caller has set no timeout, and the store has answered meanwhile.
     pub(super) fn cause(self, driver: &Driver, outage: Option<Outage>, delay: Delay) -> Option<Delay> {
         if self.own.is_some() {
             return Some(delay);
@@ -58,9 +60,9 @@ impl Limits {
             .map(Delay::Outage)
     }
 
-    /// Returns the error for a reached limit: contention or failure.
+    /// Returns the error for a timeout: `TimedOut` after contention, and `Unavailable` after failures.
     pub(super) fn error(self, driver: &Driver, key: &LockKey, mode: Mode, cause: &Delay) -> Error {
-        let limit = self.own.map_or_else(|| outage_limit(driver), |(_, within)| within);
+        let limit = self.own.map_or_else(|| outage_timeout(driver), |(_, within)| within);
         let error = |kind, message: String| driver.error(kind, "acquire", message).with_key(key);
         match cause {
             Delay::Contended => timed_out(driver, key, mode, limit),
@@ -70,7 +72,7 @@ impl Limits {
                 error(ErrorKind::TimedOut, message)
             }
             Delay::Unanswered => error(ErrorKind::Unavailable, format!("the store did not answer within {limit:?}"))
-                .with_advice(Advice::about(Remedy::WaitLimit, "check that it is up, or use a longer {limit}"))
+                .with_advice(Advice::about(Remedy::WaitLimit, "check that it is up, or use a longer {timeout}"))
                 .with_effect(Effect::Unknown),
             Delay::Outage(Outage { last_error, .. }) => {
                 let error =
@@ -82,16 +84,16 @@ impl Limits {
     }
 }
 
-/// How long an outage is retried. By default, a store that is only slow also gets the time for the requests of an
-/// acquisition.
-fn outage_limit(driver: &Driver) -> Duration {
+/// How long an acquisition retries during an outage. If the store is known to be slow, the default grows by the time
+/// for three requests.
+fn outage_timeout(driver: &Driver) -> Duration {
     const REQUESTS: u32 = 3;
 
     let grown = driver.backend.grown_request_limit().filter(|_| driver.options.has_default_unavailable_after());
     driver.options.unavailable_after.saturating_add(grown.unwrap_or_default().saturating_mul(REQUESTS))
 }
 
-/// Returns the error for a lock that others had during `limit`, or at the only attempt if `limit` is zero.
+/// Returns the error for a lock that was busy throughout `limit`, or at the only attempt if `limit` is zero.
 pub(super) fn timed_out(driver: &Driver, key: &LockKey, mode: Mode, limit: Duration) -> Error {
     let has_changed_hands = driver.queue.changed_hands_at(key) > Some(Moment::now().saturating_sub(limit));
     let message = if let Some(message) = nested::explain_timeout(driver, key, mode, limit, has_changed_hands) {
@@ -105,7 +107,7 @@ pub(super) fn timed_out(driver: &Driver, key: &LockKey, mode: Mode, limit: Durat
     } else if has_changed_hands {
         format!("the lock changed hands, but this call had no turn within {limit:?}; try again later or wait longer")
     } else {
-        // Not every store tells a waiter of the turns before its own.
+        // The lock may still have changed hands, because not every store reports that to a waiter.
         format!("another client holds the lock, or is next, after a wait of {limit:?}; try again later or wait longer")
     };
     driver.error(ErrorKind::TimedOut, "acquire", message).with_key(key)
