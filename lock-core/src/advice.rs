@@ -3,16 +3,16 @@ use std::fmt;
 
 /// What to do about an [`Error`](crate::Error). `Display` is the end of that error's message.
 ///
-/// Advice often names an option of a library. A program whose users set that option in another way can put its own
-/// name there.
+/// Advice often names an option of a library. If your program has another name for that option, such as a flag or an
+/// environment variable, replace the name with [`with_name`](Advice::with_name).
 ///
 /// # Examples
 ///
 /// ```
 /// use lock_core::{Advice, Remedy};
 ///
-/// let advice = Advice::about(Remedy::RequestLimit, "raise {the request limit}, or check the server");
-/// assert_eq!(advice.to_string(), "raise the request limit, or check the server");
+/// let advice = Advice::about(Remedy::RequestLimit, "raise {the request timeout}, or check the server");
+/// assert_eq!(advice.to_string(), "raise the request timeout, or check the server");
 /// assert_eq!(advice.with_name("LOCK_TIMEOUT").to_string(), "raise LOCK_TIMEOUT, or check the server");
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,13 +23,13 @@ pub struct Advice {
 }
 
 impl Advice {
-    /// Creates advice about `remedy`. If `text` names the option or the call for it, those words stand in braces.
+    /// Creates advice about `remedy`. If `text` names an option or a call, enclose that name in braces.
     #[must_use]
     pub const fn about(remedy: Remedy, text: &'static str) -> Self {
         Self { text: Cow::Borrowed(text), remedy: Some(remedy), name: None }
     }
 
-    /// Returns what the advice is about. Decide by this, because the words may change in any release.
+    /// Returns what the advice is about. Match on this value, because the text may change in any release.
     #[must_use]
     pub const fn remedy(&self) -> Option<Remedy> {
         self.remedy
@@ -71,7 +71,7 @@ pub enum Remedy {
     Network,
     /// The user and the password.
     Login,
-    /// The server's certificate, and the authorities that the client trusts.
+    /// The server's certificate, and the CAs that the client trusts.
     Authority,
     /// The client's certificate.
     Certificate,
@@ -93,6 +93,6 @@ pub enum Remedy {
     Migration,
     /// The call that takes a lock away from its holder.
     ForcedRelease,
-    /// Something that only code can do. The advice still makes sense with an empty name.
+    /// A change to the program's code. The advice still makes sense with an empty name.
     Code,
 }

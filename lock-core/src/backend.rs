@@ -27,7 +27,7 @@
 //!     }
 //! // and so on: only a few methods have defaults
 //! #   fn guarantees(&self) -> Guarantees { self.0.guarantees() }
-//! #   async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> { self.0.acquire(claim, stop).await }
+//! #   async fn acquire(&self, c: &Claim, stop: &Stop) -> Result<Option<Grant>> { self.0.acquire(c, stop).await }
 //! #   async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> { self.0.renew(batch).await }
 //! #   async fn release(&self, grant: &Grant) -> Result<Release> { self.0.release(grant).await }
 //! #   async fn abandon(&self, claim: &Claim) -> Result<Undone> { self.0.abandon(claim).await }
@@ -40,9 +40,10 @@
 //!
 //! # Versions
 //!
-//! A default that is wrong for a store would go unnoticed. So a method has one only if that is safe for every store,
-//! as the refusals of [`Backend::supports`] and [`Backend::force_release_seen`] are. Later releases keep a
-//! backend working, so a method that they add must have a default too, and [`Guarantees`] gets no further field. A new
+//! A default that is wrong for a store would go unnoticed. So a method has a default only if it is safe for every
+//! store. For example, [`Backend::supports`] and [`Backend::force_release_seen`] refuse by default.
+//!
+//! Later releases do not break a backend: every new method has a default, and [`Guarantees`] gets no new field. A new
 //! variant of a `#[non_exhaustive]` enum breaks no backend.
 
 pub mod batch;
@@ -83,7 +84,7 @@ use crate::{Effect, Error, ErrorKind, FencingToken, LockKey, Mode, Release, Resu
 /// that may have been applied. (It may send a request to another endpoint if the first endpoint certainly never
 /// received it, or if the request is safe to repeat.)
 ///
-/// **Every call ends in bounded time.** The backend enforces a limit per request, with [`timeout()`]. Only
+/// **Every call ends in bounded time.** The backend gives each request a timeout, with [`timeout()`]. Only
 /// [`acquire`](Backend::acquire) may take longer, and only while it waits for its turn, not while it waits for a reply.
 ///
 /// **The driver runs every call to its end.** It drops the future of a call only together with its runtime.
@@ -103,7 +104,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// Returns whether this backend, as it is configured, grants claims with this mode. No I/O. By default it has only
     /// exclusive locks. A backend that wraps another one must forward this call.
     ///
-    /// The driver sends no claim with another mode. A backend that gets one all the same refuses it with
+    /// The driver sends no claim with an unsupported mode. A backend that still gets such a claim refuses it with
     /// [`Mode::check`], or grants it exclusively.
     ///
     /// # Contract
@@ -121,8 +122,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
         mode.is_exclusive()
     }
 
-    /// Returns the limit of a request while it has [grown](RequestLimit) because the store is slow. The driver then
-    /// waits longer, too. No I/O. By default it is `None`. A backend that wraps another one should forward this call.
+    /// Returns the request timeout while it has [grown](RequestLimit) because the store is slow. The driver then waits
+    /// longer, too. No I/O. By default it is `None`. A backend that wraps another one should forward this call.
     fn grown_request_limit(&self) -> Option<Duration> {
         None
     }
@@ -151,8 +152,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
     ///
     /// - It returns `None` only after `stop`, and has left any queue by then.
     /// - A grant that is on its way when `stop` is fired is returned, not dropped.
-    /// - The wait does not shorten the lease: the grant has as much time left as that of a free lock. If a session keeps
-    ///   the entry, it may have only about two thirds of that ttl, as a lease that is about to be renewed.
+    /// - The wait does not shorten the lease: the grant has as much time left as that of a free lock. If a session
+    ///   keeps the entry, it may have only about two thirds of that ttl, like a lease that is about to be renewed.
     /// - A waiter notices the end of the holder's lease without any message.
     /// - Once the store has answered "busy", [`Stop::report_waiting`] has been called.
     /// - An idle waiter sends almost no requests.
@@ -194,8 +195,8 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// # Contract
     ///
     /// - It frees its own lock and wakes a waiter.
-    /// - If another client has acquired the lock meanwhile, it keeps the lock, and the answer is `NotHeld`, if the
-    ///   guarantees say so.
+    /// - If another client has acquired the lock meanwhile, that client keeps the lock, and the answer is `NotHeld`, if
+    ///   the guarantees say so.
     /// - A lock whose lease has ended returns `NotHeld`, even if no other client has acquired it.
     /// - A second release of the same grant returns `NotHeld` and changes nothing.
     /// - One release ends one hold of a re-entrant lock.
@@ -237,19 +238,19 @@ pub trait Backend: Debug + Send + Sync + 'static {
     ///
     /// # Contract
     ///
-    /// - It lists once every held key in this backend's namespace that begins with the prefix, byte for byte.
+    /// - It lists every held key in this backend's namespace that begins with the prefix, byte for byte, exactly once.
     ///
     /// # Errors
     ///
-    /// `Unsupported` if the store cannot distinguish our keys from others; otherwise as for
+    /// `Unsupported` if the store cannot distinguish the keys of locks from other keys; otherwise as for
     /// [`inspect`](Backend::inspect).
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>>;
 
     /// Releases the lock, no matter which client holds it. The holder notices at its next renewal.
     ///
-    /// It ends only the grants that it finds. A request may arrive after the call has failed, so it must name them.
-    /// A late acquire may create the entry of the same claim again, but with a new fencing token. So renewals and
-    /// releases compare the token too.
+    /// It ends only the grants that it has read. Its request must name these grants, because the request may arrive
+    /// late, when the lock has a new holder. A late acquire may re-create the entry of an ended claim, but with a new
+    /// fencing token. So renewals and releases compare the token too.
     ///
     /// # Contract
     ///
@@ -269,7 +270,7 @@ pub trait Backend: Debug + Send + Sync + 'static {
     /// # Contract
     ///
     /// - It ends the grant that was seen, also after a renewal.
-    /// - If the lock has passed on, or was seen free, it returns `NotHeld` and changes nothing.
+    /// - If the lock has changed hands, or was seen free, it returns `NotHeld` and changes nothing.
     ///
     /// # Errors
     ///

@@ -19,7 +19,7 @@
 //! }
 //! ```
 //!
-//! One background thread has the connections and renews the leases, however long your thread is busy. The methods are
+//! One background thread runs the connections and renews the leases, however long your thread is busy. The methods are
 //! those of the async types, which describe their errors. Four things differ:
 //!
 //! - **Nothing can cancel your work.** Call [`LockGuard::check`] before each effect that the lock guards.
@@ -114,8 +114,8 @@ impl Locks {
         self.background.wait(async move { locks.backend().force_release(&key).await })
     }
 
-    /// Ends every lease and every wait, also those of other threads. The lock of a [`run`](Lock::run) is released
-    /// when its body has returned. The shutdown waits for that, unless this body has called it.
+    /// Ends every lease and every wait, also those of other threads. The lock of a [`run`](Lock::run) is released when
+    /// its body has returned. The shutdown waits for that, except for a body that calls `shutdown` itself.
     ///
     /// # Errors
     ///
@@ -177,7 +177,7 @@ impl Lock {
         self.lock.key()
     }
 
-    /// Acquires the lock, and waits until it is free.
+    /// Waits until the lock is free, and acquires it.
     ///
     /// # Errors
     ///
@@ -187,7 +187,7 @@ impl Lock {
         Ok(self.guard(self.background.wait(async move { lock.acquire().await })?))
     }
 
-    /// Acquires the lock, and waits for at most `limit`.
+    /// Like [`acquire`](Lock::acquire), but waits for at most `limit`.
     ///
     /// # Errors
     ///
@@ -211,12 +211,12 @@ impl Lock {
     ///
     /// # Errors
     ///
-    /// As for these two.
+    /// As for [`acquire`](Lock::acquire) and [`LockGuard::run`].
     pub fn run<T>(&self, body: impl FnOnce(&LockGuard) -> T) -> Result<T> {
         self.acquire()?.run(body)
     }
 
-    /// Like [`run`](Lock::run), but waits for the lock for at most `limit`. The limit does not apply to `body`.
+    /// Like [`run`](Lock::run), but waits for the lock for at most `limit`. The timeout does not apply to `body`.
     ///
     /// # Errors
     ///
@@ -243,7 +243,7 @@ impl Lock {
 #[derive(Debug)]
 #[must_use = "a guard that is dropped releases its lock at once; bind it to a named variable, such as `_guard`"]
 pub struct LockGuard {
-    /// Shared only during a call. It is dropped first, so that the last handle finds its release.
+    /// Shared only during a call. It is dropped before `background`, so that the final shutdown sends its release.
     guard: Arc<crate::LockGuard>,
     background: Arc<Background>,
 }

@@ -1,7 +1,7 @@
 //! What the libraries and the program `hasp` must agree on. A released `hasp` may be built with a later version of this
 //! crate, so these items stay, although they are not meant for other programs.
 
-/// Stands between the key and the id in the key of a record.
+/// Separates the job's key from the run's id in the key of a record.
 pub const RECORD_SEPARATOR: &str = crate::lock::once::SEPARATOR;
 
 /// The `name:` of a warning about something that endangers no lock, no record of a run and no secret. `hasp --quiet`

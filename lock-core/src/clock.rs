@@ -15,12 +15,12 @@ pub(crate) const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// Its range is about 290 years.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment {
-    /// Nanoseconds since [`START`], never zero. So it has half the size of an `Instant`, also in an `Option`, because
-    /// each held lease has several.
+    /// Nanoseconds since [`START`], never zero. Each held lease stores several moments, and this form has half the size
+    /// of an `Instant`, even in an `Option`.
     nanos: NonZeroI64,
 }
 
-/// Stands for the moment [`START`] itself.
+/// Represents [`START`] itself, because a moment cannot be zero.
 const AFTER_START: NonZeroI64 = NonZeroI64::new(1).expect("one is not zero");
 
 /// When this process first read the clock.
@@ -102,7 +102,8 @@ pub(crate) async fn sleep_until(moment: Moment) {
     }
 }
 
-/// For how many nanoseconds the machine has been suspended since it started, if tokio's clock has run for `since_start`.
+/// Returns the nanoseconds that the machine has been suspended since boot. `since_start` is tokio's time since
+/// [`START`].
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 fn suspended(since_start: i64) -> i64 {
     use std::sync::atomic::{AtomicI64, Ordering};
@@ -116,8 +117,8 @@ fn suspended(since_start: i64) -> i64 {
     use nix::sys::time::TimeValLike;
     use nix::time::ClockId;
 
-    /// Two clocks cannot be read at the same instant. So growth below 5 ms counts as jitter: the last value is kept, and
-    /// paused time stays exact.
+    /// Two clocks cannot be read at the same instant. So growth below 5 ms counts as jitter: the last value is kept,
+    /// and paused time stays exact.
     const JITTER: i64 = 5_000_000;
     /// What `AWAKE` showed at [`START`].
     static AWAKE_AT_START: LazyLock<i64> = LazyLock::new(|| read(AWAKE) - signed_nanos(START.into_std().elapsed()));

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use crate::{Advice, LockKey};
 
-/// The result of the fallible calls of this workspace.
+/// The result of Hasp's fallible calls.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The reason why a call failed, and whether the request may still have been applied.
@@ -89,16 +89,16 @@ impl Error {
         self
     }
 
-    /// Marks a refusal whose cause is a passing state of the store, such as a full memory.
+    /// Marks a refusal whose cause is a temporary state of the store, such as being out of memory.
     #[must_use]
     pub fn temporary(mut self) -> Self {
         Arc::make_mut(&mut self.0).is_temporary = true;
         self
     }
 
-    /// Returns whether the cause is a state of the store that can pass without a change to the client: every
-    /// [`Unavailable`](ErrorKind::Unavailable), and a refusal by a store that is full.
-    /// [`Lock::elect`](crate::Lock::elect) waits these out.
+    /// Returns whether the cause can go away without a change to the client. That is true of every
+    /// [`Unavailable`](ErrorKind::Unavailable), and of a refusal by a store that is full.
+    /// [`Lock::elect`](crate::Lock::elect) retries after these errors.
     #[must_use]
     pub fn is_temporary(&self) -> bool {
         self.0.is_temporary
@@ -140,13 +140,13 @@ impl Error {
         &self.0.message
     }
 
-    /// Returns what to do, if the error has that as data. Otherwise the [problem](Self::problem) says it.
+    /// Returns the advice, if the error stores it separately. Otherwise the [problem](Self::problem) includes it.
     #[must_use]
     pub fn advice(&self) -> Option<&Advice> {
         self.0.advice.as_ref()
     }
 
-    /// Records whether the acquisition had waited for a busy lock, so that its requests are known to work.
+    /// Records whether the acquisition had waited for a busy lock. If so, its requests are known to work.
     pub(crate) fn after_wait(mut self, has_waited: bool) -> Self {
         Arc::make_mut(&mut self.0).follows_wait = has_waited;
         self
@@ -214,15 +214,15 @@ impl std::error::Error for Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// Other clients had the lock until the caller's limit. This is normal contention: answer "busy, try again
+    /// Other clients had the lock until the caller's timeout. This is normal contention: answer "busy, try again
     /// later", such as HTTP 409 or 503, or put the message back into its queue.
     TimedOut,
     /// This client no longer holds the lock, and another client may hold it. Stop the work that the lock guards and do
     /// not commit it. The work may be repeated from the start, under a new guard.
     Lost,
-    /// The store cannot be reached, or cannot answer now. `acquire` retries this kind, so when you see it, the
-    /// caller's limit or [`Options::unavailable_after`](crate::Options::unavailable_after) has passed. Refuse the work
-    /// for now, such as with HTTP 503, and try again later.
+    /// The store cannot be reached, or cannot answer now. A call that waits for a lock returns this kind only after it
+    /// has retried until its timeout, or for [`Options::unavailable_after`](crate::Options::unavailable_after). Refuse
+    /// the work for now, such as with HTTP 503, and try again later.
     Unavailable,
     /// The store refuses the request: wrong credentials, a missing permission, or a limit of the store. A retry does
     /// not help, unless the error [is temporary](Error::is_temporary); alert an operator. The message names what is
@@ -235,8 +235,8 @@ pub enum ErrorKind {
     /// or another call.
     Unsupported,
     /// The backend does not understand the store's answer: the store has an unknown version, or there is a bug. Treat
-    /// it like `Unavailable` and report it. A waiter or candidate whose requests have worked before takes it for
-    /// an outage.
+    /// it like `Unavailable` and report it. A call that has already waited for the lock or led an election retries
+    /// after this kind, as in an outage.
     Backend,
     /// [`Locks::shutdown`](crate::Locks::shutdown) has started: no lock can be acquired any more, and every held lock
     /// is lost. Stop or refuse the work, such as with HTTP 503, and let another process do it.

@@ -14,8 +14,8 @@ impl FencingToken {
         Self(value)
     }
 
-    /// Returns the value, to send it with a write. The tokens of all backends in this workspace fit into a signed
-    /// 64-bit integer, such as the `BIGINT` of a database.
+    /// Returns the value, to send it with a write. The tokens of all of Hasp's backends fit into a signed 64-bit
+    /// integer, such as the `BIGINT` of a database.
     #[must_use]
     pub const fn value(self) -> u64 {
         self.0
@@ -78,8 +78,8 @@ impl Fence {
         compare(token, self.greatest.fetch_max(token.0, Ordering::AcqRel), "admit")
     }
 
-    /// Like [`admit`](Fence::admit), but does not remember `token`. For the holder of a [shared
-    /// lock](crate::Lock::shared), which would otherwise shut out the other readers with smaller tokens.
+    /// Like [`admit`](Fence::admit), but does not remember `token`. Use it for the holder of a [shared
+    /// lock](crate::Lock::shared), because `admit` would shut out other readers that have smaller tokens.
     ///
     /// # Errors
     ///

@@ -12,15 +12,16 @@ use crate::{LockKey, Moment, Result};
 const READ_AT_ONCE: usize = 64;
 
 /// With many locks, a pause is at least this many times as long as a reading, so that the store is not kept busy.
-const PAUSE_PER_READING: u32 = 10;
+const PAUSE_FACTOR: u32 = 10;
 
-/// The quickest of this many readings shows their cost. The others may have waited for a store that stood still.
-const READINGS: usize = 16;
+/// The quickest of this many readings estimates their cost. Slower readings may have waited for a stalled store.
+const DURATION_SAMPLES: usize = 16;
 
-/// Follows who holds locks, without taking part. [`Lock::follow`](crate::Lock::follow) makes one for a single lock.
+/// Reports who holds locks, without acquiring them. [`Lock::follow`](crate::Lock::follow) creates one for a single
+/// lock.
 ///
-/// **It gives a hint, and never a lock.** The holder may have changed before you act, and one that comes and goes
-/// between two readings is missed. Use it to show the leader or to send it requests; the leader must still check its
+/// **Its result is only a hint.** The holder may have changed before you act, and a holder that comes and goes between
+/// two readings is missed. Use a follower to show the leader or to send it requests; the leader must still check its
 /// own guard.
 ///
 /// It works on every store, because it only [inspects](Backend::inspect) the locks, once a second by default. It has no
@@ -75,7 +76,7 @@ pub struct Sighting {
     pub key: LockKey,
     /// Its state, with the holder's label and fencing token as far as the store knows them.
     pub state: Inspection,
-    /// Its state at the reading before, if that had this lock.
+    /// Its state at the previous reading, if that reading included this lock.
     pub before: Option<Inspection>,
 }
 
@@ -111,7 +112,7 @@ impl Follower {
         self
     }
 
-    /// Waits until a lock is acquired, is freed, or has another holder or number of holders. A renewal is no change.
+    /// Waits until a lock is acquired, is freed, or has another holder or number of holders. A renewal is not a change.
     /// The first calls return the present state of each lock, and so do the first calls after an error.
     ///
     /// # Errors
@@ -133,7 +134,7 @@ impl Follower {
     }
 
     /// Waits until the next reading is due, and returns every lock, whether it has changed or not. The first reading is
-    /// due at once. Use either this or [`changed`](Self::changed), which does not report what this has returned.
+    /// due at once. Do not mix it with [`changed`](Self::changed), which skips the changes that `read` has seen.
     ///
     /// # Errors
     ///
@@ -150,7 +151,7 @@ impl Follower {
         let states = self.states().await;
         self.has_failed = states.is_err();
         let cost = if self.has_failed { Duration::ZERO } else { self.cost(began) };
-        let pause = self.interval.max(cost.saturating_mul(PAUSE_PER_READING)).max(Duration::from_millis(1));
+        let pause = self.interval.max(cost.saturating_mul(PAUSE_FACTOR)).max(Duration::from_millis(1));
         self.next_reading = Some(Moment::now().saturating_add(pause));
 
         let states = states?;
@@ -160,9 +161,9 @@ impl Follower {
         Ok(states.map(|(key, state)| Sighting { before: known.get(&key).cloned(), key, state }).collect())
     }
 
-    /// Returns for how long a reading keeps the store busy, now that one which `began` then has succeeded.
+    /// Records the duration of a successful reading, and estimates how long a reading keeps the store busy.
     fn cost(&mut self, began: Moment) -> Duration {
-        self.durations.truncate(READINGS - 1);
+        self.durations.truncate(DURATION_SAMPLES - 1);
         self.durations.push_front(Moment::now().saturating_duration_since(began));
         let is_cheap = matches!(&self.selection, Selection::Keys(keys) if keys.len() <= READ_AT_ONCE);
         let quickest = self.durations.iter().copied().min();

@@ -46,7 +46,7 @@ pub struct LockGuard {
     watch: Option<Watch>,
     /// Set if this guard is lent to a closure of `spawn_blocking`. Dropping it then ends that job.
     job: Option<u64>,
-    /// Whether `spawn_blocking` was ever called, so that other guards need not ask their lease.
+    /// Whether `spawn_blocking` was ever called. If not, the guard need not lock the lease's state to look for jobs.
     has_spawned: AtomicBool,
 }
 
@@ -72,7 +72,7 @@ impl LockGuard {
         self.watched().held.grant.fencing_token
     }
 
-    /// Returns what the backend has granted. With it, a backend's crate can offer more than this type does, such as
+    /// Returns what the backend has granted. A backend's crate uses the grant for features of its own, such as
     /// `lock_postgres::FenceTransaction`. The lease may have been renewed since.
     #[must_use]
     pub fn grant(&self) -> &Grant {
@@ -91,14 +91,14 @@ impl LockGuard {
         self.watched().remaining()
     }
 
-    /// Returns whether the lock is held now. The answer is exact: it depends only on the clock, not on a reply or
-    /// another task.
+    /// Returns whether the lock is held now. It compares the clock with the deadline, so it depends on no reply and no
+    /// other task. If the store loses the lock earlier, the guard may not notice that until the next renewal.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.watched().is_held()
     }
 
-    /// Fails if the lock is lost. Call it with `?` before each effect that the lock guards. Exact, like
+    /// Fails if the lock is lost. Call it with `?` before each effect that the lock guards. It needs no I/O, like
     /// [`is_held`](LockGuard::is_held).
     ///
     /// # Errors
@@ -129,8 +129,8 @@ impl LockGuard {
     /// the old lease, and it never re-creates a lost lock. A renewed lease uses the new ttl from now on.
     ///
     /// If the new lease ends before the current deadline, no request is needed: the deadline moves at once, and a lease
-    /// that is not renewed is released at its new deadline. Otherwise the call sends one request, after a renewal in
-    /// flight. It returns by the deadline at the latest.
+    /// that is not renewed is released at its new deadline. Otherwise the call waits for any renewal in flight, and
+    /// then sends one request. It returns by the deadline at the latest.
     ///
     /// # Errors
     ///
@@ -153,7 +153,7 @@ impl LockGuard {
     /// [`check`](Watch::check) it. For blocking work, call [`spawn_blocking`](LockGuard::spawn_blocking) on the guard.
     /// If such work outlives `body`, `run` returns, and the lock is released when that work has returned too.
     ///
-    /// After a shutdown or `max_hold`, the lock is kept until `body` has stopped, within the limit of
+    /// After a shutdown or `max_hold`, the lock is kept until `body` has stopped, but it is renewed for at most
     /// [`Options::grace`](crate::Options::grace).
     ///
     /// If the lock was lost, the value of a finished `body` is dropped too. To keep the value, use
@@ -168,7 +168,7 @@ impl LockGuard {
     /// that the lock is no longer held; [`ErrorKind::ShutDown`] if [`Locks::shutdown`](crate::Locks::shutdown) ended
     /// the lock.
     ///
-    /// If the release fails for another reason, or is not answered within the backend's request limit (at least one
+    /// If the release fails for another reason, or is not answered within the backend's request timeout (at least one
     /// second), `run` returns the value, and the keeper continues with the release.
     ///
     /// # Panics
@@ -219,7 +219,7 @@ impl LockGuard {
     /// [`tokio::task::spawn_blocking`], whose work goes on without the lock when its caller is cancelled.
     ///
     /// `work` starts at once, unless the lock is lost. **Nothing can cancel it**, so it must call
-    /// [`check`](LockGuard::check) before each effect. That fails when the work should stop:
+    /// [`check`](LockGuard::check) before each effect. The check fails when the work should stop:
     ///
     /// - After a loss.
     /// - After a shutdown or `max_hold`. The lease is still renewed for [`Options::grace`](crate::Options::grace), and
@@ -299,15 +299,14 @@ impl LockGuard {
     }
 
     /// Releases the lock, but only after `delay`: until then it stays held, even if this process ends. Use it to keep a
-    /// minimum distance between two runs of a job. For one run of a schedule, use [`Lock::once`](crate::Lock::once).
+    /// minimum interval between two runs of a job. For one run of a schedule, use [`Lock::once`](crate::Lock::once).
     ///
-    /// The call returns as soon as the store has confirmed the end of the lock, and the store then frees it by itself.
-    /// The next holder gets the lock when it next tries, which is at the latest after the backend's idle interval. A
-    /// [watch](LockGuard::watch) reports [`LossReason::Released`] as soon as the store keeps the lock.
+    /// The call returns as soon as the store has confirmed the delay. The store later frees the lock by itself. The
+    /// next holder gets the lock when it next tries, which is at the latest after the backend's idle interval. A
+    /// [watch](LockGuard::watch) reports [`LossReason::Released`] as soon as the delay is confirmed.
     ///
-    /// If the store cannot keep a lock without its client, as
-    /// [`Guarantees::outlives_client`](crate::backend::Guarantees::outlives_client) says, or if `delay` is below its
-    /// minimum ttl, then this call keeps and renews the lock for `delay`, releases it, and returns only then. A `delay`
+    /// If the store [cannot keep a lock without its client](crate::backend::Guarantees::outlives_client), or `delay` is
+    /// below its minimum ttl, this call renews the lock during `delay`, releases it, and only then returns. A `delay`
     /// of zero is a [`release`](LockGuard::release). [`Options::max_hold`](crate::Options::max_hold) does not limit
     /// `delay`. The delay begins when the work of [`spawn_blocking`](LockGuard::spawn_blocking) has returned.
     ///
@@ -323,8 +322,8 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, only the result is lost: the keeper does the rest. It needs the process for that:
-    /// until the store has answered or, if the store cannot keep the lock, for all of `delay`.
+    /// If the future is dropped, only the result is lost: the keeper does the rest. The process must keep running until
+    /// the store has answered or, if the store cannot keep the lock, for all of `delay`.
     ///
     /// # Examples
     ///
@@ -345,25 +344,25 @@ impl LockGuard {
     /// # }
     /// ```
     pub async fn release_after(self, delay: Duration) -> Result<Release> {
-        let patience = self.handle.driver.options.unavailable_after;
-        self.release_patiently_after(delay, patience).await
+        let retry_for = self.handle.driver.options.unavailable_after;
+        self.release_after_with_retries(delay, retry_for).await
     }
 
-    /// Like [`release_after`](Self::release_after), but retries for `patience`.
-    pub(crate) async fn release_patiently_after(mut self, delay: Duration, patience: Duration) -> Result<Release> {
+    /// Like [`release_after`](Self::release_after), but retries a failed request for up to `retry_for`.
+    pub(crate) async fn release_after_with_retries(mut self, delay: Duration, retry_for: Duration) -> Result<Release> {
         let driver = &self.handle.driver;
         lease::check_ttl(delay, Duration::ZERO, driver.backend.name(), "release_after")
             .map_err(|error| error.with_key(self.key()))?;
         self.stop_jobs(delay).await;
         let guarantees = driver.guarantees();
         match self.watch.take() {
-            Some(Watch { held, .. }) => driver::release_lease_after(driver, held, delay, guarantees, patience).await,
+            Some(Watch { held, .. }) => driver::release_lease_after(driver, held, delay, guarantees, retry_for).await,
             None => Ok(Release::NotHeld),
         }
     }
 
-    /// From now on, no end that this process causes frees the lock before this guard is dropped, or the lease has run
-    /// out. The caller checks the lock afterwards, and then starts its body.
+    /// Marks the start of a body. From now on, a shutdown or `max_hold` does not free the lock until this guard is
+    /// dropped or the lease has expired. The caller must check the lock after this call, before it starts the body.
     pub(crate) fn begin_work(&self) {
         self.watched().held.begin_work();
     }

@@ -24,7 +24,7 @@ impl LockKey {
     /// character.
     pub fn new(name: impl AsRef<str>) -> Result<Self> {
         let name = name.as_ref();
-        let fault = if name.is_empty() {
+        let problem = if name.is_empty() {
             "the key is empty; use the name of the resource, such as `orders/42`".to_owned()
         } else if name.len() > Self::MAX_BYTES {
             format!("the key has {} bytes, but the maximum is {}; hash its long part", name.len(), Self::MAX_BYTES)
@@ -33,7 +33,7 @@ impl LockKey {
         } else {
             return Ok(Self(Arc::from(name)));
         };
-        Err(Error::new(ErrorKind::InvalidInput, Effect::None, "lock-core", "key", fault))
+        Err(Error::new(ErrorKind::InvalidInput, Effect::None, "lock-core", "key", problem))
     }
 
     /// Returns the key as text.

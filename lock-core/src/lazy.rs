@@ -17,8 +17,8 @@ use crate::{Effect, Error, ErrorKind, LockKey, Mode, Moment, Release, Result};
 /// A backend that connects on first use, for a program that must start while its store is down.
 ///
 /// While the store cannot be reached, each call fails with the error of the attempt to connect, such as `Unavailable`.
-/// Calls that arrive during an attempt wait for its result, for at most 12 s. Once connected, the backend reconnects by
-/// itself.
+/// Calls that arrive during an attempt wait for its result, and try themselves if it takes more than 12 s. Once
+/// connected, the backend reconnects by itself.
 ///
 /// A wrong address, a wrong password or a missing permission is reported by the first call, not at program start. If
 /// that matters, connect without `Lazy`.
@@ -55,13 +55,13 @@ type Connecting = BoxFuture<'static, Result<Arc<dyn Backend>>>;
 
 /// After this time a second call may connect as well, because the runtime of the first may have stopped. It is a little
 /// longer than our backends take to connect with their default options, so that their error comes first.
-const TURN: Duration = Duration::from_secs(12);
+const TAKEOVER_AFTER: Duration = Duration::from_secs(12);
 
-/// The time limit of one attempt.
-const LIMIT: Duration = Duration::from_secs(60);
+/// The timeout of one attempt to connect.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The guarantees before there is a connection. They do not refuse anything that the backend may allow.
-const UNKNOWN: Guarantees = Guarantees {
+const UNCONNECTED: Guarantees = Guarantees {
     exclusion: Exclusion::BestEffort,
     fencing: Fencing::None,
     fair: false,
@@ -77,7 +77,7 @@ const UNKNOWN: Guarantees = Guarantees {
     outlives_client: false,
     min_ttl: Duration::ZERO,
     ttl_step: Duration::from_nanos(1),
-    request_limit: TURN,
+    request_limit: TAKEOVER_AFTER,
 };
 
 impl Lazy {
@@ -105,7 +105,7 @@ impl Lazy {
             return Ok(backend);
         }
         let since = Moment::now();
-        let _turn = self.connecting.take(TURN).await;
+        let _turn = self.connecting.take(TAKEOVER_AFTER).await;
         if let Some(backend) = self.backend.get() {
             return Ok(backend);
         }
@@ -116,7 +116,7 @@ impl Lazy {
         }
         let connecting = AssertUnwindSafe(async { (self.connect)().await }).catch_unwind();
         let failed = |kind, message| Err(Error::new(kind, Effect::None, self.name(), "connect", message));
-        let connected = match timeout(LIMIT, connecting).await {
+        let connected = match timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(connected)) => connected,
             Ok(Err(panic)) => {
                 let message = format!("`connect` panicked: {}; correct the closure of `Lazy`", panic_message(&*panic));
@@ -124,7 +124,7 @@ impl Lazy {
             }
             Err(_elapsed) => {
                 let message = format!(
-                    "`connect` did not return within {LIMIT:?}; check the store and the time limits of `connect`"
+                    "`connect` did not return within {CONNECT_TIMEOUT:?}; check the store and the timeouts of `connect`"
                 );
                 failed(ErrorKind::Unavailable, message)
             }
@@ -163,10 +163,10 @@ impl Backend for Lazy {
     }
 
     fn guarantees(&self) -> Guarantees {
-        self.backend.get().map_or(UNKNOWN, Backend::guarantees)
+        self.backend.get().map_or(UNCONNECTED, Backend::guarantees)
     }
 
-    /// Refuses nothing before there is a connection. The claim is checked again then.
+    /// Accepts every mode until there is a connection. Each claim's mode is checked again after connecting.
     fn supports(&self, mode: Mode) -> bool {
         self.backend.get().is_none_or(|backend| backend.supports(mode))
     }

@@ -22,7 +22,7 @@ use crate::{Advice, Effect, Error, ErrorKind, Moment, Remedy, Result};
 ///
 /// use lock_core::Lease;
 ///
-/// // A report that takes longer than ten minutes hangs, so another machine may start it then.
+/// // After ten minutes the report is assumed to hang, and another machine may start it.
 /// let lock = locks.lock("report")?.with_lease(Lease::fixed(Duration::from_secs(600)));
 /// # Ok(())
 /// # }

@@ -16,7 +16,7 @@ use crate::{Follower, Lease, LockGuard, LockKey, Mode, Owner, Result};
 /// | if another client holds the lock | runs your work under it | returns a guard |
 /// | --- | --- | --- |
 /// | waits | [`run`](Lock::run) | [`acquire`](Lock::acquire) |
-/// | waits up to a limit | [`run_within`](Lock::run_within) | [`acquire_within`](Lock::acquire_within) |
+/// | waits until a timeout | [`run_within`](Lock::run_within) | [`acquire_within`](Lock::acquire_within) |
 /// | returns `None` at once | [`try_run`](Lock::try_run) | [`try_acquire`](Lock::try_acquire) |
 ///
 /// Prefer the middle column: the work starts only with the lock, and is cancelled if the lock is lost.
@@ -35,7 +35,7 @@ use crate::{Follower, Lease, LockGuard, LockKey, Mode, Owner, Result};
 /// let lock = locks.lock("orders/42")?;
 /// let guard = lock.acquire().await?;
 ///
-/// // The guard above holds the lock, so a second attempt fails at its limit.
+/// // The guard above holds the lock, so a second attempt times out.
 /// let error = lock.acquire_within(Duration::from_millis(20)).await.unwrap_err();
 /// assert_eq!(error.kind(), ErrorKind::TimedOut);
 ///
@@ -94,8 +94,9 @@ impl Lock {
         self
     }
 
-    /// Returns the same lock for a reader. Any number of readers hold it together, but none beside a writer, which is
-    /// whoever acquires the key without this call. A reader waits behind a writer that has come earlier.
+    /// Returns the same lock for a reader. Any number of readers can hold it together, but not while a writer holds it.
+    /// A writer is a client that acquires the key exclusively, which is the default. A reader also waits behind a
+    /// writer that has arrived earlier.
     ///
     /// Each guard has its own lease. Pass its token to [`Fence::check`](crate::Fence::check), not to `admit`. A task
     /// that holds the lock must not acquire it again, in any mode: it could wait for a writer that waits for the task.
@@ -140,16 +141,18 @@ impl Lock {
         &self.key
     }
 
-    /// Acquires the lock, and waits until it is free.
+    /// Waits until the lock is free, and acquires it.
     ///
-    /// Tasks of this process that want the same key wait in a local queue, first come, first served. Only the first of
-    /// them contends at the store, but [readers](Lock::shared) and permits that fit do so together.
+    /// Tasks of one [`Locks`](crate::Locks) that want the same key wait in a local queue, first come, first served.
+    /// Only one writer at a time sends requests to the store. [Readers](Lock::shared) and permits can send theirs
+    /// together.
     ///
     /// # Errors
     ///
     /// `Unavailable` if the store cannot be reached for
     /// [`Options::unavailable_after`](crate::Options::unavailable_after); the source is the cause of the last failure.
-    /// `Rejected`, `InvalidInput`, `Unsupported`, `Backend` and `ShutDown` are returned at once.
+    /// `Rejected`, `InvalidInput`, `Unsupported` and `ShutDown` are returned at once. So is `Backend`, unless the call
+    /// has already waited for a busy lock; then that error counts as an outage.
     ///
     /// # Cancel safety
     ///
@@ -160,12 +163,12 @@ impl Lock {
         Ok(LockGuard::new(&self.handle, held))
     }
 
-    /// Acquires the lock, and waits for at most `limit`. A limit beyond the clock's range means no limit. A limit of
-    /// zero means one attempt, which takes as long as the backend waits for an answer.
+    /// Like [`acquire`](Lock::acquire), but waits for at most `limit`. A `limit` beyond the clock's range means no
+    /// timeout. Zero means one attempt, which takes as long as the backend waits for an answer.
     ///
     /// # Errors
     ///
-    /// [`TimedOut`](crate::ErrorKind::TimedOut) if the lock was held until the limit;
+    /// [`TimedOut`](crate::ErrorKind::TimedOut) if the lock was busy until the timeout;
     /// [`Unavailable`](crate::ErrorKind::Unavailable) if the store could not be reached or did not answer until then.
     /// For other errors see [`acquire`](Lock::acquire).
     ///
@@ -179,8 +182,8 @@ impl Lock {
 
     /// Tries once to acquire the lock; returns `None` if another client holds it.
     ///
-    /// If this process holds or is releasing the lock, and that holder or this call is exclusive, it returns `None`
-    /// without a request to the store. It does not wait behind other tasks that want the key.
+    /// If a task of the same [`Locks`](crate::Locks) holds or is releasing the lock, and either that task or this call
+    /// is exclusive, the result is `None` without a request. The call never waits in the local queue.
     ///
     /// **Prefer [`try_run`](Lock::try_run).** Each line below compiles without a warning, and goes on without the lock:
     ///
@@ -202,12 +205,12 @@ impl Lock {
     ///
     /// Cancel safe: a grant that is still on its way is released.
     pub async fn try_acquire(&self) -> Result<Option<LockGuard>> {
-        self.try_patiently(Duration::ZERO).await
+        self.try_acquire_with_retries(Duration::ZERO).await
     }
 
-    /// Like [`try_acquire`](Lock::try_acquire), but retries for `patience` until the store answers.
-    async fn try_patiently(&self, patience: Duration) -> Result<Option<LockGuard>> {
-        let held = Acquisition::try_acquire(&self.handle.driver, &self.request(), patience).await?;
+    /// Like [`try_acquire`](Lock::try_acquire), but retries a failed request for up to `retry_for`.
+    async fn try_acquire_with_retries(&self, retry_for: Duration) -> Result<Option<LockGuard>> {
+        let held = Acquisition::try_acquire(&self.handle.driver, &self.request(), retry_for).await?;
         Ok(held.map(|held| LockGuard::new(&self.handle, held)))
     }
 
@@ -250,7 +253,7 @@ impl Lock {
         self.acquire().await?.run(body).await
     }
 
-    /// Like [`run`](Lock::run), but waits for the lock for at most `limit`. The limit does not apply to `body`.
+    /// Like [`run`](Lock::run), but waits for the lock for at most `limit`. The timeout does not apply to `body`.
     ///
     /// # Errors
     ///
@@ -314,15 +317,15 @@ impl Lock {
     /// Runs `body` whenever this process is the leader, and returns its value when it ends by itself.
     ///
     /// Every candidate calls it with the same key. If the leader loses the lock, `body` is dropped at its next `await`.
-    /// After a pause of about a second, the process stands again with a new clone of `body`. It waits out an outage or
-    /// a full store for any length of time, and logs it once. The leader resigns when `body` returns or the future is
-    /// dropped. If that release shows that the lock was lost before, it stands again instead.
+    /// After a pause of about a second, the process competes again, with a new clone of `body`. It retries for as long
+    /// as the store is down or full, and logs that once. The leader resigns when `body` returns or the future is
+    /// dropped. If `body` has returned but the release finds the lock already lost, the process competes again instead.
     ///
     /// To stop a candidate, drop this future or call [`Locks::shutdown`](crate::Locks::shutdown). The lock is released
     /// when `body` has stopped.
     ///
-    /// Keep state that outlives a term in a borrowed mutex or atomic. Give other tasks a [`watch`](LockGuard::watch).
-    /// [`follow`](Lock::follow) names the leader, if the candidates have
+    /// Keep state that must survive a loss in a borrowed mutex or atomic. Give other tasks a
+    /// [`watch`](LockGuard::watch). [`follow`](Lock::follow) shows who the leader is, if the candidates have
     /// [labels](crate::Options::with_label).
     ///
     /// # Errors
@@ -362,9 +365,9 @@ impl Lock {
     /// Returns one run of the job that this lock guards. No I/O.
     ///
     /// `id` names the run, and must be the same on all machines: use the time for which the run is scheduled, not the
-    /// time at which it starts. The store remembers the run for `keep`. Choose it well above the time between the first
-    /// and the last machine's attempt, including wrong clocks, retries and pauses. It may be longer than the interval
-    /// of the job, because the next run has another id.
+    /// time at which it starts. The store remembers the run for `keep`. Choose `keep` well above the time between the
+    /// first and the last machine's attempt, including wrong clocks, retries and pauses. It may be longer than the
+    /// interval of the job, because the next run has another id.
     ///
     /// # Errors
     ///
@@ -396,7 +399,7 @@ impl Lock {
         Once::new(self, id.as_ref(), keep)
     }
 
-    /// Returns a [`Follower`] that reports who holds this lock, as a hint. It does not take part. No I/O.
+    /// Returns a [`Follower`] that reports who holds this lock, as a hint. It never acquires the lock. No I/O.
     pub fn follow(&self) -> Follower {
         Follower::new(Arc::clone(&self.handle.driver.backend), [self.key.clone()])
     }

@@ -18,8 +18,8 @@ use crate::{Lock, LockKey, LockSet, Mode, Options, Result};
 ///
 /// If the keeper's runtime ends, or does not run the keeper for a second, the next caller that uses these locks or
 /// waits for the loss of a guard starts another keeper on its own runtime. Until then no lease is renewed and no lock
-/// is released, but every guard still reports its loss on time. A backend call that sleeps on a timer of a runtime that
-/// is not driven does not continue until that runtime is driven again.
+/// is released, but every guard still reports its loss on time. A backend call that waits for a timer of a stalled
+/// runtime continues only when that runtime is driven again.
 ///
 /// A backend's connections belong to the runtime that created them, and end with it: see the backend's documentation.
 ///
@@ -72,9 +72,11 @@ impl Locks {
 
     /// Returns a lock that at most `permits` guards hold together, in all processes. No I/O.
     ///
-    /// Each permit has its own lease, so that of a crashed holder is free after its ttl. The store does not keep the
-    /// size: each claim applies its own, and the largest size in use is the bound. Tokens do not enforce it, so a
-    /// holder that works on after a loss is one too many. [`Locks::lock`] with the same name waits for all permits.
+    /// Each permit has its own lease, so a crashed holder's permit is free after its ttl. The store does not keep the
+    /// number of permits. Each client applies its own number, and the largest number in use is the upper bound.
+    ///
+    /// Fencing tokens do not enforce that bound: a holder that keeps working after a loss is one holder too many. An
+    /// exclusive [`lock`](Locks::lock) with the same name waits until all permits are released.
     ///
     /// Acquiring fails with [`ErrorKind::Unsupported`](crate::ErrorKind::Unsupported) unless the backend
     /// [supports](Backend::supports) the mode.
@@ -155,16 +157,16 @@ impl Locks {
     /// Call it before `main` returns. Otherwise the locks of the last guards may stay in the store until their leases
     /// expire.
     ///
-    /// The body of [`run`](Lock::run), [`elect`](Lock::elect), [`at_least_once`](crate::Once::at_least_once) or
-    /// [a set](LockSet::run) is cancelled at its next `await`, and its lock is released only when it has stopped. The
-    /// shutdown waits for that for [`Options::grace`]. It does not wait for a body that its own caller blocks or no
-    /// longer polls. The work of [`spawn_blocking`](crate::LockGuard::spawn_blocking) gets the same grace as a body.
-    /// Any other lock is released at once, because nothing shows whether it guards work.
+    /// The body of [`run`](Lock::run), [`elect`](Lock::elect), [`at_least_once`](crate::Once::at_least_once) or [a
+    /// set](LockSet::run) is cancelled at its next `await`, and its lock is released only when the body has stopped.
+    /// The shutdown waits up to [`Options::grace`] for such bodies, and for the work of
+    /// [`spawn_blocking`](crate::LockGuard::spawn_blocking). It does not wait for a body that the caller of `shutdown`
+    /// blocks or no longer polls. Any other lock is released at once, because Hasp cannot see whether it guards work.
     ///
-    /// It waits as long as the store keeps answering. It gives up if no answer arrives for twice the backend's request
-    /// limit ([`Guarantees::request_limit`](crate::backend::Guarantees::request_limit)), but not before one second
-    /// (three if a late keeper has to be replaced). Then it closes the backend and reports how many releases and calls
-    /// are left. A future that its caller keeps but does not poll counts as a call that does not end.
+    /// The shutdown waits as long as the store keeps answering. It gives up if no answer arrives for twice the [request
+    /// timeout](crate::backend::Guarantees::request_limit), but not before one second (three seconds if a stalled
+    /// keeper has to be replaced). Then it closes the backend and reports how many releases and calls are left. A
+    /// future that its caller keeps but does not poll counts as a call that does not end.
     ///
     /// # Errors
     ///
@@ -180,13 +182,14 @@ impl Locks {
     }
 
     /// Like [`shutdown`](Locks::shutdown), but waits for at most `limit`: for a program that has limited time after a
-    /// SIGTERM. A limit of zero starts the shutdown and does not wait, so it returns `Unavailable` unless everything
+    /// SIGTERM. A `limit` of zero starts the shutdown and does not wait, so it returns `Unavailable` unless everything
     /// ends at once.
     ///
     /// # Errors
     ///
-    /// `Unavailable` if something was left at the limit. The keeper still releases it if the program lives long enough;
-    /// otherwise it expires with its lease. For other errors see [`shutdown`](Locks::shutdown).
+    /// `Unavailable` if the shutdown is not complete within `limit`. The keeper still releases the remaining locks if
+    /// the program lives long enough; otherwise they expire with their leases. For other errors see
+    /// [`shutdown`](Locks::shutdown).
     ///
     /// # Cancel safety
     ///

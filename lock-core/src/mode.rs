@@ -18,8 +18,8 @@ pub enum Mode {
     Exclusive,
     /// With any number of readers and permits, but with no writer.
     Shared,
-    /// Like `Shared`, but only while it has fewer than `of` [predecessors](Predecessors). Each claim applies its own
-    /// size, so the largest size in use is the bound.
+    /// Like `Shared`, but the claim is granted only if it has fewer than `of` [predecessors](Predecessors). Each claim
+    /// applies its own size, so the largest size in use is the upper bound.
     Permit {
         /// The size of the semaphore, at most [`Mode::MAX_PERMITS`].
         of: NonZeroU16,
@@ -94,7 +94,7 @@ impl Mode {
     }
 }
 
-/// `exclusive`, `shared`, or such as `permit of 8`.
+/// `exclusive`, `shared`, or a text such as `permit of 8`.
 impl fmt::Display for Mode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -105,8 +105,8 @@ impl fmt::Display for Mode {
     }
 }
 
-/// The claims that have come before a claim, and still hold the lock or wait for it. A store may also count the readers
-/// and larger permits that have passed it since.
+/// The claims that are ahead of a given claim: they arrived earlier, and still hold the lock or wait for it. A store
+/// may also count readers, and permits of a larger semaphore, that have overtaken the claim.
 ///
 /// # Examples
 ///

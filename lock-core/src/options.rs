@@ -25,9 +25,9 @@ use crate::{Effect, Error, ErrorKind, Lease, Result, runtime_thread};
 pub struct Options {
     /// The lease of locks that do not set their own. Default: renewed, 30 s.
     pub lease: Lease,
-    /// How long `acquire` and `release` retry while the store cannot be reached, before they fail. Default: 5 s.
-    /// It counts from the start of the outage or of the call, whichever is later, also behind other tasks. Unless it is
-    /// set, it is longer while the store is [only slow](crate::backend::RequestLimit).
+    /// How long `acquire` and `release` retry while the store cannot be reached, before they fail. Default: 5 s. It
+    /// counts from the start of the outage or of the call, whichever is later, and includes time in the local queue. By
+    /// default, `acquire` retries for longer if the store is [slow rather than down](crate::backend::RequestLimit).
     pub unavailable_after: Duration,
     /// The maximum time that a lock is held, counted from its grant. Default: no limit. Minimum:
     /// [`MIN_MAX_HOLD`](Self::MIN_MAX_HOLD). After this time the lock is lost with
@@ -48,14 +48,14 @@ pub struct Options {
     /// A description of the holder for people who inspect a lock, such as host and pid. Default: none. Maximum:
     /// [`MAX_LABEL_LEN`](Self::MAX_LABEL_LEN) bytes.
     pub label: Option<Arc<str>>,
-    /// Whether log events show a hash of each key instead of the key, because keys contain personal data. Default:
+    /// Whether log events show a hash of each key instead of the key, for keys that contain personal data. Default:
     /// false.
     ///
     /// The hash is the first 16 hexadecimal digits of the key's SHA-256, in all processes and versions. To find the
-    /// events of a key, compute it with `printf orders/42 | sha256sum | cut -c 1-16`. This hides a key only from a reader
-    /// who cannot guess it: a short key, or one from a known list, is found by trying.
+    /// events of a key, compute it with `printf orders/42 | sha256sum | cut -c 1-16`. This hides a key only from a
+    /// reader who cannot guess it: a short key, or one from a known list, can be found by brute force.
     ///
-    /// It does not change the errors that calls return. They contain the key.
+    /// The errors that calls return still contain the key.
     pub hashed_keys: bool,
     pub(crate) is_unavailable_after_set: bool,
 }
@@ -121,7 +121,8 @@ impl Options {
     ///
     /// A program that hangs then keeps its locks too, unless it sets [`max_hold`](Self::max_hold). A client that you
     /// pass to a backend, as to `from_manager` or `from_client`, still needs its own runtime; use `connect` instead.
-    /// The first renewal during a block may time out and reconnect, so keep the ttl above three request timeouts.
+    /// While the workers are blocked, the first renewal may time out and reconnect, so keep the ttl above three request
+    /// timeouts.
     #[must_use]
     pub fn with_keeper_thread(mut self) -> Self {
         self.keeper_thread = true;
@@ -166,12 +167,12 @@ impl Default for Options {
 pub(crate) fn check(options: &Options, backend: &str, operation: &'static str) -> Result<()> {
     let refused = |message| Err(Error::new(ErrorKind::InvalidInput, Effect::None, backend, operation, message));
     if let Some(limit) = options.max_hold.filter(|limit| *limit < Options::MIN_MAX_HOLD) {
-        let least = Options::MIN_MAX_HOLD;
-        return refused(format!("`max_hold` of {limit:?} leaves no time to work; set {least:?} or more"));
+        let min = Options::MIN_MAX_HOLD;
+        return refused(format!("`max_hold` of {limit:?} leaves no time to work; set {min:?} or more"));
     }
     if let Some(label) = options.label.as_ref().filter(|label| label.len() > Options::MAX_LABEL_LEN) {
-        let (len, most) = (label.len(), Options::MAX_LABEL_LEN);
-        return refused(format!("the label has {len} bytes, but the maximum is {most}; set a shorter one"));
+        let (len, max) = (label.len(), Options::MAX_LABEL_LEN);
+        return refused(format!("the label has {len} bytes, but the maximum is {max}; set a shorter one"));
     }
     if options.keeper_thread {
         runtime_thread::shared().map_err(|error| runtime_thread::refused(operation, error))?;

@@ -2,7 +2,7 @@ use std::fmt;
 
 /// Identifies the holder of a lock: 128 random bits.
 ///
-/// Each acquisition has a new owner, so that an old guard can never release a newer one of the same lock. Create an
+/// Each acquisition has a new owner, so that an old guard can never release a newer grant of the same lock. Create an
 /// owner yourself only to re-enter a lock, with [`Lock::with_owner`](crate::Lock::with_owner).
 ///
 /// Keep it secret: whoever knows an owner can enter its locks. So `Debug` prints only the first four hex digits.
@@ -41,8 +41,8 @@ impl fmt::Debug for Owner {
     }
 }
 
-/// Draws `N` random numbers of 128 bits with one system call. A generator in this process would be faster, but two
-/// copies of a virtual machine's snapshot would continue it in the same way, and could both hold a lock.
+/// Draws `N` random numbers of 128 bits with one system call. A generator in this process would be faster. But two
+/// virtual machines that start from one snapshot would then draw the same owners, and could both hold a lock.
 pub(crate) fn random_bits<const N: usize>() -> [u128; N] {
     let mut bits = [[0; 16]; N];
     getrandom::fill(bits.as_flattened_mut()).expect("the operating system provides random numbers");

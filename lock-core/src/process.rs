@@ -1,4 +1,4 @@
-//! Tells a child of `fork` from the process that has connected.
+//! Distinguishes a child of `fork` from the process that has connected.
 
 use crate::{Effect, Error, ErrorKind, Result};
 

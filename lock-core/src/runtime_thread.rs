@@ -34,7 +34,8 @@ impl RuntimeThread {
 
 /// Returns the runtime of the thread that all `Locks` of this process share. It starts on first use, and never ends.
 pub(crate) fn shared() -> io::Result<&'static Handle> {
-    /// A child of `fork` lacks its parent's thread, and appends its own. It could inherit a mutex in a locked state.
+    /// A list with one entry for each process. A child of `fork` lacks its parent's thread, so it appends its own
+    /// entry. The list has no mutex, because the child could inherit the mutex while it is locked.
     struct Entry {
         process: Process,
         thread: RuntimeThread,

@@ -10,11 +10,11 @@ use tokio::sync::{Mutex, watch};
 use crate::backend::timeout;
 
 /// How long a login waits for the function of [`Secrets::with_reload`].
-const RELOAD_LIMIT: Duration = Duration::from_millis(250);
+const RELOAD_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The current [`Login`] for a store. The program replaces it when a password or a certificate changes.
 ///
-/// The options of each store with logins take it in `with_secrets`. Clones share the login, and are equal.
+/// Pass it to `with_secrets` in the options of a backend. Clones share the login, and compare as equal.
 ///
 /// # Examples
 ///
@@ -38,7 +38,7 @@ pub struct Secrets {
 type Reload = Arc<Mutex<dyn FnMut() -> io::Result<Login> + Send>>;
 
 impl Secrets {
-    /// Begins with this login.
+    /// Creates secrets with an initial login.
     #[must_use]
     pub fn new(login: Login) -> Self {
         Self { login: Arc::new(AssertUnwindSafe(watch::Sender::new(login))), reload: None, fallback: None }
@@ -47,7 +47,8 @@ impl Secrets {
     /// Calls `read` before each login, for example to read a mounted file again.
     ///
     /// It runs on a thread of its own, one call at a time, so it may block. If it fails, that is logged as a warning
-    /// and the last login stays. If it takes longer than 250 ms, its result serves the next attempt.
+    /// and the last login stays. If it takes longer than 250 ms, the backend uses the last login, and the result
+    /// applies to the next attempt.
     #[must_use]
     pub fn with_reload(self, read: impl FnMut() -> io::Result<Login> + Send + 'static) -> Self {
         Self { reload: Some(Arc::new(AssertUnwindSafe(Arc::new(Mutex::new(read))))), ..self }
@@ -84,7 +85,7 @@ impl Secrets {
     pub async fn reload(&self) -> Login {
         for secrets in [Some(self), self.fallback.as_deref()] {
             if let Some(secrets @ Self { reload: Some(read), .. }) = secrets
-                && timeout(RELOAD_LIMIT, secrets.run(read)).await.is_err()
+                && timeout(RELOAD_TIMEOUT, secrets.read_on_thread(read)).await.is_err()
             {
                 tracing::debug!("the secrets are still being read; logging in with the last ones");
             }
@@ -112,9 +113,9 @@ impl Secrets {
         }
     }
 
-    /// A runtime waits for its blocking tasks when it ends, so a file system that hangs gets a plain thread.
-    async fn run(&self, read: &Reload) {
-        // A call that is running serves this login, too.
+    /// Calls `read` on a plain thread. With `spawn_blocking`, a hung file system would block the runtime's shutdown.
+    async fn read_on_thread(&self, read: &Reload) {
+        // If `read` is already running, wait for that call instead of starting another.
         if let Ok(mut read) = Arc::clone(read).try_lock_owned() {
             let warn = |error| tracing::warn!(%error, "cannot read the secrets again; the last ones stay in use");
             let secrets = self.clone();
@@ -139,15 +140,15 @@ impl fmt::Debug for Secrets {
     }
 }
 
-/// What a client needs to log in. Each part that is set replaces that of the store's URL or options.
+/// What a client needs to log in. Each part that is set overrides the same part of the store's URL or options.
 ///
-/// Certificates and keys are text in PEM. They do not turn TLS on. `Debug` shows only the user.
+/// Certificates and keys are in PEM format. They do not turn TLS on. `Debug` shows only the user.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Login {
     user: Option<Arc<str>>,
     password: Option<Arc<str>>,
     certificate: Option<(Arc<str>, Arc<str>)>,
-    authority: Option<Arc<str>>,
+    ca_certificates: Option<Arc<str>>,
 }
 
 impl Login {
@@ -169,16 +170,16 @@ impl Login {
         Self { password: Some(password.as_ref().into()), ..self }
     }
 
-    /// Sets the client's certificate, followed by those of any intermediate authorities, and its private key.
+    /// Sets the client's certificate, followed by any intermediate CA certificates, and its private key.
     #[must_use]
     pub fn with_certificate(self, certificate: impl AsRef<str>, key: impl AsRef<str>) -> Self {
         Self { certificate: Some((certificate.as_ref().into(), key.as_ref().into())), ..self }
     }
 
-    /// Sets the certificates of the authorities that may have signed the server's certificate.
+    /// Sets the CA certificates against which the server's certificate is verified.
     #[must_use]
     pub fn with_authority(self, certificates: impl AsRef<str>) -> Self {
-        Self { authority: Some(certificates.as_ref().into()), ..self }
+        Self { ca_certificates: Some(certificates.as_ref().into()), ..self }
     }
 
     /// The user, if it is set.
@@ -199,10 +200,10 @@ impl Login {
         self.certificate.as_ref().map(|(certificate, key)| (&**certificate, &**key))
     }
 
-    /// The certificates of the authorities, if they are set.
+    /// The CA certificates, if they are set.
     #[must_use]
     pub fn authority(&self) -> Option<&str> {
-        self.authority.as_deref()
+        self.ca_certificates.as_deref()
     }
 
     fn or(self, other: Self) -> Self {
@@ -210,7 +211,7 @@ impl Login {
             user: self.user.or(other.user),
             password: self.password.or(other.password),
             certificate: self.certificate.or(other.certificate),
-            authority: self.authority.or(other.authority),
+            ca_certificates: self.ca_certificates.or(other.ca_certificates),
         }
     }
 }

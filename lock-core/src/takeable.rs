@@ -24,7 +24,7 @@ impl<T> Future for Takeable<T> {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
         let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // So a future that has ended or panicked cannot be taken.
+        // The future is put back only if it is pending, so it cannot be taken after it has ended or panicked.
         let Some(mut future) = slot.take() else { return Poll::Ready(None) };
         let output = future.as_mut().poll(context);
         if output.is_pending() {

@@ -1,5 +1,5 @@
-//! What the backends of this workspace share of rustls. A released backend may be built with a later version of this
-//! crate, so these items stay, although they are not meant for other programs.
+//! The rustls code that Hasp's backends share. A released backend may be built with a later version of this crate, so
+//! these items stay, although they are not meant for other programs.
 
 use std::sync::Arc;
 
@@ -17,8 +17,8 @@ use x509_cert::der::Decode as _;
 /// What to do if there is no [`provider`].
 pub const NO_PROVIDER: &str = "call `CryptoProvider::install_default` of rustls first, or enable the feature `tls`";
 
-/// The provider that the program has installed. Otherwise ring if a feature `tls` has brought it, or else the only one
-/// that the program has enabled in rustls.
+/// Returns the crypto provider that the program has installed. The fallback is ring if a backend's feature `tls` is
+/// enabled, and otherwise the only provider that the program has enabled in rustls.
 #[must_use]
 pub fn provider() -> Option<Arc<CryptoProvider>> {
     #[cfg(feature = "_ring")]
@@ -30,7 +30,8 @@ pub fn provider() -> Option<Arc<CryptoProvider>> {
     CryptoProvider::get_default().cloned().or_else(otherwise)
 }
 
-/// Makes the [`provider`] that of the process, for a client library that takes no other. Returns whether there is one.
+/// Installs the [`provider`] as the process's default, for a client library that uses only the default. Returns whether
+/// there is a provider.
 #[must_use]
 pub fn install_provider() -> bool {
     // An error means that one is installed already.
@@ -50,14 +51,14 @@ pub fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
     CertificateDer::pem_slice_iter(pem).map(Result::ok).collect()
 }
 
-/// The usual check of a server's certificate. In addition, the server may present one of `authorities` as its own, such
-/// as the self-signed certificate that `openssl req -x509` makes. Returns `None` if no authority is usable.
+/// The usual check of a server's certificate. In addition, the server may present one of `ca_certificates` as its own,
+/// such as the self-signed certificate that `openssl req -x509` makes. Returns `None` if no CA certificate is usable.
 #[must_use]
-pub fn verifier(authorities: Vec<CertificateDer<'static>>) -> Option<Arc<dyn ServerCertVerifier>> {
+pub fn verifier(ca_certificates: Vec<CertificateDer<'static>>) -> Option<Arc<dyn ServerCertVerifier>> {
     let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities.iter().cloned());
+    roots.add_parsable_certificates(ca_certificates.iter().cloned());
     let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), provider()?).build().ok()?;
-    Some(Arc::new(Verifier { usual, authorities }))
+    Some(Arc::new(Verifier { usual, ca_certificates }))
 }
 
 /// Fails unless `certificate` is valid at `time`.
@@ -79,7 +80,7 @@ pub fn check_dates(certificate: &CertificateDer<'_>, time: UnixTime) -> Result<(
 #[derive(Debug)]
 struct Verifier {
     usual: Arc<WebPkiServerVerifier>,
-    authorities: Vec<CertificateDer<'static>>,
+    ca_certificates: Vec<CertificateDer<'static>>,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -94,7 +95,7 @@ impl ServerCertVerifier for Verifier {
         match self.usual.verify_server_cert(certificate, intermediates, name, ocsp, now) {
             // A certificate that is trusted itself needs no issuer. rustls reports `Other` if it has CA:TRUE.
             Err(Error::InvalidCertificate(CertificateError::Other(_) | CertificateError::UnknownIssuer))
-                if self.authorities.iter().any(|authority| **authority == **certificate) =>
+                if self.ca_certificates.iter().any(|ca| **ca == **certificate) =>
             {
                 check_dates(certificate, now)?;
                 verify_server_name(&certificate.try_into()?, name).map(|()| ServerCertVerified::assertion())

@@ -6,7 +6,7 @@ use std::time::Duration;
 use lock_core::backend::{Claim, ClaimId, Grant, Inspection, Predecessors};
 use lock_core::{FencingToken, Moment, Owner};
 
-/// The claims that hold a lock: those of one writer, which may have acquired the lock again, or a group of readers and
+/// The claims that hold a lock: those of one writer, which may have re-entered the lock, or a group of readers and
 /// permits. Each claim has its own ttl. After a claim with a long ttl is released, the hold therefore ends with the
 /// shorter ttls of the others.
 ///
@@ -27,7 +27,7 @@ struct HeldClaim {
 }
 
 impl Hold {
-    /// A hold to which `first` can be added.
+    /// Creates an empty hold for the mode and owner of `first`. The caller then adds that claim.
     pub(crate) fn new(first: &Claim, token: FencingToken) -> Self {
         let writer = first.mode.is_exclusive().then_some(first.owner);
         Self { writer, token, claims: HashMap::new(), by_end: BTreeSet::new() }
@@ -38,14 +38,14 @@ impl Hold {
     }
 
     /// Whether the claim is a repetition or a re-entry, and so never waits.
-    pub(crate) fn knows(&self, claim: &Claim) -> bool {
+    pub(crate) fn is_repeat_or_reentry(&self, claim: &Claim) -> bool {
         match self.writer {
             Some(writer) => claim.mode.is_exclusive() && claim.owner == writer,
             None => self.claims.contains_key(&claim.id),
         }
     }
 
-    /// Whether the claim may hold the lock beside these.
+    /// Whether the claim may hold the lock together with the current holders.
     pub(crate) fn admits(&self, claim: &Claim) -> bool {
         let holders = match self.writer {
             Some(_) => Predecessors { writers: 1, others: 0 },

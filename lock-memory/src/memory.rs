@@ -14,12 +14,12 @@ use crate::table::{Joined, Queued, Table};
 
 const NAME: &str = "memory";
 
-/// How often the first waiter checks the clock at least. Tokio's timers stand still while the machine is suspended.
+/// The longest sleep of the first waiter. It is limited because tokio's timers stop while the machine is suspended.
 const SUSPEND_CHECK: Duration = Duration::from_secs(1);
 
 /// How often the other waiters check the table, in case the first waiter is no longer polled: its task may be busy
 /// elsewhere, or its runtime may have stopped.
-const BACKSTOP: Duration = Duration::from_secs(10);
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Locks in a table of this process.
 ///
@@ -29,10 +29,10 @@ const BACKSTOP: Duration = Duration::from_secs(10);
 /// Waiters form a queue, and a release hands the lock to the first waiter. A free lock therefore has no waiters, and
 /// [`try_acquire`](Backend::try_acquire) cannot overtake a waiter: while one waits, the lock is held.
 ///
-/// Readers and permits wait in the same queue. Those that follow each other get the lock together, as far as they fit.
+/// Readers and permits wait in the same queue. Consecutive ones get the lock together, as far as their modes allow.
 ///
-/// An owner can acquire a lock again that it already holds, even if other clients are waiting. Each of its claims has
-/// its own ttl, and the lock is free when the last claim has ended. Fencing tokens come from one counter for the whole
+/// An owner can re-enter a lock that it already holds, even if other clients are waiting. Each of its claims has its
+/// own ttl, and the lock is free when the last claim has ended. Fencing tokens come from one counter for the whole
 /// table, so they grow across all keys.
 ///
 /// # Examples
@@ -99,7 +99,7 @@ impl Memory {
     }
 
     /// Locks the table for a request, unless there is an outage.
-    fn reach(&self, operation: &'static str, key: Option<&LockKey>) -> Result<MutexGuard<'_, Table>> {
+    fn table_for_request(&self, operation: &'static str, key: Option<&LockKey>) -> Result<MutexGuard<'_, Table>> {
         let table = self.table();
         if table.is_down { Err(outage(operation, key)) } else { Ok(table) }
     }
@@ -143,12 +143,12 @@ impl Backend for Memory {
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
         self.check(claim)?;
-        Ok(self.reach("acquire", Some(&claim.key))?.try_join(claim, Moment::now()))
+        Ok(self.table_for_request("acquire", Some(&claim.key))?.try_join(claim, Moment::now()))
     }
 
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         self.check(claim)?;
-        let joined = self.reach("acquire", Some(&claim.key))?.join(claim, Moment::now());
+        let joined = self.table_for_request("acquire", Some(&claim.key))?.join(claim, Moment::now());
         let queued = match joined {
             Joined::Granted(grant) => return Ok(Some(grant)),
             Joined::Queued(queued) => queued,
@@ -156,8 +156,12 @@ impl Backend for Memory {
         let mut entry = QueueEntry { memory: self, claim, queued };
         stop.report_waiting();
         loop {
-            let ends = self.reach("acquire", Some(&claim.key))?.watch(&claim.key, entry.queued.ticket, Moment::now());
-            let pause = ends.map_or(BACKSTOP, |ends| ends.remaining().min(SUSPEND_CHECK));
+            let ends = self.table_for_request("acquire", Some(&claim.key))?.watch(
+                &claim.key,
+                entry.queued.ticket,
+                Moment::now(),
+            );
+            let pause = ends.map_or(IDLE_INTERVAL, |ends| ends.remaining().min(SUSPEND_CHECK));
             let Queued { grant, recheck, .. } = &mut entry.queued;
             tokio::select! {
                 biased;
@@ -188,28 +192,28 @@ impl Backend for Memory {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        Ok(outcome(self.reach("release", Some(&grant.claim.key))?.release(&grant.claim, Moment::now())))
+        Ok(outcome(self.table_for_request("release", Some(&grant.claim.key))?.release(&grant.claim, Moment::now())))
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        self.reach("abandon", Some(&claim.key))?.abandon(claim, Moment::now());
+        self.table_for_request("abandon", Some(&claim.key))?.abandon(claim, Moment::now());
         Ok(Undone::Settled)
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
-        Ok(self.reach("inspect", Some(key))?.inspect(key, Moment::now()))
+        Ok(self.table_for_request("inspect", Some(key))?.inspect(key, Moment::now()))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
-        Ok(self.reach("list", None)?.held(prefix, Moment::now()))
+        Ok(self.table_for_request("list", None)?.held(prefix, Moment::now()))
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        Ok(outcome(self.reach("force_release", Some(key))?.force_release(key, Moment::now())))
+        Ok(outcome(self.table_for_request("force_release", Some(key))?.force_release(key, Moment::now())))
     }
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
-        let (mut table, now) = (self.reach("force_release", Some(key))?, Moment::now());
+        let (mut table, now) = (self.table_for_request("force_release", Some(key))?, Moment::now());
         Ok(outcome(table.inspect(key, now).has_grant_of(seen) && table.force_release(key, now)))
     }
 
@@ -257,7 +261,7 @@ fn check_ttl(ttl: Duration, operation: &'static str, key: &LockKey) -> Result<()
 }
 
 fn outage(operation: &'static str, key: Option<&LockKey>) -> Error {
-    let message = "the store is down for a test; end that with `set_outage(false)`";
+    let message = "the store is down for a test; end the outage with `set_outage(false)`";
     key.into_iter().fold(Error::new(ErrorKind::Unavailable, Effect::None, NAME, operation, message), Error::with_key)
 }
 

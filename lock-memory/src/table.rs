@@ -1,13 +1,13 @@
 //! The algorithm of [`Memory`](crate::Memory): a FIFO queue lock with leases. It follows no published algorithm.
 //!
-//! 1. **Acquire.** If the lock is free, the claim gets it, with the next fencing token. If its owner holds the lock,
-//!    the claim joins that hold. So does a reader or a permit, if the holders admit it and nobody waits. Otherwise it
-//!    joins the end of the queue.
-//! 2. **Renew.** A claim that still holds the lock gets a new end.
+//! 1. **Acquire.** If the lock is free, the claim gets it, with the next fencing token. The claims that hold a lock
+//!    together form its *hold*. A claim joins the hold if its owner holds the lock. So does a reader or a permit, if
+//!    the holders admit it and nobody waits. Any other claim joins the end of the queue.
+//! 2. **Renew.** If the claim still holds the lock, its ttl restarts.
 //! 3. **Release.** The claim leaves the hold, as it does at the end of its ttl. In the same step, the waiters get
 //!    the lock in their order, until one is not admitted.
 //!
-//! No I/O and no clock: time is an argument.
+//! The table does no I/O and reads no clock: the caller passes the time.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::hold::Hold;
 use crate::queue::{Queue, Ticket, Waiter};
 
 /// The table does not remove expired entries while it has fewer keys than this.
-pub(crate) const SWEEP_FLOOR: usize = 64;
+pub(crate) const MIN_SWEEP_SIZE: usize = 64;
 
 /// All locks of one [`Memory`](crate::Memory). A key without a holder and waiters has no entry.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Table {
             entries: HashMap::new(),
             last_token: 0,
             last_ticket: Ticket::default(),
-            sweep_at: SWEEP_FLOOR,
+            sweep_at: MIN_SWEEP_SIZE,
             is_down: false,
         }
     }
@@ -161,14 +161,14 @@ impl Table {
     fn sweep(&mut self, now: Moment) {
         if self.entries.len() >= self.sweep_at {
             self.entries.retain(|_, entry| entry.is_held(now) || !entry.queue.is_empty());
-            self.sweep_at = SWEEP_FLOOR.max(self.entries.len() * 2);
+            self.sweep_at = MIN_SWEEP_SIZE.max(self.entries.len() * 2);
         }
     }
 }
 
 impl Entry {
     fn grant(&mut self, claim: &Claim, now: Moment, last_token: &mut u64) -> Option<Grant> {
-        let may_join = |hold: &Hold| hold.knows(claim) || (self.queue.is_empty() && hold.admits(claim));
+        let may_join = |hold: &Hold| hold.is_repeat_or_reentry(claim) || (self.queue.is_empty() && hold.admits(claim));
         self.hold.as_ref().is_none_or(may_join).then(|| self.add(claim, now, last_token))
     }
 
@@ -187,8 +187,9 @@ impl Entry {
         ended
     }
 
-    /// Removes expired claims. Grants the lock to the first waiters while they are admitted, and with a writer to all
-    /// other waiters of its owner. Then makes sure that the first remaining waiter has a timer.
+    /// Removes expired claims. Grants the lock to the waiters in order, until one is not admitted. If a writer gets the
+    /// lock, the other exclusive waiters of its owner get it too. Then makes sure that the first remaining waiter has a
+    /// timer.
     fn serve(&mut self, now: Moment, last_token: &mut u64) {
         if let Some(hold) = &mut self.hold {
             hold.expire(now);

@@ -1,12 +1,12 @@
 //! Collects the calls of several tasks, so that they share one request to the store.
 //!
 //! 1. A call that is the only one running is sent alone, and at once.
-//! 2. Any other call joins the open batch, and lets the tasks run that are ready now. It waits for no timer and for no
-//!    company. If requests take turns, as for the connections of a pool, each member then waits for its own turn.
-//! 3. The first member that can go on sends the batch, and each member gets its own answer.
+//! 2. Any other call becomes a *member* of the open batch, and yields once, so that other ready tasks can join. It does
+//!    not wait for further calls. If a request needs a *turn*, such as a pooled connection, each member waits for one.
+//! 3. The first member that is ready sends the batch, and each member gets its own answer.
 //!
-//! No task owns a batch. Whichever member is polled drives the request, so none depends on another one's caller. If a
-//! member leaves an open batch, the others form a new one, because the call of that member must not be sent.
+//! No task owns a batch. Whichever member is polled drives the request, so no member depends on another member's task.
+//! If a member leaves an open batch, the others form a new one, because the call of that member must not be sent.
 //!
 //! ```
 //! use lock_core::backend::batch::Batches;
@@ -34,18 +34,19 @@ use futures_util::future::{BoxFuture, Shared};
 use tokio::runtime::{self, Handle};
 use tokio::sync::Notify;
 
-/// The most calls in a batch. A store may do nothing else while it runs one.
+/// The maximum number of calls in a batch. It is limited because a batch can block the store while it runs.
 pub const CALLS: usize = 64;
 
-/// The most bytes of calls in a batch. Other requests of the connection wait until it is written, and names and labels
-/// may be long.
-const BYTES: usize = 64 * 1024;
+/// The maximum size of a batch, in bytes. Keys and labels may be long, and the other requests of the connection wait
+/// until the batch is written.
+const MAX_BYTES: usize = 64 * 1024;
 
 /// The batches of one kind of request. `C` is a collection of calls, such as a `Vec`, and `A` the answer to one call.
 pub struct Batches<C, A> {
     /// How many calls are running, alone or not.
     running: AtomicUsize,
-    /// The latest batch of each runtime. The limit of a request is a timer of one, which may stop while others go on.
+    /// The latest batch of each runtime. Runtimes do not share a batch, because the request timeout uses the timer of
+    /// one runtime, which may stop while the others continue.
     open: Mutex<Vec<Latest<C, A>>>,
 }
 
@@ -56,7 +57,7 @@ pub struct Running<'a, C, A> {
     is_alone: bool,
 }
 
-/// What has become of a call that waited for its turn.
+/// The outcome of a call that waited for its turn.
 #[derive(Debug)]
 #[allow(clippy::exhaustive_enums, reason = "a call was sent or was not")]
 pub enum Outcome<A, T> {
@@ -82,7 +83,7 @@ impl<C, A> Batches<C, A> {
         if let Some(batch) = open.iter().find(|(other, _)| *other == runtime).and_then(|(_, batch)| batch.upgrade())
             && let State::Open { calls, count, size } = &mut *batch.state()
             && *count < CALLS
-            && size.saturating_add(bytes) <= BYTES
+            && size.saturating_add(bytes) <= MAX_BYTES
         {
             add(calls);
             (*count, *size) = (*count + 1, *size + bytes);
@@ -113,9 +114,9 @@ impl<C, A> fmt::Debug for Batches<C, A> {
 impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
     /// Sends the call together with the others that are ready now. Returns `None` if it was not sent.
     ///
-    /// `add` copies the call, which has this many `bytes`, into a batch. `send` makes the request for two or more
-    /// calls, and must return an answer for each, in their order. The `send` of any member may serve the whole batch.
-    /// Both closures run while a mutex is held, so they must not use these batches; the future of `send` may.
+    /// `add` copies the call into a batch, and `bytes` is its size. `send` makes the request for two or more calls, and
+    /// must return an answer for each, in their order. The `send` of any member may serve the whole batch. Both
+    /// closures run while a mutex is held, so they must not use these batches; the future of `send` may.
     ///
     /// # Panics
     ///
@@ -140,11 +141,12 @@ impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
     }
 
     /// Like [`with_others`](Self::with_others), for a request that needs a `turn`, such as a free connection. The batch
-    /// stays open until one member has its turn. The others then drop their `turn`, so that must be cancel safe.
+    /// stays open until one member has its turn. The others then drop their `turn`, which must therefore be cancel
+    /// safe.
     ///
     /// # Errors
     ///
-    /// That of `turn`. The call was not sent.
+    /// The error of `turn`. The call was not sent.
     ///
     /// # Panics
     ///
@@ -167,7 +169,7 @@ impl<C: Default + Send, A: Clone + Send + Sync + 'static> Running<'_, C, A> {
             return turn.await.map(Outcome::Alone);
         }
         let runtime = Handle::current().id();
-        // The wait for a turn ends with this block. Otherwise it would occupy one during the request.
+        // `turn` is dropped at the end of this block. Otherwise it could reserve a turn during the whole request.
         let (request, at) = {
             let mut turn = pin!(turn);
             loop {
@@ -223,8 +225,8 @@ enum State<C, A> {
 }
 
 impl<C, A> Batch<C, A> {
-    /// Returns the request of the batch, or gives the turn back if the member is not part of any. A member whose turn
-    /// has failed still gets its answer if another one has just sent the batch.
+    /// Returns the request of the batch, or returns the turn if the member must be sent alone. A member whose turn has
+    /// failed still gets its answer if another member has just sent the batch.
     fn close<T, E, F>(
         &self,
         turn: Result<T, E>,
@@ -276,7 +278,7 @@ struct Member<C, A> {
     is_closed: bool,
 }
 
-/// A member ends when it has a request or goes alone, so this wakes the others in either case.
+/// Dissolves the batch if it is still open. Then wakes the other members, which await the request or form a new batch.
 impl<C, A> Drop for Member<C, A> {
     fn drop(&mut self) {
         if self.is_closed {
@@ -291,7 +293,7 @@ impl<C, A> Drop for Member<C, A> {
     }
 }
 
-/// Lets the tasks run that are ready now. Tokio's `yield_now` would also wait for those that become ready later.
+/// Yields to the tasks that are ready now. Tokio's `yield_now` would also wait for those that become ready later.
 fn yield_once() -> impl Future<Output = ()> {
     let mut has_yielded = false;
     poll_fn(move |context| {

@@ -50,8 +50,8 @@ impl Claim {
     }
 
     /// Returns the runtime that renews the lease, if the caller has chosen
-    /// [`with_keeper_thread`](crate::Options::with_keeper_thread). A backend that can renew a grant only over the
-    /// connection that has acquired it must run that connection there.
+    /// [`with_keeper_thread`](crate::Options::with_keeper_thread). If a backend can renew a grant only over the
+    /// connection that acquired it, that connection must run on this runtime.
     #[must_use]
     pub fn keeper_runtime(&self) -> Option<Handle> {
         self.keeper_thread.then(runtime_thread::shared)?.ok().cloned()

@@ -26,7 +26,7 @@ pub struct Grant {
     pub(crate) waiters: OnceLock<Waiters>,
 }
 
-/// What a release has [reported](Grant::report_waiters). Each held lease has room for it, so it is small.
+/// What a release has [reported](Grant::report_waiters). The fields are small, because every held lease stores them.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Waiters {
     pub(crate) count: u16,
@@ -61,12 +61,12 @@ impl Grant {
         self
     }
 
-    /// Reports, during the release of this grant, that `count` other clients wait for the lock. Each needs this many
-    /// `requests`, one after another, to take a free lock.
+    /// Reports, during the release of this grant, that `count` other clients wait for the lock. `requests` is the
+    /// number of consecutive requests that a waiter needs to take a free lock.
     ///
     /// Call it if waiters race for the lock. A client that keeps taking the lock then steps back about every two
     /// seconds: it lets `count` turns pass, unless the lock stays free. So a distant waiter does not starve. If the
-    /// count is an estimate, it should rather be too high. Only the first count above zero has an effect.
+    /// count is an estimate, err on the high side. Only the first count above zero has an effect.
     pub fn report_waiters(&self, count: u64, requests: u8) {
         if count > 0 {
             self.waiters.get_or_init(|| Waiters { count: count.try_into().unwrap_or(u16::MAX), requests });

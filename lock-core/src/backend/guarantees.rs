@@ -32,16 +32,16 @@ pub struct Guarantees {
     pub node_failure: NodeFailure,
     /// What ends an entry in the store that is not renewed.
     pub expiry: Expiry,
-    /// Whether a lock can stay held without its client, for exactly the ttl of its [last renewal](super::Renew::last). If
-    /// not, a client that wants to keep a lock for some time must stay until then.
+    /// Whether a lock can stay held without its client, for exactly the ttl of its [last renewal](super::Renew::last).
+    /// If not, a client that wants to keep a lock for some time must keep running until then.
     pub outlives_client: bool,
     /// The minimum ttl; shorter ones are refused. It must leave the holder some time after the round trip of a request
     /// and the drift allowance (1 % plus 2 ms).
     pub min_ttl: Duration,
     /// The unit in which the store counts a ttl. Other values are rounded up to it.
     pub ttl_step: Duration,
-    /// How long the backend waits for the answer to one request, as it is configured; zero only if the locks are in the
-    /// memory of this process. A call consists of one request or a few.
+    /// The configured request timeout: how long the backend waits for the answer to one request. It is zero only if the
+    /// locks are in the memory of this process. A call consists of one request or a few.
     pub request_limit: Duration,
 }
 
@@ -67,8 +67,8 @@ impl Guarantees {
 pub enum Exclusion {
     /// A race or a wrong clock is enough to break it, without any failure.
     BestEffort,
-    /// There are never two holders before their deadlines, as long as the store keeps its data and its clock does not
-    /// jump.
+    /// There are never two holders before their deadlines, as long as the store keeps its data, its clock does not
+    /// jump, and the clocks of holder and store run at the same rate, within 1 %.
     WhileLeaseHolds,
 }
 
@@ -80,13 +80,13 @@ pub enum Fencing {
     None,
     /// A counter that restarts with the process.
     ProcessLife,
-    /// A counter that the store keeps beside the lock. It goes back only if the store loses its data. It outlives the
-    /// lock and every client.
+    /// A counter that the store keeps beside the lock. It goes back if the store loses its data or is restored from a
+    /// backup. It outlives the lock and every client.
     StoredCounter,
     /// The greater of the last token plus one and the server's clock in microseconds since 1970. It goes back only if
-    /// the store loses its data and the clock goes back as well.
+    /// the last token is lost or has expired, and the server's clock is behind that token.
     ServerClock,
-    /// A number that is ordered by the store's consensus.
+    /// A number that is ordered by the store's consensus. It goes back if a snapshot is restored, or all data is lost.
     Consensus,
 }
 
@@ -122,8 +122,8 @@ pub enum NodeFailure {
     EndsHolders,
     /// The locks are gone, and other clients can acquire them at once.
     LosesLocks,
-    /// The locks are on disk, and the node has them again after a restart. If a replica takes over that had not received
-    /// the last grants, these locks are free.
+    /// The locks are on disk, and the node has them again after a restart. If a replica takes over that had not
+    /// received the last grants, these locks are free.
     KeepsLocks,
     /// The locks stay held as long as a majority of the nodes keeps its data. If the store does not restore a node that
     /// lost its data (Redlock), this means a majority of the nodes that granted the lock.

@@ -11,21 +11,23 @@ use tokio::time::Instant;
 
 use super::timeout::{Timeout, timeout};
 
-/// No limit grows beyond this. A store that takes longer counts as down.
-const LONGEST: Duration = Duration::from_secs(10);
+/// No timeout grows beyond this. A store that takes longer counts as down.
+const MAX_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a late reply is remembered if no other request follows it.
-const MEMORY: Duration = Duration::from_secs(60);
+/// How long the timeout stays grown after a late reply, if no other request follows.
+const GROWTH_TTL: Duration = Duration::from_secs(60);
 
 /// How many late replies are awaited at once. Each may keep a connection open.
-const AWAITED: usize = 8;
+const MAX_AWAITED: usize = 8;
 
-/// A backend's limit for one request, which grows while the store is slow. Clones share their state.
+/// A backend's request timeout, which grows while the store is slow. Clones share their state.
 ///
-/// Silence never makes it grow, so a dead connection to a quick store is noticed within the usual limit. Only a reply
-/// that arrives later than that shows a slow store. The limit then grows to a little more than twice the delay, up to
-/// 10 s. Once a request has been quick or has timed out, it lasts for only that long after the late reply. Otherwise it
-/// lasts for a minute.
+/// Silence never makes the timeout grow, so a dead connection to a quick store is noticed within the usual timeout.
+/// Only a reply that arrives after the usual timeout shows that the store is slow. The timeout then grows to a little
+/// more than twice the delay, up to 10 s.
+///
+/// The timeout falls back a minute after the late reply. If another request is quick or times out, it falls back
+/// sooner: a timeout of 6 s, for example, then falls back 6 s after the late reply.
 ///
 /// Waiting longer is safe, because a lease counts from the sending of its request.
 #[derive(Clone)]
@@ -34,7 +36,7 @@ pub struct RequestLimit(Arc<State>);
 struct State {
     usual: Duration,
     may_grow: bool,
-    /// Whether there is a `growth`. It spares the requests to a quick store the mutex and the clock.
+    /// Whether there is a `growth`. Without one, a request needs neither the mutex nor the clock.
     has_grown: AtomicBool,
     growth: Mutex<Option<Growth>>,
     awaited: Mutex<JoinSet<()>>,
@@ -42,22 +44,22 @@ struct State {
 
 struct Growth {
     limit: Duration,
-    /// When the reply arrived that has set this limit.
+    /// When the late reply that caused this growth arrived.
     since: Instant,
     lasts: Duration,
-    /// How long it lasts although other requests are quicker, because perhaps only writes are slow.
+    /// How long the growth lasts even if other requests are quick, because perhaps only writes are slow.
     lasts_at_least: Duration,
 }
 
 impl RequestLimit {
-    /// Creates a limit that begins as `usual`. A limit that the user has set should not grow.
+    /// Creates a timeout that starts at `usual`. `may_grow` should be false if the user has set the timeout.
     #[must_use]
     pub fn new(usual: Duration, may_grow: bool) -> Self {
         let (has_grown, growth, awaited) = Default::default();
         Self(Arc::new(State { usual, may_grow, has_grown, growth, awaited }))
     }
 
-    /// Returns the limit while it is above the usual one.
+    /// Returns the grown timeout, or `None` while the usual timeout applies.
     #[must_use]
     pub fn grown(&self) -> Option<Duration> {
         if !self.0.has_grown.load(Ordering::Relaxed) {
@@ -66,8 +68,8 @@ impl RequestLimit {
         self.growth().as_ref().map(|growth| growth.limit)
     }
 
-    /// Waits for the reply to a request, like [`timeout`]: for `at_least`, or for the grown limit if that is longer.
-    /// The limit may also grow during the wait. A late `Ok` keeps it grown.
+    /// Waits for the reply to a request, like [`timeout`]: for `at_least`, or for the grown timeout if that is longer.
+    /// The timeout may also grow during the wait. A late `Ok` keeps it grown.
     ///
     /// Without a reply, the returned future fails with the time for which it has waited.
     ///
@@ -85,26 +87,26 @@ impl RequestLimit {
     /// Reports that a reply has taken this long.
     pub fn note_delay(&self, delay: Duration) {
         if !self.is_late(delay) {
-            return self.note_other_end();
+            return self.shorten_growth();
         }
-        let limit = limit_for(delay);
+        let limit = timeout_for(delay);
         tracing::debug!(?delay, ?limit, "the store is slow, so requests wait longer");
         match &mut *self.growth() {
-            Some(more) if more.limit > limit && more.since.elapsed() < more.lasts_at_least => more.lasts = MEMORY,
+            Some(more) if more.limit > limit && more.since.elapsed() < more.lasts_at_least => more.lasts = GROWTH_TTL,
             growth => {
-                *growth = Some(Growth { limit, since: Instant::now(), lasts: MEMORY, lasts_at_least: limit });
+                *growth = Some(Growth { limit, since: Instant::now(), lasts: GROWTH_TTL, lasts_at_least: limit });
                 self.0.has_grown.store(true, Ordering::Relaxed);
             }
         }
     }
 
-    /// Reports that a login has taken this long. Perhaps only logins are slow, so it counts only until a request is
-    /// quick or times out.
+    /// Reports that a login has taken this long. Perhaps only logins are slow, so the timeout stays grown only until a
+    /// request is quick or times out.
     pub fn note_login(&self, took: Duration) {
         let mut growth = self.growth();
         if growth.is_none() && self.is_late(took) {
-            let limit = limit_for(took);
-            *growth = Some(Growth { limit, since: Instant::now(), lasts: MEMORY, lasts_at_least: Duration::ZERO });
+            let limit = timeout_for(took);
+            *growth = Some(Growth { limit, since: Instant::now(), lasts: GROWTH_TTL, lasts_at_least: Duration::ZERO });
             self.0.has_grown.store(true, Ordering::Relaxed);
         }
     }
@@ -112,16 +114,16 @@ impl RequestLimit {
     /// Finds out in the background whether a request that has timed out after `waited` was only slow.
     ///
     /// `is_answered` waits for the reply to that request, or to a later one on the same connection. It is dropped if
-    /// the limit cannot grow, if it takes too long, or if several others are running.
+    /// the timeout cannot grow, 10 s after the request, or if eight other late replies are already awaited.
     pub fn await_late_reply(&self, waited: Duration, is_answered: impl Future<Output = bool> + Send + 'static) {
         let mut awaited = self.0.awaited.lock().unwrap_or_else(PoisonError::into_inner);
         while awaited.try_join_next().is_some() {}
-        if !self.0.may_grow || waited >= LONGEST || awaited.len() >= AWAITED {
+        if !self.0.may_grow || waited >= MAX_TIMEOUT || awaited.len() >= MAX_AWAITED {
             return;
         }
         let (state, since) = (Arc::downgrade(&self.0), Instant::now());
         awaited.spawn(async move {
-            if timeout(LONGEST.saturating_sub(waited), is_answered).await == Ok(true)
+            if timeout(MAX_TIMEOUT.saturating_sub(waited), is_answered).await == Ok(true)
                 && let Some(state) = state.upgrade()
             {
                 Self(state).note_delay(waited + since.elapsed());
@@ -130,11 +132,11 @@ impl RequestLimit {
     }
 
     fn is_late(&self, delay: Duration) -> bool {
-        self.0.may_grow && self.0.usual < delay && delay <= LONGEST
+        self.0.may_grow && self.0.usual < delay && delay <= MAX_TIMEOUT
     }
 
-    /// A request was quick, or has timed out.
-    fn note_other_end(&self) {
+    /// Lets the growth end early, because a request was quick or has timed out.
+    fn shorten_growth(&self) {
         if self.0.has_grown.load(Ordering::Relaxed)
             && let Some(growth) = &mut *self.growth()
         {
@@ -158,9 +160,9 @@ impl fmt::Debug for RequestLimit {
     }
 }
 
-/// Enough for a request that needs two round trips. It is in whole seconds, because errors name it.
-fn limit_for(delay: Duration) -> Duration {
-    Duration::from_secs((delay * 2 + Duration::from_millis(1_500)).as_secs()).min(LONGEST)
+/// Returns a timeout that suffices for two round trips of `delay`. It is in whole seconds, because errors show it.
+fn timeout_for(delay: Duration) -> Duration {
+    Duration::from_secs((delay * 2 + Duration::from_millis(1_500)).as_secs()).min(MAX_TIMEOUT)
 }
 
 pin_project! {
@@ -180,13 +182,13 @@ impl<T, E, F: Future<Output = Result<T, E>>> Future for Reply<'_, F> {
             let outcome = ready!(this.reply.as_mut().poll(context)).map_err(|_elapsed| this.reply.limit());
             match (&outcome, this.limit.grown()) {
                 (Err(waited), Some(grown)) if *waited < grown => {
-                    this.reply.as_mut().raise_limit(grown);
+                    this.reply.as_mut().extend_to(grown);
                     continue;
                 }
                 (Ok(Ok(_)), Some(_)) => this.limit.note_delay(this.reply.waited()),
-                // It may be a late refusal or a lost connection, so it shows nothing.
+                // A late error may be a refusal or a lost connection, so it does not show whether the store is slow.
                 (Ok(Err(_)), Some(_)) if this.limit.is_late(this.reply.waited()) => {}
-                _ => this.limit.note_other_end(),
+                _ => this.limit.shorten_growth(),
             }
             return Poll::Ready(outcome);
         }

@@ -56,8 +56,8 @@ impl Stop {
         self.0.fired.raised().await;
     }
 
-    /// Reports that the store has answered and that the call now waits for its turn. From now on, reaching the caller's
-    /// limit means contention, not failure.
+    /// Reports that the store has answered and that the call now waits for its turn. From now on, a timeout of the
+    /// caller means contention, not failure.
     pub fn report_waiting(&self) {
         self.0.waiting.raise();
     }
@@ -68,15 +68,15 @@ impl Stop {
         self.0.waiting.is_raised()
     }
 
-    /// Reports what keeps the lock from being granted although no lease runs, as in
-    /// [`Inspection::blocked_by`](super::Inspection::blocked_by), or `None` if that has ended. The error of a waiter
-    /// that reaches its limit names it.
+    /// Reports what keeps the lock from being granted although its lease has ended, as in
+    /// [`Inspection::blocked_by`](super::Inspection::blocked_by), or `None` if that has ended. If the waiter times out,
+    /// its error names the blocker.
     pub fn report_blocker(&self, blocker: Option<String>) {
         self.notes().blocker = blocker;
     }
 
     /// Reports the token of the holder that an attempt has found. Returns whether the lock has changed hands during
-    /// this call. The error of a waiter that reaches its limit then says so.
+    /// this call. If the waiter then times out, its error says so.
     ///
     /// A backend that [counts releases](super::wait::WakeSource::releases) need not call this.
     pub fn report_holder(&self, token: FencingToken) -> bool {
@@ -88,8 +88,8 @@ impl Stop {
     }
 
     /// Returns how many [other waiters](super::Grant::report_waiters) the call should let go first, if it should step
-    /// back. It then subscribes and calls [`wait::subscribed`](super::wait::subscribed), without an attempt of its own.
-    /// [`wait::notified`](super::wait::notified) does that by itself.
+    /// back. The backend then subscribes and calls [`wait::subscribed`](super::wait::subscribed), without an attempt of
+    /// its own. [`wait::notified`](super::wait::notified) does that by itself.
     #[must_use]
     pub fn steps_back_for(&self) -> Option<u64> {
         self.notes().step_back.as_ref().map(|step_back| step_back.turns)

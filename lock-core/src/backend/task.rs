@@ -8,8 +8,8 @@ use crate::takeable::{Takeable, Taker};
 
 /// A task that can be moved away from a blocked worker thread.
 ///
-/// When one task wakes another, tokio reserves that one for the same worker, in its
-/// [LIFO slot](tokio::runtime#multi-threaded-runtime-behavior-at-the-time-of-writing). If the first task then blocks its
+/// When one task wakes another, tokio reserves the woken task for the same worker, in its [LIFO
+/// slot](tokio::runtime#multi-threaded-runtime-behavior-at-the-time-of-writing). If the first task then blocks its
 /// thread, the second one is stuck, even while all other workers are idle. A connection whose task is stuck looks
 /// silent, and most backends replace it. Use this type for a connection that cannot be replaced, such as a session.
 ///

@@ -11,9 +11,9 @@ use tokio::time::{Instant, Sleep, sleep, sleep_until};
 /// Limits how long `future` may wait for a reply, like [`tokio::time::timeout`], but does not count time in which this
 /// process did not run.
 ///
-/// A process that was stopped or busy finds two things at once: the limit has passed, and the reply lies unread in the
-/// socket. `tokio::time::timeout` may then report that the server did not answer. This function notices that its timer
-/// fired late, and waits again for as long as it was late, but not longer than `limit`.
+/// When a stopped or busy process resumes, the timeout may have passed while the reply is unread in the socket.
+/// `tokio::time::timeout` may then report that the server did not answer. This function notices that its timer fired
+/// late, and waits again for as long as it was late, but not longer than `limit`.
 ///
 /// The returned future fails with [`Elapsed`] if `future` has not ended by then. It uses a timer of the runtime that
 /// polls it, so it may outlive the runtime on which it began.
@@ -39,14 +39,14 @@ pin_project! {
     }
 }
 
-/// There was no reply within the limit of a [`timeout`].
+/// The error of a [`timeout`] that has passed without a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Elapsed;
 
 impl fmt::Display for Elapsed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("there was no reply within the limit")
+        f.write_str("there was no reply within the timeout")
     }
 }
 
@@ -61,13 +61,13 @@ impl<F> Timeout<F> {
         self.limit
     }
 
-    /// How much of the limit is used up.
+    /// How much of the timeout is used up.
     pub(super) fn waited(&self) -> Duration {
         self.limit.saturating_sub(self.timer.deadline().saturating_duration_since(Instant::now()))
     }
 
-    /// Continues after the end of the limit, for the rest of a longer one.
-    pub(super) fn raise_limit(self: Pin<&mut Self>, limit: Duration) {
+    /// Restarts a timeout that has passed, so that the whole wait lasts for `limit`.
+    pub(super) fn extend_to(self: Pin<&mut Self>, limit: Duration) {
         let this = self.project();
         this.timer.reset(Instant::now() + limit.saturating_sub(*this.limit));
         (*this.limit, *this.is_extended) = (limit, false);
@@ -88,7 +88,7 @@ impl<F: Future> Future for Timeout<F> {
             *this.runtime = current;
             this.timer.set(sleep_until(this.timer.deadline()));
         }
-        // Without a budget, because `future` may have used up the one of this task.
+        // The timer is `unconstrained`, because `future` may have used up the task's cooperative budget.
         while pin!(unconstrained(this.timer.as_mut())).poll(context).is_ready() {
             let (now, due) = (Instant::now(), this.timer.deadline());
             if *this.is_extended || now <= due {
@@ -109,38 +109,38 @@ mod tests {
 
     use super::*;
 
-    const LIMIT: Duration = Duration::from_millis(50);
+    const TIMEOUT: Duration = Duration::from_millis(50);
 
     /// The reply arrives in time. But another task must read it, and that task needs two turns after the busy time.
     #[tokio::test(start_paused = true)]
     async fn a_reply_that_arrived_while_the_process_was_busy_counts() {
         let (read, reply) = oneshot::channel();
         tokio::spawn(async move {
-            sleep(LIMIT / 2).await;
+            sleep(TIMEOUT / 2).await;
             yield_now().await;
             read.send(7)
         });
         let busy = async {
             yield_now().await;
-            advance(LIMIT * 2).await;
+            advance(TIMEOUT * 2).await;
         };
-        let (reply, ()) = tokio::join!(timeout(LIMIT, reply), busy);
+        let (reply, ()) = tokio::join!(timeout(TIMEOUT, reply), busy);
         assert_eq!(reply.unwrap().unwrap(), 7);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn silence_ends_at_the_limit() {
+    async fn silence_ends_at_the_timeout() {
         let start = Instant::now();
-        assert!(timeout(LIMIT, std::future::pending::<()>()).await.is_err());
-        assert!(start.elapsed() <= LIMIT + Duration::from_millis(2), "{:?}", start.elapsed());
+        assert!(timeout(TIMEOUT, std::future::pending::<()>()).await.is_err());
+        assert!(start.elapsed() <= TIMEOUT + Duration::from_millis(2), "{:?}", start.elapsed());
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_busy_process_waits_at_most_twice_the_limit_after_it() {
-        let busy = advance(LIMIT * 10);
+    async fn a_busy_process_waits_at_most_twice_the_timeout_after_it() {
+        let busy = advance(TIMEOUT * 10);
         let start = Instant::now();
-        let (silent, ()) = tokio::join!(timeout(LIMIT, std::future::pending::<()>()), busy);
+        let (silent, ()) = tokio::join!(timeout(TIMEOUT, std::future::pending::<()>()), busy);
         assert!(silent.is_err());
-        assert!((LIMIT * 11..LIMIT * 12).contains(&start.elapsed()), "{:?}", start.elapsed());
+        assert!((TIMEOUT * 11..TIMEOUT * 12).contains(&start.elapsed()), "{:?}", start.elapsed());
     }
 }

@@ -18,11 +18,11 @@ use crate::backend::{Grant, Stop};
 use crate::clock::sleep_until;
 use crate::{Moment, Result};
 
-/// How long an idle waiter sleeps between two attempts at first, and while its connection may be dead.
+/// The initial *idle interval*: how long a waiter sleeps between two attempts if nothing wakes it.
 pub const FLOOR: Duration = Duration::from_millis(800);
 
-/// The maximum of the floor, reached while the connection is proven alive. A lost message delays a waiter by at most
-/// this time.
+/// The maximum idle interval, reached while the connection is known to be alive. A lost message delays a waiter by at
+/// most this time.
 pub const MAX_FLOOR: Duration = Duration::from_secs(8);
 
 /// How often a backend tests whether a connection is alive: one request per connection, however many waiters use it.
@@ -79,11 +79,11 @@ pub trait WakeSource: Send + Sync {
     /// Cancel safe: call this again before the next attempt.
     fn woken(&self) -> impl Future<Output = ()> + Send;
 
-    /// Returns until when a message would arrive, as far as is known now, or `None` if that was never proven.
+    /// Returns until when the connection for the messages [counts as alive](Signal::prove), or `None` without a proof.
     fn proven_until(&self) -> Option<Moment>;
 
-    /// Returns a number that grows by one with each release of the lock that is announced. A waiter that
-    /// [steps back](Stop::steps_back_for) counts the turns of the others by it. By default it never grows.
+    /// Returns a number that grows by one with each release of the lock that is announced. A waiter that [steps
+    /// back](Stop::steps_back_for) uses it to count the turns of other clients. By default it never grows.
     fn releases(&self) -> u64 {
         0
     }
@@ -98,7 +98,7 @@ pub struct Signal {
 }
 
 impl Signal {
-    /// Creates a signal without a proof.
+    /// Creates a signal whose connection is not yet [proven](Self::prove) to be alive.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -116,8 +116,8 @@ impl Signal {
     }
 
     /// Records that the connection that carries the messages is alive and subscribed: the server has answered a request
-    /// on it that was sent at `sent_at`. The proof is valid until the answer to the next request is due, which is
-    /// [`PROOF_INTERVAL`] later plus the `limit` of a request.
+    /// on it that was sent at `sent_at`. This *proof* is valid until the answer to the next such request is due: for
+    /// [`PROOF_INTERVAL`] plus `limit`, the request timeout.
     pub fn prove(&self, sent_at: Moment, limit: Duration) {
         let until = sent_at.saturating_add(PROOF_INTERVAL).saturating_add(limit);
         let mut proven_until = self.proof();
@@ -173,23 +173,24 @@ fn is_proven(source: &impl WakeSource) -> bool {
     source.proven_until().is_some_and(|until| !until.remaining().is_zero())
 }
 
-/// Controls how often a waiter tries again without being woken. The pause, called the floor, starts at [`FLOOR`]. It
-/// doubles up to [`MAX_FLOOR`] while the [`WakeSource`] is proven, and is [`FLOOR`] otherwise.
+/// Controls how often a waiter tries again without being woken. The idle interval starts at [`FLOOR`]. It doubles up to
+/// [`MAX_FLOOR`] while the connection is [proven](Signal::prove) to be alive, and is [`FLOOR`] otherwise.
 #[derive(Debug)]
 pub struct Pace {
-    floor: Duration,
+    idle_interval: Duration,
 }
 
 impl Pace {
     /// Creates the pace of a waiter that has just arrived or has just been woken.
     #[must_use]
     pub const fn new() -> Self {
-        Self { floor: FLOOR }
+        Self { idle_interval: FLOOR }
     }
 
-    /// Sleeps until the next attempt is due: for the floor, shortened by a random part of up to a quarter, so that many
-    /// waiters do not stay in step. The sleep ends earlier when the holder's entry must have ended, and lasts at most
-    /// [`FLOOR`] without a proof. If the source is proven until the end of the sleep, the next floor is longer.
+    /// Sleeps until the next attempt is due: for the idle interval, shortened by a random part of up to a quarter, so
+    /// that many waiters do not stay in step. The sleep ends earlier when the holder's entry must have ended, and lasts
+    /// at most [`FLOOR`] without a proof. If the source is proven until the end of the sleep, the next interval is
+    /// longer.
     ///
     /// # Cancel safety
     ///
@@ -197,19 +198,19 @@ impl Pace {
     pub async fn sleep(&mut self, source: &impl WakeSource, remaining: Option<Duration>) {
         let began = Moment::now();
         let jitter = 0.75 + fastrand::f64() / 4.0;
-        let in_doubt = began.saturating_add(FLOOR.mul_f64(jitter));
+        let due_unproven = began.saturating_add(FLOOR.mul_f64(jitter));
         // One millisecond more, because the entry still exists during its last millisecond.
         let remaining = remaining.map(|remaining| began.saturating_add(remaining + Duration::from_millis(1)));
-        let proven = began.saturating_add(self.floor.mul_f64(jitter));
-        let proven = remaining.map_or(proven, |remaining| proven.min(remaining));
+        let due = began.saturating_add(self.idle_interval.mul_f64(jitter));
+        let due = remaining.map_or(due, |remaining| due.min(remaining));
         loop {
-            let until = source.proven_until().map_or(in_doubt, |until| until.max(in_doubt)).min(proven);
+            let until = source.proven_until().map_or(due_unproven, |until| until.max(due_unproven)).min(due);
             if until.remaining().is_zero() {
                 break;
             }
             sleep_until(until).await;
         }
-        self.floor = if is_proven(source) { (self.floor * 2).min(MAX_FLOOR) } else { FLOOR };
+        self.idle_interval = if is_proven(source) { (self.idle_interval * 2).min(MAX_FLOOR) } else { FLOOR };
     }
 }
 
@@ -249,13 +250,14 @@ where
     if stop.is_fired() {
         return Ok(None);
     }
-    // In boxes, because most locks are free, and the future of every acquisition would have room for both.
+    // Both futures are boxed. Otherwise they would enlarge the future of every acquisition, although most locks are
+    // free.
     let subscription = Box::pin(subscribe()).await?;
     Box::pin(subscribed(stop, attempt, &subscription)).await
 }
 
-/// Waits as [`notified`], but with a subscription that exists before the first attempt. So a busy lock costs one request
-/// until the first message arrives.
+/// Waits like [`notified`], but with a subscription that exists before the first attempt. So a busy lock costs one
+/// request until the first message arrives.
 ///
 /// # Errors
 ///

@@ -6,7 +6,7 @@ use pin_project_lite::pin_project;
 /// Runs `connection`, the future that reads and writes for a connection which many tasks share, so that it writes the
 /// requests of several tasks with one system call.
 ///
-/// A task that sends a request wakes the task of the connection, and tokio runs that one next. So each request is
+/// A task that sends a request wakes the task of the connection, and tokio runs the woken task next. So each request is
 /// written alone. While `is_shared` returns true, the returned future first lets the other ready tasks run. That saves
 /// processor time as soon as two tasks send requests.
 ///

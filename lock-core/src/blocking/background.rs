@@ -13,7 +13,7 @@ use crate::runtime_thread::{self, RuntimeThread};
 use crate::{Options, Result};
 
 /// How long dropping the last handle waits for the store.
-const DROP_LIMIT: Duration = Duration::from_secs(1);
+const DROP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The thread with the runtime. It ends when this is dropped.
 pub(super) struct Background {
@@ -34,7 +34,8 @@ impl Background {
         let refused = |error| runtime_thread::refused("connect", error);
         let background = RuntimeThread::start("hasp-locks").map_err(refused)?;
         let runtime = background.runtime.clone();
-        // A scoped thread lets the constructor borrow, also if the caller is inside another runtime.
+        // A scoped thread lets the constructor borrow, and may call `block_on` even if the caller is inside another
+        // runtime.
         let backend = thread::scope(|scope| {
             let connecting = thread::Builder::new().spawn_scoped(scope, || runtime.block_on(backend));
             connecting.map_err(refused)?.join().unwrap_or_else(|panic| resume_unwind(panic))
@@ -64,12 +65,13 @@ impl Background {
 impl Drop for Background {
     fn drop(&mut self) {
         if self.process.is_inherited() {
-            // Their end would close connections that the parent still uses.
+            // Dropping them would close connections that the parent still uses.
             return std::mem::forget((self.locks.take(), self.thread.take()));
         }
-        // The backend ends on its runtime, too. A panic here could abort a thread that is unwinding.
+        // The future owns the locks, so the backend is dropped on its own runtime. Panics are caught, because a panic
+        // during unwinding would abort the process.
         let Some(locks) = self.locks.take() else { return };
-        let shutdown = AssertUnwindSafe(async move { locks.shutdown_within(DROP_LIMIT).await }).catch_unwind();
+        let shutdown = AssertUnwindSafe(async move { locks.shutdown_within(DROP_TIMEOUT).await }).catch_unwind();
         if let Err(error) = self.wait(shutdown.map(|ended| ended.unwrap_or(Ok(())))) {
             tracing::warn!(kind = ?error.kind(), "not all locks were released at the end; they expire in the store");
         }

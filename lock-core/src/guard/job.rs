@@ -6,7 +6,8 @@ use super::LockGuard;
 use crate::driver::Dependant;
 use crate::{Effect, Error, ErrorKind, Result};
 
-/// Starts `work` with guards from [`LockGuard::for_job`]. `held` has them, and `guards` lists them.
+/// Starts `work`. `held` is a guard or a set of guards from [`LockGuard::for_job`], and `guards` returns them as a
+/// slice.
 pub(crate) fn spawn<G, F, T>(held: G, guards: fn(&G) -> &[LockGuard], work: F) -> impl Future<Output = Result<T>> + Send
 where
     G: Send + 'static,
@@ -18,7 +19,8 @@ where
         let _dependant = dependant;
         let check = || guards(&held).iter().try_for_each(|guard| guard.watched().check_in("spawn_blocking"));
         guards(&held).iter().for_each(LockGuard::begin_job);
-        // It starts even if its caller is gone, so that this does not depend on the speed of the thread.
+        // Only a real loss prevents the start. If a dropped guard did so too, a race with this thread would decide
+        // whether the work runs.
         if guards(&held).iter().any(|guard| guard.watched().held.loss().is_some()) {
             check()?;
         }

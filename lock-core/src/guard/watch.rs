@@ -38,7 +38,7 @@ use crate::{Effect, Error, ErrorKind, LossReason, Moment, Result};
 pub struct Watch {
     driver: Weak<Driver>,
     pub(crate) held: Arc<HeldLease>,
-    /// Set for a blocking guard. A child of `fork` would not learn that its parent has released the lock.
+    /// Set for a blocking guard, to detect a `fork`. The child would not learn that its parent has released the lock.
     pub(crate) process: Option<Process>,
 }
 
@@ -105,8 +105,8 @@ impl Watch {
     }
 
     /// Returns why the last renewal failed, or `None` if it succeeded. Use it to explain why
-    /// [`expires_within`](Watch::expires_within) has returned. After a loss it is `None`, because the error is then logged
-    /// with the loss, and [`check`](Watch::check) names it.
+    /// [`expires_within`](Watch::expires_within) has returned. After a loss it is `None`, because the error is then
+    /// logged with the loss, and [`check`](Watch::check) names it.
     #[must_use]
     pub fn renewal_error(&self) -> Option<Error> {
         if self.is_inherited() {

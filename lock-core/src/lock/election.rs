@@ -1,4 +1,4 @@
-//! Standing for leadership again and again: the loop of [`Lock::elect`].
+//! Leader election with retries: the loop of [`Lock::elect`].
 
 use std::time::Duration;
 
@@ -9,9 +9,9 @@ use crate::{Error, ErrorKind, LockGuard, Moment, Result};
 /// The mean pause after a loss or a failure. It lets another candidate take over from a leader that is in trouble.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How long one acquisition lasts during an outage. A standby notices the end of the outage within this time, and a
-/// free lock is taken at once.
-const OUTAGE_ROUND: Duration = Duration::from_secs(30);
+/// The timeout of each acquisition during an outage. If another candidate leads, this candidate notices the end of the
+/// outage within this time. If the lock is free, it takes the lock at once.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn lead<F, T>(lock: &Lock, body: F) -> Result<T>
 where
@@ -19,7 +19,7 @@ where
 {
     let mut has_led = false;
     loop {
-        let term = match stand(lock, has_led).await {
+        let term = match campaign(lock, has_led).await {
             Ok(guard) => guard.run(body.clone()).await,
             Err(error) => Err(error),
         };
@@ -28,7 +28,7 @@ where
             // The driver has logged the loss.
             Err(error) if error.kind() == ErrorKind::Lost => pause().await,
             Err(error) if error.kind() != ErrorKind::ShutDown => {
-                // Nobody may be looking at the result of a spawned task.
+                // The error is also logged, because an election often runs in a task whose result nobody reads.
                 lock.handle.driver.report.election_failed(&lock.key, &error);
                 return Err(error);
             }
@@ -37,24 +37,24 @@ where
     }
 }
 
-/// Waits for the lock, through any number of outages and of refusals that can pass. Once the candidate's requests have
-/// worked, an unknown error counts as one of those.
-async fn stand(lock: &Lock, mut has_worked: bool) -> Result<LockGuard> {
-    let mut may_pass = |error: &Error| {
+/// Waits for the lock, and retries after every temporary error. Once the candidate has led or waited, its requests are
+/// known to work, so it also retries after an unknown error.
+async fn campaign(lock: &Lock, mut has_worked: bool) -> Result<LockGuard> {
+    let mut is_retryable = |error: &Error| {
         has_worked |= error.follows_wait();
         error.is_temporary() || has_worked && error.kind() == ErrorKind::Backend
     };
     let report = &lock.handle.driver.report;
     loop {
         match lock.acquire().await {
-            Err(error) if may_pass(&error) => report.election_interrupted(&lock.key, &error),
+            Err(error) if is_retryable(&error) => report.election_interrupted(&lock.key, &error),
             guard => return guard,
         }
-        // Unlike `acquire`, a limit also shows when the store answers that another candidate leads.
+        // `acquire` would not return while another candidate leads. Here, `TimedOut` shows that the store is back.
         let guard = loop {
             pause().await;
-            match lock.acquire_within(OUTAGE_ROUND).await {
-                Err(error) if may_pass(&error) => {}
+            match lock.acquire_within(OUTAGE_TIMEOUT).await {
+                Err(error) if is_retryable(&error) => {}
                 Err(error) if error.kind() == ErrorKind::TimedOut => break None,
                 guard => break Some(guard?),
             }

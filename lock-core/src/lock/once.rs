@@ -11,8 +11,8 @@ use super::Lock;
 use crate::driver::{Driver, Retries};
 use crate::{Effect, Error, ErrorKind, Lease, LockGuard, LockKey, Moment, Release, Result};
 
-/// Stands between the key and the id. A bare `#` would make the run 42 of `issue` the lock `issue#42`. No id contains
-/// it, so each record belongs to one key and one id.
+/// Separates the key from the id. With a bare `#`, the record of run 42 of `issue` would collide with the lock
+/// `issue#42`. No id contains the separator, so each record belongs to one key and one id.
 pub(crate) const SEPARATOR: &str = "#hasp-once:";
 
 /// One run of a scheduled job, from [`Lock::once`].
@@ -22,7 +22,8 @@ pub(crate) const SEPARATOR: &str = "#hasp-once:";
 /// | [`at_most_once`](Once::at_most_once) | before the job | the run is missed | skip at once |
 /// | [`at_least_once`](Once::at_least_once) | after the job's success | another machine repeats it | wait, then skip |
 ///
-/// Use the same method on all machines. Exactly once needs the effect and a row with a unique id in one transaction.
+/// Use the same method on all machines. Neither guarantees exactly one run. For that, commit the job's effect and a row
+/// with the run's unique id in one transaction.
 ///
 /// The *record* is the lock `<key>#hasp-once:<id>`, which stays in the store for `keep`. It is as safe as any lock
 /// there: if the store loses it, as in a failover of Redis, the job can run again. To repeat a run on purpose, pass
@@ -35,7 +36,7 @@ pub struct Once {
     keep: Duration,
 }
 
-/// What has become of a run on this machine.
+/// The outcome of a run on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use = "the job may have failed, or may not have run here"]
 #[allow(clippy::exhaustive_enums, reason = "a job succeeds, fails or does not run")]
@@ -57,7 +58,7 @@ impl Once {
         }
         let (key, most) = (&job.key, LockKey::MAX_BYTES - SEPARATOR.len());
         let bytes = key.as_str().len() + id.len();
-        let fault = if id.trim().is_empty() {
+        let problem = if id.trim().is_empty() {
             "the id of the run is empty; use the time for which it is scheduled, such as `2026-12-01`".to_owned()
         } else if let Some(at) = id.find(char::is_control) {
             format!("the id of the run contains a control character at byte {at}; encode or remove it")
@@ -71,7 +72,7 @@ impl Once {
             let once = Self { job: job.clone(), record, keep };
             return once.check_keep().map(|()| once);
         };
-        Err(job.handle.driver.error(ErrorKind::InvalidInput, "once", fault).with_key(key))
+        Err(job.handle.driver.error(ErrorKind::InvalidInput, "once", problem).with_key(key))
     }
 
     /// Returns the key of the record.
@@ -83,12 +84,12 @@ impl Once {
     /// Writes the record, and then runs `body`, unless the run is recorded already. For a job that does damage if it
     /// runs twice, such as sending mail.
     ///
-    /// It does not hold the lock itself, so nothing cancels `body`, and runs with different ids can overlap. To prevent
-    /// that, acquire the lock inside `body`.
+    /// This call does not hold the job's lock, so nothing cancels `body`, and runs with different ids can overlap. To
+    /// prevent that, acquire the lock inside `body`.
     ///
     /// # Errors
     ///
-    /// As for [`record`](Once::record). `body` has not run then, and other machines may skip the run all the same.
+    /// As for [`record`](Once::record). `body` has not run then, and other machines may still skip the run.
     ///
     /// # Cancel safety
     ///
@@ -103,10 +104,10 @@ impl Once {
     /// Runs `body` under the lock, unless the run is recorded, and writes the record if `body` returns `Ok`. For a job
     /// that must happen and may be repeated, such as rebuilding an index.
     ///
-    /// The other machines wait for the lock, so one of them takes over after a failure or a crash. The record is
-    /// retried for as long as the lease of the lock lasts. If it cannot be written, the result is still [`Run::Done`]:
-    /// a warning is logged, and the job may run again. Calls with the same [owner](Lock::with_owner) do not wait for
-    /// each other.
+    /// The other machines wait for the lock, so one of them takes over after a failure or a crash. A failed write of
+    /// the record is retried for as long as the lock's lease lasts. If the record cannot be written, the result is
+    /// still [`Run::Done`]: a warning is logged, and the job may run again. Calls with the same
+    /// [owner](Lock::with_owner) do not wait for each other.
     ///
     /// # Errors
     ///
@@ -120,13 +121,13 @@ impl Once {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. Only a `body` that
-    /// has succeeded may be recorded.
+    /// If the future is dropped, `body` is dropped at its current `await` and the lock is released. The run can be
+    /// recorded only if `body` has succeeded.
     pub async fn at_least_once<F, T, E>(&self, body: F) -> Result<Run<T, E>>
     where
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>, // write `async |guard| { ... }`
     {
-        // A late machine need not wait for the next run, which may hold the lock until this record has ended.
+        // Check before waiting, because the next run may hold the lock until this run's record has expired.
         if self.is_recorded().await? {
             return Ok(Run::Skipped);
         }
@@ -144,7 +145,8 @@ impl Once {
             _ = guard.lost() => return Err(guard.check().expect_err("a lost lock stays lost")),
             run = work => run?,
         };
-        // Work that has outlived its lock may have been refused by a fence. A later loss does not undo a success.
+        // If the lock is lost by now, a fence may have refused the work, so the run is not recorded. A loss after this
+        // check does not prevent the record.
         guard.check()?;
         if matches!(run, Run::Done(_))
             && let Err(error) = self.record_within(guard.remaining()).await
@@ -162,10 +164,9 @@ impl Once {
     ///
     /// # Errors
     ///
-    /// `Unsupported` if the store [cannot keep a lock without its
-    /// client](crate::backend::Guarantees::outlives_client), as ZooKeeper and `lock_postgres::Advisory`; `InvalidInput`
-    /// if `keep` is too short for it. `Unavailable` if it cannot be reached for
-    /// [`Options::unavailable_after`](crate::Options::unavailable_after).
+    /// `Unsupported` if the store [cannot keep a lock without its client](crate::backend::Guarantees::outlives_client),
+    /// such as ZooKeeper and `lock_postgres::Advisory`; `InvalidInput` if `keep` is too short for it. `Unavailable` if
+    /// it cannot be reached for [`Options::unavailable_after`](crate::Options::unavailable_after).
     ///
     /// # Cancel safety
     ///
@@ -201,25 +202,25 @@ impl Once {
     /// As for [`record`](Once::record).
     pub async fn record_within(&self, limit: Duration) -> Result<bool> {
         let start = Moment::now();
-        let patience = || start.saturating_add(limit).remaining().max(self.driver().options.unavailable_after);
+        let retry_for = || start.saturating_add(limit).remaining().max(self.driver().options.unavailable_after);
         let mut ties = None;
         let guard = loop {
-            if self.read(patience()).await? {
+            if self.read(retry_for()).await? {
                 return Ok(false);
             }
-            // It never waits, because it would then get the lock when the record ends.
-            if let Some(guard) = self.record_outlasting(patience()).try_patiently(patience()).await? {
+            // Do not wait for this lock: a waiter would get it when another client's record expires.
+            if let Some(guard) = self.record_lock(retry_for()).try_acquire_with_retries(retry_for()).await? {
                 break guard;
             }
-            // Either another client was faster, or several have split the votes of a majority.
-            if self.read(patience()).await? {
+            // Either another client was faster, or several clients have split the votes of Redlock's nodes.
+            if self.read(retry_for()).await? {
                 return Ok(false);
             }
             let tie = self.error(ErrorKind::Unavailable, "the record is neither free nor written; try again");
-            ties.get_or_insert_with(|| Retries::new(self.driver(), patience())).pause(tie).await?;
+            ties.get_or_insert_with(|| Retries::new(self.driver(), retry_for())).pause(tie).await?;
         };
-        let answer = guard.release_patiently_after(self.keep, patience()).await?;
-        // After `keep`, the record of a client that began at the same time may have come and gone.
+        let answer = guard.release_after_with_retries(self.keep, retry_for()).await?;
+        // If this call has taken longer than `keep`, another client's record may have expired in the meantime.
         if answer == Release::Released && Moment::now() < start.saturating_add(self.keep) {
             return Ok(true);
         }
@@ -227,15 +228,15 @@ impl Once {
         Err(self.error(ErrorKind::Lost, message).with_effect(Effect::Unknown))
     }
 
-    /// The lock of the record. Nothing renews it until it is confirmed, so its lease must outlast the retries of both
-    /// the write and the confirmation. Beyond `keep` they would be of no use.
-    fn record_outlasting(&self, patience: Duration) -> Lock {
-        let ttl = patience.saturating_mul(2).min(self.keep).max(self.job.lease.ttl());
+    /// Returns the lock of the record. It is acquired, and then confirmed by a delayed release. Nothing renews it in
+    /// between, so its lease must outlast the retries of both steps. Retries after `keep` are useless.
+    fn record_lock(&self, retry_for: Duration) -> Lock {
+        let ttl = retry_for.saturating_mul(2).min(self.keep).max(self.job.lease.ttl());
         Lock { lease: Lease::fixed(ttl), ..self.record.clone() }
     }
 
-    async fn read(&self, patience: Duration) -> Result<bool> {
-        let mut retries = Retries::new(self.driver(), patience);
+    async fn read(&self, retry_for: Duration) -> Result<bool> {
+        let mut retries = Retries::new(self.driver(), retry_for);
         let found = loop {
             self.driver().check_open("once")?;
             match self.driver().backend.inspect(&self.record.key).await {

@@ -1,4 +1,4 @@
-//! Several locks at once. All clients acquire them in the order of their keys, so they never wait in a circle.
+//! Several locks at once. All clients acquire them in the order of their keys, so sets cannot deadlock.
 
 mod reserve;
 
@@ -22,9 +22,10 @@ use crate::{Advice, Error, ErrorKind, LockGuard, LossReason, Moment, Release, Re
 /// in whatever order their callers name the keys. A caller that already holds another lock can still deadlock, and
 /// should use [`acquire_within`](LockSet::acquire_within).
 ///
-/// While a set waits for one lock, it holds those before it. The wait uses up neither a fixed lease nor
-/// [`max_hold`](crate::Options::max_hold): the set extends them meanwhile, and both start again when it has all locks.
-/// If the store refuses that last extension, or the limit ends first, more than half of each fixed lease is left.
+/// While a set waits for one lock, it holds the earlier locks. The wait uses up neither a fixed lease nor
+/// [`max_hold`](crate::Options::max_hold): the set extends both while it waits, and restarts them when it has all
+/// locks. If that last extension fails or times out, the call succeeds only if more than half of each fixed lease is
+/// left.
 #[derive(Clone, Debug)]
 #[must_use = "this does not acquire the locks; call `run`, `run_within`, `try_run` or `acquire`"]
 pub struct LockSet {
@@ -50,8 +51,8 @@ impl LockSet {
                 return Err(refused(message).with_key(&lock.key));
             }
             if sorted.len() > Self::MAX_KEYS {
-                let most = Self::MAX_KEYS;
-                return Err(refused(&format!("a set has at most {most} keys; split the work, or use a coarser key")));
+                let max = Self::MAX_KEYS;
+                return Err(refused(&format!("a set has at most {max} keys; split the work, or use a coarser key")));
             }
         }
         if sorted.is_empty() {
@@ -65,8 +66,8 @@ impl LockSet {
         &self.locks
     }
 
-    /// Acquires all locks, and waits until they are free. If one is lost during the wait, it releases the others and
-    /// starts again.
+    /// Waits until it has acquired all locks. If a lock is lost during the wait, the set releases the others and starts
+    /// again.
     ///
     /// # Errors
     ///
@@ -80,13 +81,13 @@ impl LockSet {
         self.wait(None).await
     }
 
-    /// Like [`acquire`](LockSet::acquire), but waits for at most `limit`, for all locks together. A limit of zero means
-    /// one attempt for each lock.
+    /// Like [`acquire`](LockSet::acquire), but waits for at most `limit`, for all locks together. A `limit` of zero
+    /// means one attempt for each lock.
     ///
     /// # Errors
     ///
-    /// As for [`Lock::acquire_within`] and [`acquire`](LockSet::acquire). The error names the key at which the limit
-    /// ended. If the store answers, the error waits for the release of the keys before it.
+    /// As for [`Lock::acquire_within`] and [`acquire`](LockSet::acquire). The error names the key that timed out.
+    /// Unless the store is unavailable, the call releases the earlier locks before it returns.
     ///
     /// # Cancel safety
     ///
@@ -96,7 +97,7 @@ impl LockSet {
             let held = self.acquire_each(|lock| async move { lock.acquire_within(limit).await.map(Some) }).await?;
             return Ok(held.expect("a busy lock is an error here"));
         }
-        self.wait(Moment::now().checked_add(limit).map(|end| Limit { length: limit, end })).await
+        self.wait(Moment::now().checked_add(limit).map(|end| SetTimeout { length: limit, end })).await
     }
 
     /// Tries once to acquire each lock. If another client holds one, it releases the others and returns `None`.
@@ -116,7 +117,7 @@ impl LockSet {
     ///
     /// # Errors
     ///
-    /// As for these two.
+    /// As for [`acquire`](LockSet::acquire) before `body` starts, then as for [`LockSetGuard::run`].
     ///
     /// # Panics
     ///
@@ -132,7 +133,7 @@ impl LockSet {
         self.acquire().await?.run(body).await
     }
 
-    /// Like [`run`](LockSet::run), but waits for all locks for at most `limit`. The limit does not apply to `body`.
+    /// Like [`run`](LockSet::run), but waits for all locks for at most `limit`. The timeout does not apply to `body`.
     ///
     /// # Errors
     ///
@@ -165,15 +166,15 @@ impl LockSet {
         held.run(body).await.map(Some)
     }
 
-    async fn wait(&self, limit: Option<Limit>) -> Result<LockSetGuard> {
+    async fn wait(&self, limit: Option<SetTimeout>) -> Result<LockSetGuard> {
         let mut backoff = Backoff::of_outage();
         loop {
             match self.wait_once(limit).await {
                 Err(error) if error.kind() == ErrorKind::Lost => {}
                 held => return held,
             }
-            // The next attempt does not wait. If it loses a lock too, contention is not the cause, and
-            // the set would start again for ever.
+            // The next attempt does not wait for busy locks. If it loses a lock too, contention is not the cause. Its
+            // error is then returned, because the set would otherwise retry for ever.
             let attempt = async {
                 sleep_until(Moment::now().saturating_add(backoff.pause())).await;
                 self.try_acquire().await
@@ -190,10 +191,10 @@ impl LockSet {
         }
     }
 
-    async fn wait_once(&self, limit: Option<Limit>) -> Result<LockSetGuard> {
+    async fn wait_once(&self, limit: Option<SetTimeout>) -> Result<LockSetGuard> {
         let next = |lock| async move {
             match limit {
-                Some(limit) => self.acquire_by(lock, limit).await.map(Some),
+                Some(limit) => self.acquire_one(lock, limit).await.map(Some),
                 None => lock.acquire().await.map(Some),
             }
         };
@@ -202,9 +203,9 @@ impl LockSet {
         reserve::restart(&self.locks[0].handle.driver, &held.guards, left).await.map(|()| held)
     }
 
-    /// Acquires one lock within what is left of the limit.
-    async fn acquire_by(&self, lock: &Lock, limit: Limit) -> Result<LockGuard> {
-        // Rounded up, because errors name it.
+    /// Acquires one lock within the rest of the set's timeout.
+    async fn acquire_one(&self, lock: &Lock, limit: SetTimeout) -> Result<LockGuard> {
+        // Rounded up to milliseconds, because error messages show this time.
         let left =
             Duration::from_millis(limit.end.remaining().as_micros().div_ceil(1_000).try_into().unwrap_or(u64::MAX));
         let driver = &lock.handle.driver;
@@ -252,7 +253,7 @@ impl LockSet {
         let result = result.and_then(|()| held.check().map_err(|error| self.lost_early(error)));
         match result {
             Ok(()) if held.guards.len() == self.locks.len() => Ok(Some(held)),
-            // The keeper releases them, so that the caller need not wait for a store that is down.
+            // The keeper releases the dropped guards, so the caller need not wait for a store that is down.
             Err(error) if error.kind() == ErrorKind::Unavailable => Err(error),
             result => {
                 // These locks have guarded no work, so their loss does not matter.
@@ -271,9 +272,9 @@ impl LockSet {
     }
 }
 
-/// The caller's limit for a whole set.
+/// The caller's timeout for a whole set.
 #[derive(Clone, Copy)]
-struct Limit {
+struct SetTimeout {
     length: Duration,
     end: Moment,
 }
@@ -376,11 +377,11 @@ impl LockSetGuard {
         job::spawn(Self { guards: self.guards.iter().map(LockGuard::for_job).collect() }, Self::guards, work)
     }
 
-    /// Releases all locks concurrently. The answer is `NotHeld` if it is that for any of them.
+    /// Releases all locks concurrently. Returns `NotHeld` if any of them was no longer held.
     ///
     /// # Errors
     ///
-    /// The first error of [`LockGuard::release`]. The other locks are released all the same.
+    /// The first error of [`LockGuard::release`]. The other locks are still released.
     ///
     /// # Cancel safety
     ///

@@ -13,7 +13,7 @@ async fn contention_is_not_an_error_of_try_acquire() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_times_out_at_the_callers_limit_and_leaves_nothing_behind() {
+async fn a_wait_times_out_at_the_callers_timeout_and_leaves_nothing_behind() {
     let store = Store::new();
     store.seize("k", TTL * 100);
     let start = Moment::now();
@@ -26,7 +26,7 @@ async fn a_wait_times_out_at_the_callers_limit_and_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_beyond_the_clocks_range_means_no_limit() {
+async fn a_timeout_beyond_the_clocks_range_means_no_timeout() {
     let store = Store::new();
     store.seize("k", TTL);
     let guard = locks(&store).lock("k").unwrap().acquire_within(std::time::Duration::MAX).await.unwrap();
@@ -176,7 +176,7 @@ async fn acquire_retries_only_unavailable() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_of_zero_means_one_attempt() {
+async fn a_timeout_of_zero_means_one_attempt() {
     let store = Store::new();
     // As over a network, an answer takes some time.
     store.always("try_acquire", Step::Slow(ms(5), ms(5)));
@@ -191,7 +191,7 @@ async fn a_limit_of_zero_means_one_attempt() {
         assert!(error.to_string().contains(says), "{error}");
     }
     assert_eq!(store.operations(), ["try_acquire", "try_acquire"]);
-    // A store that does not answer is a failure, reported at the backend's own limit.
+    // A store that does not answer is a failure, reported at the backend's own timeout.
     store.always("try_acquire", Step::RequestLost(ms(1_000)));
     let start = Moment::now();
     assert_eq!(locks.lock("other").unwrap().acquire_within(ms(0)).await.unwrap_err().kind(), ErrorKind::Unavailable);

@@ -119,7 +119,7 @@ async fn a_client_with_breaks_between_short_turns_never_steps_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_attempt_or_a_short_limit_gets_a_free_lock_all_the_same() {
+async fn one_attempt_or_a_short_timeout_gets_a_free_lock_all_the_same() {
     for (wake_up, further) in [(Push, 0), (Push, 25), (Queue, 0), (Queue, 25)] {
         let race = Race::new(wake_up);
         let lock = race.lock(further);

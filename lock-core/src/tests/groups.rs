@@ -60,7 +60,7 @@ async fn readers_do_not_overtake_a_small_permit_or_a_writer() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_that_ends_on_the_way_into_a_free_key_blames_no_other_client() {
+async fn a_timeout_that_ends_on_the_way_into_a_free_key_blames_no_other_client() {
     for (size, says) in [(1_000, "other tasks of this process"), (1, "this process holds")] {
         let lock = locks(&distant_store()).lock("k").unwrap();
         let mut guards = tasks(&lock, &[permit(size); 100], ROUND_TRIP * 5 / 2).join_all().await;

@@ -46,7 +46,7 @@ async fn calls_share_an_attempt_to_connect_and_its_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_acquisition_retries_to_connect_within_its_limits() {
+async fn an_acquisition_retries_to_connect_within_its_timeouts() {
     let store = Store::new();
     let locks = Locks::with_options(connects_at(3, &store).0, Options::new().with_unavailable_after(ms(10_000)));
     drop(locks.lock("a").unwrap().acquire().await.unwrap());

@@ -68,7 +68,7 @@ async fn an_outage_during_a_wait_is_unavailable_for_all_waiters() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn acquire_within_retries_until_its_limit_and_reports_the_failure() {
+async fn acquire_within_retries_until_its_timeout_and_reports_the_failure() {
     let store = Store::new();
     let lock = locks(&store).lock("k").unwrap();
     store.always("acquire", Step::Refused);
@@ -90,7 +90,7 @@ async fn contention_after_an_outage_is_contention() {
     store.script("acquire", [Step::Refused, Step::Refused]);
     let error = locks(&store).lock("k").unwrap().acquire_within(ms(8_000)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TimedOut);
-    // A wait without a limit lasts longer than `unavailable_after`.
+    // A wait without a timeout lasts longer than `unavailable_after`.
     store.script("acquire", [Step::Refused, Step::Refused]);
     let lock = locks(&store).lock("k").unwrap();
     let waiters: Vec<_> = (0..2)
@@ -192,7 +192,7 @@ async fn the_effect_of_an_error_covers_every_request_of_the_acquisition() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_behind_an_unanswered_task_means_failure() {
+async fn a_timeout_behind_an_unanswered_task_means_failure() {
     let store = Store::new();
     store.always("acquire", Step::RequestLost(ms(3_000)));
     let lock = locks(&store).lock("k").unwrap();
@@ -201,7 +201,7 @@ async fn a_limit_behind_an_unanswered_task_means_failure() {
         assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
         assert!(error.to_string().contains("did not answer within 500ms"), "{error}");
     }
-    // Behind a task that got the answer "busy", a limit means contention.
+    // Behind a task that got the answer "busy", a timeout means contention.
     store.always("acquire", Step::Answer);
     store.seize("held", TTL * 100);
     let lock = locks(&store).lock("held").unwrap();
@@ -219,10 +219,10 @@ async fn the_error_of_an_outage_has_no_repeated_text() {
     assert_eq!(error.to_string(), "scripted: acquire `k`: still failing after 5s: refused by the script");
 }
 
-/// The store answers the first task, which then passes the lock on. The limit of the second task ends during its own
+/// The store answers the first task, which then passes the lock on. The timeout of the second task ends during its own
 /// first request.
 #[tokio::test(start_paused = true)]
-async fn a_limit_just_after_a_hand_over_means_contention() {
+async fn a_timeout_just_after_a_hand_over_means_contention() {
     let store = Store::new();
     store.always("acquire", Step::Slow(ms(10), ms(0)));
     let locks = locks(&store);
@@ -241,7 +241,7 @@ async fn a_limit_just_after_a_hand_over_means_contention() {
     assert_eq!(first.await.unwrap(), crate::Release::Released);
 }
 
-/// The figures of `docs/safety.md`. The outage begins just before a renewal, and each request hangs for its limit.
+/// The figures of `docs/safety.md`. The outage begins just before a renewal, and each request hangs for its timeout.
 #[tokio::test(start_paused = true)]
 async fn a_lock_with_the_default_lease_survives_an_outage_of_17_seconds_but_not_of_20() {
     for (outage, survives) in [(ms(17_000), true), (ms(20_000), false)] {
@@ -273,7 +273,7 @@ async fn an_outage_that_begins_during_the_wait_is_no_contention_for_the_tasks_in
 
 /// The store answers a task with an owner, which does not queue, while the call of the first task is still on its way.
 #[tokio::test(start_paused = true)]
-async fn acquire_without_a_limit_waits_on_if_another_task_finds_the_outage_over() {
+async fn acquire_without_a_timeout_waits_on_if_another_task_finds_the_outage_over() {
     let store = Store::new();
     let lock = locks(&store).lock("k").unwrap().with_lease(Lease::renewed(TTL * 60));
     store.script("acquire", [Step::Refused, Step::Slow(TTL * 6, ms(0))]);
@@ -297,7 +297,7 @@ async fn the_pauses_between_failed_renewals_grow_and_start_again_after_an_answer
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_that_ends_just_before_the_patience_fails_no_call() {
+async fn an_outage_that_ends_just_before_unavailable_after_fails_no_call() {
     // The pauses between the attempts are random.
     for _ in 0..20 {
         let store = Store::new();
@@ -335,7 +335,7 @@ async fn a_call_does_not_fail_for_the_part_of_an_outage_before_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_behind_a_task_whose_wait_has_failed_names_the_outage() {
+async fn a_timeout_behind_a_task_whose_wait_has_failed_names_the_outage() {
     let store = Store::new();
     let lock = locks(&store).lock("k").unwrap();
     store.seize("k", TTL);

@@ -166,7 +166,7 @@ async fn the_first_keys_are_free_when_the_third_is_busy_or_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_limit_covers_all_keys() {
+async fn one_timeout_covers_all_keys() {
     let store = Store::new();
     let (set, start) = (set(&locks(&store), &["a", "b", "c"]), Moment::now());
     store.seize("a", ms(600));
@@ -177,7 +177,7 @@ async fn one_limit_covers_all_keys() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_that_other_keys_have_used_up_is_no_outage() {
+async fn a_timeout_that_other_keys_have_used_up_is_no_outage() {
     let store = Store::new();
     store.always("acquire", Step::Slow(ms(10), ms(10)));
     let (set, start) = (set(&locks(&store), &["a", "b", "c", "d"]), Moment::now());
@@ -187,7 +187,7 @@ async fn a_limit_that_other_keys_have_used_up_is_no_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_ends_at_the_limit_and_the_keeper_releases_the_rest() {
+async fn an_outage_ends_at_the_timeout_and_the_keeper_releases_the_rest() {
     let store = Store::new();
     store.always_all(Step::RequestLost(ms(300)));
     store.script("acquire", [Step::Answer]);

@@ -208,7 +208,7 @@ async fn shutdown_gives_up_without_answers_and_counts_what_is_left() {
     settle().await;
     let start = Moment::now();
     let error = locks.shutdown().await.unwrap_err();
-    // Twice the request limit, which is one second here.
+    // Twice the request timeout, which is one second here.
     assert!(since(start) >= ms(2_000) && since(start) <= ms(2_010), "{:?}", since(start));
     assert_eq!(error.kind(), ErrorKind::Unavailable);
     assert!(error.to_string().contains("waiting for 2 releases and 1 call; "), "{error}");
@@ -275,9 +275,9 @@ async fn a_panic_in_close_is_an_error() {
     }
 }
 
-/// A renewal, a release and an abandon follow each other. Each takes a little less than the request limit.
+/// A renewal, a release and an abandon follow each other. Each takes a little less than the request timeout.
 #[tokio::test(start_paused = true)]
-async fn each_answer_restarts_the_limit_of_a_shutdown() {
+async fn each_answer_restarts_the_timeout_of_a_shutdown() {
     let store = Store::new().with_guarantees(|guarantees| guarantees.request_limit = ms(2_000));
     let locks = locks(&store);
     store.script("acquire", [Step::ReplyLost(ms(0))]);

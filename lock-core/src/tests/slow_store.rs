@@ -31,7 +31,7 @@ fn grown() -> RequestLimit {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_reply_raises_the_limit_also_of_a_request_in_flight() {
+async fn a_late_reply_raises_the_timeout_also_of_a_request_in_flight() {
     let limit = RequestLimit::new(USUAL, true);
     assert_eq!([request(&limit, 2_500).await, request(&limit, 2_500).await], [Err(1); 2]);
     for _renewal in 0..10 {
@@ -41,7 +41,7 @@ async fn a_late_reply_raises_the_limit_also_of_a_request_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_and_a_limit_that_the_user_has_set_change_nothing() {
+async fn silence_and_a_timeout_that_the_user_has_set_change_nothing() {
     for (may_grow, delay) in [(true, NEVER), (true, 11_000), (false, 2_500)] {
         let limit = RequestLimit::new(USUAL, may_grow);
         for _ in 0..20 {
@@ -53,7 +53,7 @@ async fn silence_and_a_limit_that_the_user_has_set_change_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_limit_falls_back_when_the_store_is_quick_or_silent_or_unused() {
+async fn the_timeout_falls_back_when_the_store_is_quick_or_silent_or_unused() {
     let limit = grown();
     assert_eq!([request(&limit, 1).await, request(&limit, 2_000).await, request(&limit, 1).await], [Ok(()); 3]);
     pass(ms(6_000)).await;
@@ -68,7 +68,7 @@ async fn the_limit_falls_back_when_the_store_is_quick_or_silent_or_unused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_limit_follows_a_store_that_becomes_less_slow() {
+async fn the_timeout_follows_a_store_that_becomes_less_slow() {
     let limit = grown();
     for _ in 0..6 {
         assert_eq!(request(&limit, 1_100).await, Ok(()));

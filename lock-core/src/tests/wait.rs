@@ -10,7 +10,7 @@ use crate::backend::Stop;
 use crate::backend::wait::{self, Attempt, FLOOR, MAX_FLOOR, PROOF_INTERVAL, Signal};
 use crate::{Moment, Result};
 
-const LIMIT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A waiter for a lock that stays held.
 struct Waiter {
@@ -44,7 +44,7 @@ impl Waiter {
     async fn pass_proven(&self, time: Duration) {
         let end = Moment::now().saturating_add(time);
         while !end.remaining().is_zero() {
-            self.signal.prove(Moment::now(), LIMIT);
+            self.signal.prove(Moment::now(), REQUEST_TIMEOUT);
             tokio::time::sleep(end.remaining().min(PROOF_INTERVAL)).await;
         }
         settle().await;
@@ -69,28 +69,28 @@ impl Waiter {
     }
 }
 
-/// Whether a sleep fits this floor.
-fn is_of(sleep: Duration, floor: Duration) -> bool {
-    (floor * 3 / 4..=floor + ms(2)).contains(&sleep)
+/// Whether a sleep fits this idle interval.
+fn is_of(sleep: Duration, interval: Duration) -> bool {
+    (interval * 3 / 4..=interval + ms(2)).contains(&sleep)
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_floor_doubles_while_the_connection_is_proven_alive() {
+async fn the_idle_interval_doubles_while_the_connection_is_proven_alive() {
     let since = Moment::now();
     let waiter = Waiter::start(Signal::new(), None).await;
     waiter.pass_proven(Duration::from_secs(120)).await;
     let sleeps = waiter.sleeps(since);
-    let mut floor = FLOOR;
+    let mut interval = FLOOR;
     for sleep in &sleeps {
-        assert!(is_of(*sleep, floor), "{sleep:?} does not fit the floor of {floor:?}: {sleeps:?}");
-        floor = (floor * 2).min(MAX_FLOOR);
+        assert!(is_of(*sleep, interval), "{sleep:?} does not fit the interval of {interval:?}: {sleeps:?}");
+        interval = (interval * 2).min(MAX_FLOOR);
     }
     assert!((15..24).contains(&sleeps.len()), "less than 0.2 attempts per second, but not none: {sleeps:?}");
     waiter.end().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_floor_stays_without_a_proof() {
+async fn the_idle_interval_stays_without_a_proof() {
     let since = Moment::now();
     let waiter = Waiter::start(Signal::new(), None).await;
     tokio::time::sleep(Duration::from_secs(30)).await;
@@ -100,11 +100,11 @@ async fn the_floor_stays_without_a_proof() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_tries_when_the_proof_ends_and_restarts_at_the_floor() {
+async fn a_waiter_tries_when_the_proof_ends_and_resets_its_idle_interval() {
     let waiter = Waiter::start(Signal::new(), None).await;
     waiter.pass_proven(Duration::from_secs(60)).await;
-    waiter.signal.prove(Moment::now(), LIMIT);
-    let proven_until = Moment::now().saturating_add(PROOF_INTERVAL).saturating_add(LIMIT);
+    waiter.signal.prove(Moment::now(), REQUEST_TIMEOUT);
+    let proven_until = Moment::now().saturating_add(PROOF_INTERVAL).saturating_add(REQUEST_TIMEOUT);
     let before = waiter.take_attempts().pop().unwrap();
     tokio::time::sleep(Duration::from_secs(20)).await;
     let sleeps = waiter.sleeps(before);
@@ -117,7 +117,7 @@ async fn a_waiter_tries_when_the_proof_ends_and_restarts_at_the_floor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_doubt_wakes_the_waiter_and_restarts_it_at_the_floor() {
+async fn a_doubt_wakes_the_waiter_and_resets_its_idle_interval() {
     let waiter = Waiter::start(Signal::new(), None).await;
     waiter.pass_proven(Duration::from_secs(60)).await;
     let _before = waiter.take_attempts();
@@ -132,7 +132,7 @@ async fn a_doubt_wakes_the_waiter_and_restarts_it_at_the_floor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_that_is_woken_in_vain_restarts_at_the_floor() {
+async fn a_waiter_that_is_woken_in_vain_resets_its_idle_interval() {
     let waiter = Waiter::start(Signal::new(), None).await;
     waiter.pass_proven(Duration::from_secs(60)).await;
     let _before = waiter.take_attempts();
@@ -146,7 +146,7 @@ async fn a_waiter_that_is_woken_in_vain_restarts_at_the_floor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiter_tries_at_the_end_of_the_holders_lease_even_with_a_long_floor() {
+async fn a_waiter_tries_at_the_end_of_the_holders_lease_even_with_a_long_idle_interval() {
     let since = Moment::now();
     let remaining = ms(1_500);
     let waiter = Waiter::start(Signal::new(), Some(remaining)).await;

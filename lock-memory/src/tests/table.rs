@@ -4,7 +4,7 @@ use lock_core::backend::Claim;
 use lock_core::{LockKey, Moment, Owner};
 use lock_testkit::support::fixed_claim;
 
-use crate::table::{Joined, Queued, SWEEP_FLOOR, Table};
+use crate::table::{Joined, MIN_SWEEP_SIZE, Queued, Table};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -143,5 +143,5 @@ fn expired_locks_do_not_accumulate() {
         assert!(table.try_join(&fixed_claim(&name.to_string(), SECOND), now).is_some());
         now = now.saturating_add(SECOND / 10);
     }
-    assert!(table.len() <= SWEEP_FLOOR, "{}", table.len());
+    assert!(table.len() <= MIN_SWEEP_SIZE, "{}", table.len());
 }

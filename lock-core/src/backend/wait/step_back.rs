@@ -8,32 +8,34 @@ use crate::backend::{Backend, Grant, Inspection, Stop};
 use crate::clock::sleep_until;
 use crate::{LockKey, Moment, Result};
 
-/// How often a client without messages looks at the lock during a gap.
-const LOOKS: u32 = 4;
+/// How often a client without messages inspects the lock during a gap.
+const POLLS_PER_GAP: u32 = 4;
 
-/// A client that has gone to the back of the queue. It asks for the lock when the others have had their turns, or when
-/// the lock has been free for a whole gap, because then none of them wants it.
+/// A client that lets other waiters go first. It asks for the lock when they have had their turns, or when the lock has
+/// been free for the time `gap`, which shows that none of them wants it.
 #[derive(Debug)]
 pub(crate) struct StepBack {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) key: LockKey,
     /// Whether the caller has passed an owner, which may be the holder.
     pub(crate) may_re_enter: bool,
-    /// Whether the store tells each waiter of each release.
+    /// Whether the store notifies each waiter of each release.
     pub(crate) has_messages: bool,
     /// How many turns the others may still have.
     pub(crate) turns: u64,
     pub(crate) gap: Duration,
     /// The last release that the client knows of.
     pub(crate) released_at: Moment,
-    /// From then on the client is a waiter like any other.
+    /// When the client stops stepping back at the latest, and becomes an ordinary waiter.
     pub(crate) ends_at: Moment,
 }
 
 impl StepBack {
-    /// Counts the turns by the messages of `source`. After a gap without one, it looks whether the lock is free. An
-    /// attempt instead could meet the next release, and overtake the others. So it makes one only if that may get a
-    /// lock which looks held, and returns its grant.
+    /// Steps back, and counts the turns of the others by the messages of `source`.
+    ///
+    /// After a gap without a message, the client inspects the lock. It avoids an attempt, which could arrive just after
+    /// the next release and overtake the others. But a re-entry, or an attempt after the holder's crash, can get a lock
+    /// that looks held. If either is possible, the client makes an attempt and returns any grant.
     pub(super) async fn listen<F: Future<Output = Result<Attempt>> + Send>(
         mut self,
         source: &impl WakeSource,
@@ -83,7 +85,7 @@ impl StepBack {
         }
     }
 
-    /// Steps back without messages. Looks miss short turns, so this takes at least a gap.
+    /// Steps back without messages, by polling the lock. Polling misses short turns, so this takes at least a gap.
     pub(crate) async fn look(mut self, stop: &Stop) {
         let earliest_end = self.released_at.saturating_add(self.gap);
         let mut last = Inspection::default();
@@ -108,12 +110,12 @@ impl StepBack {
             tokio::select! {
                 biased;
                 () = stop.fired() => return,
-                () = sleep_until(now.saturating_add(self.gap / LOOKS).min(gap_ends_at).min(self.ends_at)) => {}
+                () = sleep_until(now.saturating_add(self.gap / POLLS_PER_GAP).min(gap_ends_at).min(self.ends_at)) => {}
             }
         }
     }
 
-    /// A failure ends the step back. If it matters, the attempt that follows reports it.
+    /// Returns `None` after an error, which ends the step back. If the error persists, the next attempt reports it.
     async fn inspect(&self, stop: &Stop) -> Option<Inspection> {
         let seen = self.backend.inspect(&self.key).await.ok()?;
         if seen.held {

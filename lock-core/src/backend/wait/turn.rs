@@ -9,7 +9,7 @@ use crate::Moment;
 
 /// Lets one task do work that other tasks wait for, such as connecting.
 ///
-/// If a runtime stops, a task on it would hold a mutex for ever. A turn expires instead.
+/// It is like a mutex that expires. With an ordinary mutex, a task whose runtime stops would block the others for ever.
 #[derive(Default)]
 pub struct Turn {
     state: Mutex<TurnState>,

@@ -1,6 +1,6 @@
 //! Keeps the wait of a set from using up a fixed lease or `max_hold`, which are meant for the work.
 //!
-//! The future of the set starts both again and again. The keeper does not, so the locks of a caller that hangs still end.
+//! The set's future restarts both periodically. The keeper does not, so the locks still end if the caller hangs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) async fn keep(driver: &Arc<Driver>, lock: Watch) {
     };
     let lease = async {
         while let Some(ttl) = fixed_ttl(&lock) {
-            // Less is left after each failure, so the attempts come closer together.
+            // Less of the lease is left after each failure, so the attempts come closer together.
             sleep((lock.held.margin() / 3).max(Duration::from_millis(1))).await;
             let _logged_by_the_keeper = lock.extend(driver, ttl).await;
         }
@@ -37,7 +37,7 @@ pub(super) async fn keep(driver: &Arc<Driver>, lock: Watch) {
     }
 }
 
-/// Gives the locks of a complete set their whole time again. `limit` is what is left of the caller's limit.
+/// Restarts the fixed leases and `max_hold` when the set has all locks. `limit` is the rest of the caller's timeout.
 pub(super) async fn restart(driver: &Arc<Driver>, guards: &[LockGuard], limit: Option<Duration>) -> Result<()> {
     let locks: Vec<_> = guards.iter().map(LockGuard::watch).collect();
     let mut kept: FuturesUnordered<_> = locks.iter().map(|lock| keep(driver, lock.clone())).collect();
@@ -51,18 +51,18 @@ pub(super) async fn restart(driver: &Arc<Driver>, guards: &[LockGuard], limit: O
         restart_max_hold(driver, lock);
         lock.check()?;
     }
-    // If the limit has ended first, or the store refuses, most of a lease is better than an error.
+    // Even if an extension has failed or timed out, more than half of a lease is better than an error.
     if locks.iter().all(|lock| fixed_ttl(lock).is_none_or(|ttl| lock.held.margin() > ttl / 2)) {
         return Ok(());
     }
     extended.unwrap_or_else(|| {
-        let message = "the store did not extend the fixed leases of the set within the limit; check that it is up";
+        let message = "the store did not extend the fixed leases of the set in time; check that it is up";
         Err(driver.error(ErrorKind::Unavailable, "acquire", message).with_key(guards[0].key()))
     })
 }
 
-async fn restart_leases(driver: &Arc<Driver>, locks: &[Watch], patience: Duration) -> Result<()> {
-    let mut retries = Retries::new(driver, patience);
+async fn restart_leases(driver: &Arc<Driver>, locks: &[Watch], retry_for: Duration) -> Result<()> {
+    let mut retries = Retries::new(driver, retry_for);
     // The last lock was granted just now.
     let mut aged = &locks[..locks.len() - 1];
     while let Err(error) = try_join_all(aged.iter().map(|lock| restart_lease(driver, lock))).await {
@@ -74,7 +74,7 @@ async fn restart_leases(driver: &Arc<Driver>, locks: &[Watch], patience: Duratio
 
 async fn restart_lease(driver: &Arc<Driver>, lock: &Watch) -> Result<()> {
     match fixed_ttl(lock) {
-        // Every lease lacks the drift, and as much again is not worth a request.
+        // Even a new lease is shorter than its ttl by the drift. Up to twice that shortfall is not worth a request.
         Some(ttl) if lock.held.margin() + drift(ttl) * 2 < ttl => lock.extend(driver, ttl).await,
         _ => Ok(()),
     }

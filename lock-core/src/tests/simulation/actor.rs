@@ -49,8 +49,8 @@ impl Actor {
         let _entered = runtime.enter();
         suspend::pretend(Duration::ZERO);
         let outbox = Arc::<Outbox>::default();
-        let options = Options::new().with_unavailable_after(plan.patience);
-        let locks = Locks::with_options(SimulatedBackend::new(&outbox, plan.limit, flaw), options);
+        let options = Options::new().with_unavailable_after(plan.unavailable_after);
+        let locks = Locks::with_options(SimulatedBackend::new(&outbox, plan.request_timeout, flaw), options);
         let log = Arc::new(HoldLog::new(traced));
         let clock = Clock::new(plan.actors[number].ppm);
         let users = (0..plan.actors[number].users).map(|_| {

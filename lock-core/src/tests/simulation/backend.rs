@@ -21,7 +21,7 @@ use crate::{Effect, Error, ErrorKind, Lease, LockKey, Mode, Moment, Owner, Relea
 pub(super) struct SimulatedBackend {
     outbox: Arc<Outbox>,
     /// How long the backend waits for an answer.
-    limit: Duration,
+    request_timeout: Duration,
     flaw: Option<Flaw>,
 }
 
@@ -54,14 +54,14 @@ impl Outbox {
 }
 
 impl SimulatedBackend {
-    pub(super) fn new(outbox: &Arc<Outbox>, limit: Duration, flaw: Option<Flaw>) -> Self {
-        Self { outbox: Arc::clone(outbox), limit, flaw }
+    pub(super) fn new(outbox: &Arc<Outbox>, request_timeout: Duration, flaw: Option<Flaw>) -> Self {
+        Self { outbox: Arc::clone(outbox), request_timeout, flaw }
     }
 
     /// Sends one request and waits for its answer. A refusal is an inner error with the remaining time of the entry, if
     /// any.
     async fn ask(&self, op: Op, claim: &Claim, ttl: Duration) -> Result<std::result::Result<(), Option<Duration>>> {
-        let over = Instant::now() + self.limit;
+        let over = Instant::now() + self.request_timeout;
         let (reply, answered) = oneshot::channel();
         self.outbox.messages().push(Message {
             op,
@@ -121,7 +121,7 @@ impl Backend for SimulatedBackend {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Guarantees { fencing: Fencing::None, reentrant: false, request_limit: self.limit, ..GUARANTEES }
+        Guarantees { fencing: Fencing::None, reentrant: false, request_limit: self.request_timeout, ..GUARANTEES }
     }
 
     fn supports(&self, _: Mode) -> bool {

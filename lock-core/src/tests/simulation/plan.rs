@@ -14,9 +14,9 @@ use super::progress::{Disturbance, Hiccup, Plot};
 pub(super) struct Plan {
     pub(super) ttl: Duration,
     /// How long an actor waits for an answer.
-    pub(super) limit: Duration,
+    pub(super) request_timeout: Duration,
     /// How long a call retries.
-    pub(super) patience: Duration,
+    pub(super) unavailable_after: Duration,
     /// The only fault of a run that checks progress.
     pub(super) hiccup: Option<Hiccup>,
     pub(super) network: Network,
@@ -75,8 +75,8 @@ impl Plan {
         let actors: Vec<_> = actors.collect();
         Self {
             ttl,
-            limit: ttl / rng.u32(2..=8),
-            patience: ttl * 2,
+            request_timeout: ttl / rng.u32(2..=8),
+            unavailable_after: ttl * 2,
             hiccup: None,
             network: Network::draw(rng, span),
             store_ppm: rate(rng, apart, 1),
@@ -87,7 +87,7 @@ impl Plan {
         }
     }
 
-    /// A run with the default options and one fault. That ends at least one request before the patience of a call.
+    /// A run with the default options and one fault. The fault ends at least one request before a call gives up.
     pub(super) fn with_hiccup(rng: &mut Rng) -> Self {
         let plot = rng.choice(Plot::ALL).expect("there are plots");
         let disturbance = rng.choice(Disturbance::OUTAGES).expect("there are outages");
@@ -97,8 +97,8 @@ impl Plan {
         let actor = |_| ActorPlan { ppm: 0, delay: MILLI..30 * MILLI, users: 2, blackouts: Vec::new() };
         Self {
             ttl: Duration::from_secs(30),
-            limit: Duration::from_millis(200),
-            patience: Duration::from_secs(5),
+            request_timeout: Duration::from_millis(200),
+            unavailable_after: Duration::from_secs(5),
             faults_end: if plot == Plot::Modes { 15_000 * MILLI } else { time.end },
             hiccup: Some(Hiccup { plot, disturbance, time }),
             network: Network { long_delay: 0..1, delayed: 0.0, lost: 0.0, doubled: 0.0, refused: 0.0 },
