@@ -1,5 +1,5 @@
-//! What the program `hasp` needs to connect as the locks do. A released `hasp` may be built with a later version of
-//! this crate, so these items stay, although they are not meant for other programs.
+//! Lets the program `hasp` connect in the same way as the locks do. These items are not meant for other programs. They
+//! must stay, because a released `hasp` may be built with a later version of this crate.
 
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Client, RedisResult};
@@ -8,11 +8,12 @@ use tokio::task::JoinSet;
 use crate::ConnectionOptions;
 use crate::connection::transport::dialer::Dialer;
 
-/// Opens a connection for the questions of `hasp doctor`. It does not reconnect.
+/// Opens a connection for the checks of `hasp doctor`. It does not reconnect.
 ///
-/// It has the user and password of `client`, the limits of `options`, and the certificates of their secrets.
+/// It uses the user and password of `client`, the timeouts of `options`, and the certificates of the secrets in
+/// `options`.
 pub async fn connect(client: &Client, options: &ConnectionOptions) -> RedisResult<MultiplexedConnection> {
-    // The response timeout would also limit the login.
+    // The response timeout is set after the login, which may take longer.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
     let (dialer, mut tasks) = (Dialer::new(client, options, &options.login().await)?, JoinSet::new());
     let mut connection = dialer.connect_within(options.connect_limit, config, &mut tasks).await?;

@@ -72,8 +72,8 @@ use crate::wire::address;
 /// | [`from_manager`](Connection::from_manager) | the program's multiplexed connection | polling; woken by push with [`with_pubsub`](Connection::with_pubsub) |
 /// | [`from_pool`](Connection::from_pool) | a connection of the program's pool for each request | polling; woken by push with [`with_pubsub`](Connection::with_pubsub) |
 ///
-/// Prefer the first row: a pool is slower, because it checks a connection before each use, which costs a round trip.
-/// If a request needs a dedicated connection, add a pool with [`with_pool`](Connection::with_pool).
+/// Prefer the first three rows. A pool is slower, because it checks a connection before each use, which costs a round
+/// trip. If a request needs a dedicated connection, add a pool with [`with_pool`](Connection::with_pool).
 ///
 /// # Examples
 ///
@@ -94,8 +94,8 @@ use crate::wire::address;
 ///
 /// # What it checks
 ///
-/// Every constructor checks that the server is Redis 6.0 or newer, and logs a warning (with `tracing`) if its
-/// `maxmemory-policy` may evict locks. The constructor of the strategy tests the rights of the user.
+/// If the user may run `INFO`, every constructor checks that the server is Redis 6.0 or newer, and logs a warning (with
+/// `tracing`) if its `maxmemory-policy` may evict locks. The constructor of the strategy tests the user's permissions.
 /// [`ConnectionOptions::quick_start`] makes fewer checks.
 ///
 /// # When the server becomes a replica
@@ -178,7 +178,7 @@ impl Connection {
     ///
     /// A lock and all its keys are on the node that has their slot. The connection follows slots that move and masters
     /// that fail over. During such a change requests fail with `Unavailable`, and the driver retries them. A failover
-    /// may lose locks: see [`Token`](crate::Token).
+    /// may lose locks: see the [guarantees](crate#guarantees).
     ///
     /// Where the servers support sharded channels (7.0), a release publishes on one, so that the message goes to one
     /// node and not to all. Subscriptions use a second connection per node.
@@ -240,10 +240,10 @@ impl Connection {
     /// of the host: `redis://user:password@mymaster/0`. The URLs of the sentinels contain the sentinels' own
     /// credentials.
     ///
-    /// All sentinels are asked at once, and the majority decides. Fewer decide only if they agree, and confirm that
-    /// they reach a majority themselves (`SENTINEL CKQUORUM`). The connection keeps listening to them, and leaves a
-    /// master that they have replaced. A request may then fail with `Unavailable`, and the driver retries it. Each held
-    /// lock is confirmed at the new master, or reported as lost: see [`Token`](crate::Token).
+    /// All sentinels are asked at once, and the majority decides. If only a minority answers, those sentinels must
+    /// agree, and one of them must confirm that it reaches a majority (`SENTINEL CKQUORUM`). The connection keeps
+    /// listening to the sentinels, and leaves a master that they have replaced. A request may then fail with
+    /// `Unavailable`, and the driver retries it. Each held lock is confirmed at the new master, or reported as lost.
     ///
     /// # Errors
     ///
@@ -297,8 +297,9 @@ impl Connection {
     /// enough.
     ///
     /// The manager reconnects by its own rules. After the server has refused it (wrong password, `maxclients`), it
-    /// returns that old error to the next request. Behind a silent network it waits for the kernel. When its server
-    /// becomes a replica, it stays connected to it. [`connect_with`](Connection::connect_with) handles all three cases.
+    /// returns that old error to the next request. If the network drops its packets, it waits for TCP to time out. When
+    /// its server becomes a replica, it stays connected. [`connect_with`](Connection::connect_with) handles all three
+    /// cases.
     ///
     /// # Errors
     ///
@@ -372,10 +373,10 @@ impl Connection {
     /// Takes a connection from `pool` for each request. Waiters poll, unless [`with_pubsub`](Connection::with_pubsub)
     /// adds a connection for them. RESP2 is enough. Needs the feature `deadpool`.
     ///
-    /// The connections of the pool have their own response limit, 500 ms in redis 1.8. The shorter of that limit and
-    /// [`ConnectionOptions::request_limit`] applies. They also have their own limit to connect, 1 s unless the pool's
-    /// manager is made with `new_with_config`. The pool closes a connection that does not answer in time, so a lock
-    /// then depends on a new login.
+    /// The connections of the pool have their own response timeout, 500 ms in redis 1.8. The shorter of that timeout
+    /// and [`ConnectionOptions::request_limit`] applies. They also have their own connect timeout, 1 s unless the
+    /// pool's manager is made with `new_with_config`. The pool closes a connection that does not answer in time, so the
+    /// next renewal may need a new login.
     ///
     /// # Errors
     ///
@@ -412,8 +413,8 @@ impl Connection {
     /// [`Unlock::Watch`](crate::Unlock::Watch), and over a connection manager also
     /// [`min_replicas`](crate::TokenOptions::with_min_replicas).
     ///
-    /// The pool does not follow a failover, so after one under Sentinel, locks are released by a script. Needs the
-    /// feature `deadpool`.
+    /// The pool does not follow a failover. After a failover under Sentinel, `Unlock::Watch` therefore releases locks
+    /// by a script. Needs the feature `deadpool`.
     ///
     /// # Examples
     ///
@@ -443,8 +444,9 @@ impl Connection {
     ///
     /// One connection serves all waiters, and reconnects when it is lost or its server has become a replica. A second
     /// one asks the server for its role. The constructor of the strategy opens them, and fails as
-    /// [`connect_with`](Connection::connect_with) does. If the user has no right to subscribe, or `client` leads to
-    /// another server, the constructor logs a warning, and waiters poll. The connections have no name in `CLIENT LIST`.
+    /// [`connect_with`](Connection::connect_with) does. If the user has no permission to subscribe, or `client` leads
+    /// to another server, the constructor logs a warning, and waiters poll. The connections have no name in
+    /// `CLIENT LIST`.
     ///
     /// The examples of [`from_manager`](Connection::from_manager) and [`from_pool`](Connection::from_pool) use it.
     #[must_use]
@@ -468,7 +470,7 @@ impl Connection {
         self.transport.server()
     }
 
-    /// The name in errors of the server at `url`, without a connection to it. No I/O.
+    /// Returns the name that errors use for the server at `url`. It does not connect.
     ///
     /// # Errors
     ///
@@ -480,7 +482,7 @@ impl Connection {
 
 /// For the author of a strategy that keeps its locks over a connection. A program that uses locks needs none of these.
 impl Connection {
-    /// Sets a key if it does not exist, within the connection's request limit. Returns false if the key exists.
+    /// Sets a key if it does not exist, within the connection's request timeout. Returns false if the key exists.
     /// `operation` names the operation in errors, such as `acquire`.
     ///
     /// # Errors
@@ -494,7 +496,7 @@ impl Connection {
         set.send(self).await.map_err(|failure| explain(&failure, "redis", operation))
     }
 
-    /// Runs a script once, within the connection's request limit. It is sent by its digest, and as text if the server
+    /// Runs a script once, within the connection's request timeout. It is sent by its digest, and as text if the server
     /// does not have it. `operation` names the operation in errors.
     ///
     /// # Errors
@@ -513,8 +515,8 @@ impl Connection {
     }
 
     /// Lets the calls of each script share requests over this connection, if a test shows that one server has all keys
-    /// that begin with `prefix`. Returns whether they do, or may once the server is no longer full or busy; see
-    /// [`batches`](field@ConnectionOptions::batches).
+    /// that begin with `prefix`. Returns whether [`batches`](field@ConnectionOptions::batches) are enabled. If the
+    /// server is too full or busy for the test, this returns true, and batches begin when a later test passes.
     ///
     /// Each script then also runs as the body of a Lua function, once for each call of a batch. It must not change
     /// `KEYS` or `ARGV`. A call that fails there, or returns nil, is repeated alone, so that must be safe. If a script
@@ -558,12 +560,12 @@ impl Connection {
         answers.map(|answer| answer.map_err(|failure| explain(&failure, "redis", operation))).collect()
     }
 
-    /// Runs scripts once on unused keys, to find missing rights before the first lock. With
+    /// Runs scripts once on unused keys, to find missing permissions before the first lock. With
     /// [`quick_start`](ConnectionOptions::quick_start) it only checks the server.
     ///
-    /// The test does not fail if the server is full. It does not fail either if the user has no right to these keys,
-    /// unless `is_prefixed` is set. Then the keys of all locks begin like these keys, so the right is missing for all
-    /// of them.
+    /// The test does not fail if the server is full. A missing permission for these keys fails it only with
+    /// `is_prefixed`. Set that if the keys of all locks have the same prefix as these keys, because the permission is
+    /// then missing for every lock.
     ///
     /// # Errors
     ///
@@ -597,7 +599,7 @@ impl Connection {
         self.transport.identity().await.map_err(|failure| explain(&failure, "redis", CONNECT))
     }
 
-    /// Returns the request limit while it has [grown](lock_core::backend::RequestLimit) because the server is slow.
+    /// Returns the request timeout while it has [grown](lock_core::backend::RequestLimit) because the server is slow.
     #[must_use]
     pub fn grown_request_limit(&self) -> Option<Duration> {
         self.transport.grown_limit()
@@ -625,7 +627,7 @@ impl Connection {
     }
 
     /// Tests whether the user may publish and subscribe on `sample`, a channel with the same kind of name as those of
-    /// the locks. A missing right is logged, and is not an error.
+    /// the locks. A missing permission is logged, and is not an error.
     ///
     /// # Errors
     ///
@@ -677,13 +679,14 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Whether the constructor of the strategy checks the server, together with its own tests. In a cluster these tests
-    /// need the version, which decides whether channels are sharded.
+    /// Whether the check of the server is left to the constructor of the strategy, which sends it together with its own
+    /// tests. A cluster is checked first, because its version decides whether channels are sharded.
     pub(crate) fn checks_later(&self) -> bool {
         self.options.quick_start && self.cluster().is_none()
     }
 
-    /// Like [`enable_batches`](Self::enable_batches) after it has succeeded. The first batch makes the test.
+    /// Adds more scripts after [`enable_batches`](Self::enable_batches) has succeeded. Their first batch tests for
+    /// shards.
     pub(crate) fn enable_batches_lazily(&self, prefix: &str, scripts: &mut [&mut Script]) {
         let Some(multiplexed) = self.transport.own() else { return };
         let sharding = Arc::new(Sharding::new(Arc::clone(multiplexed), prefix));
@@ -708,8 +711,8 @@ impl Connection {
         }
     }
 
-    /// The first of `candidates` for a test whose key is on a master that answers. Another master of a cluster may be
-    /// down, which must not keep a client from the other locks.
+    /// Chooses a key for a test. In a cluster, this is the first of `candidates` whose master answers, so that a master
+    /// which is down does not fail the constructor.
     pub(crate) fn testable<T>(&self, candidates: impl Fn(u32) -> T, key: impl Fn(&T) -> String) -> T {
         // If the prefix has a hash tag, all candidates have the same slot.
         let find = |cluster: &Cluster| (0..1_000).map(&candidates).find(|one| cluster.has_answered_for(&key(one)));

@@ -31,9 +31,9 @@ pub(crate) struct Failure {
 pub(crate) enum Cause {
     /// The client failed, or the server refused.
     Redis(RedisError),
-    /// No reply came within the limit.
+    /// No reply came within the request timeout.
     Limit(Duration),
-    /// No connection was open within the connect limit.
+    /// No connection was open within the connect timeout.
     Login(Duration),
     /// The pool had no free connection; the text says why.
     Pool(String),
@@ -93,7 +93,7 @@ impl Failure {
         self.with_cause(Cause::Credentials(message))
     }
 
-    /// For an error of a connection attempt with `login`: notes if a part of it is the cause.
+    /// For an error of a connection attempt: notes whether the credentials or certificates of `login` may be the cause.
     pub(crate) fn with_login(mut self, login: &Login) -> Self {
         use redis::ErrorKind::{AuthenticationFailed, InvalidClientConfig, Io};
 
@@ -158,8 +158,8 @@ impl Failure {
         }
     }
 
-    /// Whether the command cannot be used: the user has no right to it, the server or a proxy does not know it, or
-    /// refuses it with an unknown text.
+    /// Whether the command cannot be used: the user has no permission for it, the server or a proxy does not know it,
+    /// or refuses it with an unknown text.
     pub(crate) fn is_command_missing(&self) -> bool {
         let Some(message) = self.refusal().filter(|_| !self.unsent) else { return false };
         self.is_server_code("NOPERM") || is_unknown_command(message) || self.diagnose().kind == ErrorKind::Backend
@@ -188,7 +188,7 @@ impl Failure {
         self.diagnose().kind
     }
 
-    /// Whether the cause can pass by itself: an outage, a full memory, or a disk that takes no writes.
+    /// Whether the cause may go away by itself: an outage, a full memory, or a disk that accepts no writes.
     pub(crate) fn is_temporary(&self) -> bool {
         self.is_server_code("OOM") || self.is_server_code("MISCONF") || self.kind() == ErrorKind::Unavailable
     }
@@ -278,7 +278,7 @@ pub(crate) const CONNECT: &str = "connect";
 const NO_ANSWER: Advice = Advice::about(
     Remedy::RequestLimit,
     "check that the server is up and reachable, and that a Redis server listens on this port (with TLS for rediss://), \
-     or raise {the request limit}",
+     or raise {the request timeout}",
 );
 
 const CLOSED_AT_START: Advice = Advice::about(
@@ -316,7 +316,7 @@ impl Cause {
                 Advice::about(
                     Remedy::ConnectLimit,
                     "check that the server is up and reachable, and that a Redis server listens on this port (with TLS \
-                     for rediss://), or raise {the connect limit}",
+                     for rediss://), or raise {the connect timeout}",
                 ),
             ),
             Self::Pool(message) => Diagnosis::outage(
@@ -341,7 +341,7 @@ impl Cause {
             ),
             Self::Changed(times) => Diagnosis::outage(
                 Effect::None,
-                format!("the key changed {times} times on {server} while it was to be deleted"),
+                format!("the key changed {times} times on {server} during its release"),
                 "try again",
             ),
             Self::Url(message) => Diagnosis::new(ErrorKind::InvalidInput, Effect::None, message.clone(), ""),
@@ -356,7 +356,7 @@ fn diagnose(error: &RedisError, server: &str) -> Diagnosis {
     if let Some(code) = server_code(error) {
         let detail = error.detail().unwrap_or_default();
         let (kind, remedy) = diagnose_code(code, detail);
-        // The rest is a page of advice.
+        // The rest of a `DENIED` reply is a page of advice.
         let detail = if code == "DENIED" { detail.split(" because ").next().unwrap_or(detail) } else { detail };
         // Our scripts check before they write, so a refused request has changed nothing.
         let problem = format!("{server} refused: {code} {}", detail.trim_end_matches('.'));
@@ -405,7 +405,7 @@ fn diagnose(error: &RedisError, server: &str) -> Diagnosis {
 }
 
 fn diagnose_io(error: &RedisError, server: &str) -> Diagnosis {
-    // Errors of the resolver and of TLS can only be recognized by their text.
+    // Errors of the resolver and of TLS can only be recognised by their text.
     let text = error.to_string();
     match io_kind(error) {
         _ if text.contains("failed to lookup address") => unknown_host(error, server),
@@ -423,7 +423,7 @@ fn diagnose_io(error: &RedisError, server: &str) -> Diagnosis {
             format!("the TLS certificate of {server} is not accepted ({error})"),
             Advice::about(
                 Remedy::Authority,
-                "make the system trust the server's authority, or name that with \
+                "make the system trust the server's CA, or name its certificate with \
                  {`ConnectionOptions::with_certificates` or `redis::Client::build_with_tls`}",
             ),
         ),
@@ -444,7 +444,7 @@ fn diagnose_io(error: &RedisError, server: &str) -> Diagnosis {
             "check that the server is up and the path is right",
         ),
         Some(io::ErrorKind::TimedOut) => {
-            Diagnosis::outage(Effect::Unknown, format!("{server} did not answer within the limit"), NO_ANSWER)
+            Diagnosis::outage(Effect::Unknown, format!("{server} did not answer within the timeout"), NO_ANSWER)
         }
         Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset) => {
             Diagnosis::outage(

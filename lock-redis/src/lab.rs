@@ -14,7 +14,7 @@ pub const REENTRANT_SCRIPTS: Scripts<&str> = Reentrant::SCRIPTS;
 pub const FAIR_SCRIPTS: Scripts<&str> = queue::SCRIPTS;
 pub const HOLD_SCRIPTS: HoldScripts<&str> = queue::holds::SCRIPTS;
 
-/// What [`Token`] sends before two of its scripts. With other scripts it has no shortcuts.
+/// The shortcuts that [`Token`] puts before two of its scripts. [`token_with_scripts`] removes them.
 pub const ACQUIRE_SHORTCUT: Shortcut = token::shortcut::ACQUIRE;
 pub const RELEASE_SHORTCUT: Shortcut = token::shortcut::RELEASE;
 

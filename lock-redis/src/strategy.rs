@@ -1,8 +1,8 @@
 //! The strategies, and what they share: the names of keys, the renewal, the queue with its holds, the wait for
 //! replicas, the ledger for failovers and the test lock.
 //!
-//! A script is the text of its own file, after those with the functions that it calls: `mint.lua`, `fence.lua`,
-//! `replica.lua` and `force.lua`. Errors about rights read the names of its keys from `… = unpack(KEYS)`.
+//! The client prepends to each script the files with the functions that it calls: `mint.lua`, `fence.lua`,
+//! `replica.lua` and `force.lua`. To name a refused key in an error, it reads the script's line `… = unpack(KEYS)`.
 
 mod answer;
 pub(crate) mod entry;
@@ -22,8 +22,8 @@ mod watch;
 
 use std::fmt;
 
-/// The Lua functions `replica_error` and `read_error`, for the scripts of `lock-redlock`. A released one may be built
-/// with a later version of this crate, so they stay, although they are not meant for other programs.
+/// The Lua functions `replica_error` and `read_error`, which are meant only for the scripts of `lock-redlock`. They
+/// must stay, because a released `lock-redlock` may be built with a later version of this crate.
 #[doc(hidden)]
 pub const REPLICA_LUA: &str = include_str!("strategy/replica.lua");
 

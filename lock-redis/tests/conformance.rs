@@ -148,7 +148,7 @@ fn resp2(url: &str) -> redis::Client {
     redis::Client::open(format!("{url}?protocol=resp2")).expect("the URL is valid")
 }
 
-/// The client library's own limits are too short for a busy machine.
+/// The redis crate's own limits are too short for a busy machine.
 fn manager_config() -> ConnectionManagerConfig {
     ConnectionManagerConfig::new().set_response_timeout(None).set_connection_timeout(None)
 }

@@ -19,9 +19,9 @@ use crate::wire::pubsub_command::PubSubCommand;
 /// What a release script returns if the server has refused its message.
 const REFUSED: i64 = 2;
 
-/// The user's rights on the channels of one strategy. They decide whether its waiters are woken by push or poll.
+/// The user's permissions for the channels of one strategy. They decide whether its waiters are woken by push or poll.
 ///
-/// A release script gets two arguments: the channel, or an empty text, and the command that publishes. It must delete
+/// A release script gets two arguments: the channel, or an empty string, and the command that publishes. It must delete
 /// the lock first, and ignore a refused message (`pcall`), because a message is only a hint.
 #[derive(Debug)]
 pub struct Channel {
@@ -33,13 +33,13 @@ pub struct Channel {
 }
 
 impl Channel {
-    /// Tests the user's rights on the channel that `channel_of` returns for the name of a test lock.
+    /// Tests the user's permissions for the channel that `channel_of` returns for the name of a test lock.
     pub(crate) async fn probe(
         connection: &Connection,
         channel_of: &(dyn Fn(&str) -> String + Sync),
         backend: &str,
     ) -> Result<Self> {
-        // The usual name comes first, because the user's rights may name it.
+        // The usual name is tried first, because the user's ACL may list exactly that name.
         match (Self::probe_on(connection, &channel_of("probe"), backend).await, connection.cluster()) {
             (Err(error), Some(cluster)) if error.kind() == ErrorKind::Unavailable => {
                 cluster.find_answering().await;
@@ -62,7 +62,7 @@ impl Channel {
         Ok(Self::new(connection, rights))
     }
 
-    /// Does the same on a server that has been checked.
+    /// Like [`probe`](Self::probe), for a server whose version has already been checked.
     pub(crate) async fn of_checked(connection: &Connection, sample: &str) -> Result<Self> {
         rights(connection, sample, "redis").await.map(|rights| Self::new(connection, rights))
     }
@@ -80,13 +80,13 @@ impl Channel {
         Self { has_warned: AtomicBool::new(false), ..*self }
     }
 
-    /// The same channel, whose waiters try again at least every `interval` if they poll.
+    /// Limits the poll interval to `interval`.
     pub(crate) fn with_longest_poll_interval(mut self, interval: Duration) -> Self {
         self.poll_interval = self.poll_interval.min(interval);
         self
     }
 
-    /// Returns the channel that a release publishes on, or an empty text if the user has no right to publish.
+    /// Returns the channel that a release publishes on, or an empty string if the user has no permission to publish.
     #[must_use]
     pub fn to_publish<S: Default>(&self, name: S) -> S {
         if self.rights.publish { name } else { S::default() }
@@ -99,14 +99,15 @@ impl Channel {
         if answer == REFUSED && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 name: NO_DANGER,
-                "the user has lost the right to publish, so waiters notice releases late; grant PUBLISH and the channel"
+                "the user has lost the permission to publish, so waiters notice releases late; grant PUBLISH and the \
+                 channel"
             );
         }
         if answer > 0 { Release::Released } else { Release::NotHeld }
     }
 
-    /// Returns how many clients wait on the channel `name`, by [the result](Self::released) of a release script that
-    /// has run over `connection`.
+    /// Returns how many waiters the channel `name` has. `answer` is [the result](Self::released) of a release script
+    /// that has run over `connection`.
     #[must_use]
     pub fn waiters(connection: &Connection, name: &str, answer: i64) -> u64 {
         if answer <= REFUSED {
@@ -139,8 +140,8 @@ impl Channel {
         self.rights.publish && self.rights.subscribe
     }
 
-    /// Waits for the lock whose releases are published on `name`. An attempt that `is_pinned` needs a connection of
-    /// its own.
+    /// Waits for the lock whose releases are published on `name`. `is_dedicated` says that each attempt needs a
+    /// dedicated connection.
     pub(crate) async fn wait<A, F>(
         &self,
         connection: &Connection,
@@ -153,7 +154,7 @@ impl Channel {
         A: Fn() -> F + Send + Sync,
         F: Future<Output = Result<Attempt>> + Send,
     {
-        // Only the first attempt on a connection without a pool is not boxed, because most calls need nothing else.
+        // Most calls need one attempt and no pool. Every other path is boxed, to keep this future small.
         let subscriber = connection.subscriber().filter(|_| self.pushes());
         let attempt = || {
             if let Some(subscriber) = subscriber.filter(|_| stop.is_waiting()) {
@@ -165,7 +166,7 @@ impl Channel {
                     tokio::select! {
                         biased;
                         permit = pool.waiter_permit(is_pinned) => {
-                            // Not called before: a future that another one has captured takes its space twice.
+                            // Created here, because a future that an async block captures is stored twice.
                             permit.run(attempt()).await
                         }
                         () = stop.fired() => Ok(Attempt::Busy { remaining: None }),
@@ -184,7 +185,7 @@ impl Channel {
     }
 }
 
-/// The user's rights on a channel.
+/// The user's permissions for a channel.
 #[derive(Clone, Copy, Debug)]
 struct Rights {
     /// Releases can notify waiters.
@@ -193,7 +194,7 @@ struct Rights {
     subscribe: bool,
 }
 
-/// Tests the rights on one channel.
+/// Tests the permissions for one channel.
 fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) -> BoxFuture<'a, Result<Rights>> {
     Box::pin(async move {
         let transport = connection.transport();
@@ -230,7 +231,7 @@ fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) ->
                 channel,
                 publish,
                 subscribe,
-                "waiters poll, because the user has no right to this channel; grant the channel, PUBLISH and \
+                "waiters poll, because the user has no permission for this channel; grant the channel, PUBLISH and \
                  SUBSCRIBE, and in a cluster SPUBLISH, SSUBSCRIBE, SUNSUBSCRIBE, MULTI and EXEC"
             );
         }
@@ -238,7 +239,6 @@ fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) ->
     })
 }
 
-/// The command that publishes on a channel.
 const fn publish(sharded: bool) -> &'static str {
     if sharded { "SPUBLISH" } else { "PUBLISH" }
 }

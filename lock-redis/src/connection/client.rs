@@ -25,8 +25,8 @@ pub(crate) fn client_of(url: &str, options: &ConnectionOptions) -> Result<Client
     client.map_err(|failure| explain(&failure, "redis", CONNECT))
 }
 
-/// Checks the certificates of the options. Only a client that checks no server keeps them, because for the others each
-/// login chooses its certificates.
+/// Checks that the certificates of the options can be read. They are stored in the client only for an `#insecure` URL.
+/// For other URLs, each login chooses its own certificates.
 #[cfg(feature = "tls-no-provider")]
 fn with_certificates(client: Client, options: &ConnectionOptions) -> Result<Client, crate::error::Failure> {
     let info = client.get_connection_info();

@@ -91,7 +91,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// The latest credentials of the provider. It is an error only until there are credentials.
+/// The latest value of the provider. An error never replaces credentials.
 pub(crate) type Latest = Option<RedisResult<BasicAuth>>;
 
 /// The program's provider, with one subscription for all connections. So an attempt to connect does not restart a slow
@@ -128,8 +128,8 @@ impl Source {
         subscription.latest.has_changed().is_ok() && subscription.latest.borrow().is_none()
     }
 
-    /// Discards this subscription, so that the next connection starts a new one. Its last value was useless: the
-    /// provider may have ended, or its runtime may have stopped.
+    /// Discards this subscription after an error or refused credentials, so that the next login subscribes again. The
+    /// old subscription may never deliver again: the provider may have ended, or its runtime may have stopped.
     fn discard(&self, latest: &watch::Receiver<Latest>) {
         let mut subscription = self.lock();
         if subscription.latest.same_channel(latest) {
@@ -159,7 +159,7 @@ impl Source {
 
     /// Returns a client with the current credentials, and the receiver of newer ones.
     async fn log_in(&self, client: &Client, limit: Duration) -> Result<(Client, watch::Receiver<Latest>), Failure> {
-        // Half of the limit, so that this error, which names the provider, comes before the caller's limit ends.
+        // Half of the timeout, so that the caller gets this error, which names the provider, before it times out.
         let limit = limit / 2;
         let mut latest = self.subscribe();
         let value =
@@ -229,7 +229,7 @@ fn with_credentials(client: &Client, credentials: &BasicAuth) -> RedisResult<Cli
     with_login(client, &Login::new().with_user(credentials.username()).with_password(credentials.password()))
 }
 
-/// The client with the user and the password of `login`, as far as they are set.
+/// Returns the client with the user and the password of `login`, where these are set.
 pub(crate) fn with_login(client: &Client, login: &Login) -> RedisResult<Client> {
     let info = client.get_connection_info();
     Client::open(info.clone().set_redis_settings(settings_with(info.redis_settings().clone(), login)))
@@ -268,7 +268,7 @@ mod tests {
         let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
         let (stopped, running) = (runtime(), runtime());
         let (source, client) = (Source::new(Slow), Client::open("redis://127.0.0.1").unwrap());
-        assert!(stopped.block_on(source.log_in(&client, SECOND)).is_err(), "the provider has half of the limit");
+        assert!(stopped.block_on(source.log_in(&client, SECOND)).is_err(), "the provider has half of the timeout");
         running.block_on(async {
             let retrying = async { while source.log_in(&client, SECOND).await.is_err() {} };
             timeout(SECOND * 120, retrying).await.expect("a new subscription runs on the other runtime");

@@ -2,7 +2,7 @@ use lock_core::backend::{Exclusion, Expiry, Fencing, Guarantees, NodeFailure, Ow
 
 use crate::connection::{ConnectionOptions, Ttl};
 
-/// What a lock that scripts keep in one Redis guarantees. Each strategy states where it differs.
+/// The guarantees of a lock on one Redis. Each strategy states where it differs.
 pub(crate) const ONE_SERVER: Guarantees = Guarantees {
     exclusion: Exclusion::WhileLeaseHolds,
     fencing: Fencing::ServerClock,

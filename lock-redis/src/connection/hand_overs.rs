@@ -14,8 +14,8 @@ pub(crate) struct HandOvers {
 }
 
 impl HandOvers {
-    /// Wakes the waiter of a message that begins with a claim in hex and a space. Returns false if it is another kind of
-    /// message. If nobody waits, the message is dropped: the claim has acquired the lock, or has left the queue.
+    /// Wakes the waiter that `message` names. Such a message begins with a claim in hex and a space; for any other,
+    /// this returns false. If the claim has acquired the lock or left the queue, the message is dropped.
     pub(crate) fn deliver(&self, message: &str) -> bool {
         let claim = message.split_once(' ').and_then(|(claim, _)| u128::from_str_radix(claim, 16).ok());
         let Some(claim) = claim else { return false };
@@ -37,7 +37,7 @@ impl HandOvers {
     }
 }
 
-/// The hand-overs to one claim.
+/// Receives the hand-overs to one claim until it is dropped.
 pub(crate) struct Expected {
     claim: u128,
     woken: Arc<Notify>,

@@ -10,7 +10,8 @@ use crate::connection::subscriptions::Subscription;
 pub struct Listener {
     subscription: Subscription,
     connection: Connection,
-    /// Each listener counts from zero, so that those of several servers can be compared.
+    /// The number of releases before this listener was created. It is subtracted, so that the counts of listeners on
+    /// several servers can be compared.
     earlier_releases: u64,
 }
 
@@ -21,7 +22,7 @@ impl Listener {
         listener
     }
 
-    /// Subscriptions are kept by a task. Its runtime may have ended, so each attempt of a waiter checks it.
+    /// Restarts the worker of the subscriptions if its runtime has ended. This runs before each attempt of a waiter.
     fn ensure_owner(&self) {
         if let Some(subscriber) = self.connection.subscriber() {
             subscriber.ensure_owner();

@@ -13,33 +13,34 @@ use crate::wire::address::Address;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ConnectionOptions {
-    /// The longest time that one request may take, including its wait for a connection; 1 s unless set. After that the
-    /// request has failed, with unknown effect. Keep the limit well below a third of the shortest ttl in use.
+    /// The request timeout; 1 s unless set. It includes the wait for a connection. A request that times out has an
+    /// unknown effect. Keep the timeout well below a third of the shortest ttl in use.
     ///
     /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
     is_request_limit_set: bool,
-    /// The longest time that connecting and logging in may take; 10 s unless set. If the request limit is longer, that
-    /// applies. A constructor waits for so long. A request waits only for its own limit, and the login continues for
-    /// the next one.
+    /// The timeout for connecting and logging in; 10 s unless set. If the request timeout is longer, it applies
+    /// instead. A constructor waits for this long. A request waits only for the request timeout, and the login then
+    /// continues for the next request.
     pub connect_limit: Duration,
     /// How often a waiter tries again if no message can wake it: over a pool or a manager without pub/sub, or without
-    /// rights on the channels. 100 ms unless set, jittered by a quarter either way.
+    /// permissions for the channels. 100 ms unless set, jittered by a quarter either way.
     pub poll_interval: Duration,
     /// The name of our connections in `CLIENT LIST`; `hasp` unless set.
     pub client_name: String,
     /// How many acquisitions with [`min_replicas`](crate::TokenOptions::with_min_replicas) may wait for replicas at the
-    /// same time; 32 unless set. Each uses a dedicated connection. Renewals may use a quarter as many in addition.
+    /// same time; 32 unless set. Each uses a dedicated connection. Renewals have their own connections, up to a quarter
+    /// of this number.
     pub pinned_connections: usize,
-    /// Whether the constructors leave out their test lock; no unless set. For a program that takes one lock and ends: it
-    /// has the lock after three round trips instead of ten or more.
+    /// Whether the constructors skip their test lock; false unless set. A program that takes one lock and ends then has
+    /// the lock after three round trips instead of ten or more.
     ///
-    /// A right that the user lacks is then reported by the first request that needs it, which may be a renewal or the
-    /// release. The constructor of the strategy checks the server's version, its eviction policy and the rights on the
-    /// channels, and that of the [`Connection`](crate::Connection) only connects. Scripts are sent as text. A cluster
-    /// connection makes all its checks at once and needs more round trips.
+    /// A missing permission is then reported by the first request that needs it, which may be a renewal or the release.
+    /// The constructor of the [`Connection`](crate::Connection) only connects. The constructor of the strategy checks
+    /// the server's version, its eviction policy and the permissions for the channels. Scripts are sent as text. A
+    /// cluster connection checks the server in its own constructor, and needs more round trips.
     pub quick_start: bool,
-    /// Whether up to 64 locks that are ready at the same moment may share one call of a script; yes unless set.
+    /// Whether up to 64 locks that are ready at the same moment may share one call of a script; true unless set.
     ///
     /// Each connection must first pass a test that one server has all keys. There are no batches over a manager, in a
     /// cluster, or after a quick start. Turn them off behind a proxy that answers `HELLO 3` and `CLIENT ID`, if it
@@ -52,7 +53,7 @@ pub struct ConnectionOptions {
     address_map: Option<AddressMap>,
     #[cfg(feature = "tls-no-provider")]
     pub(crate) certificates: Option<redis::TlsCertificates>,
-    /// Whether the clients were made of URLs, so that the certificates apply to them.
+    /// Whether the constructor was given URLs, and not clients with their own certificates.
     pub(crate) is_for_urls: bool,
 }
 
@@ -130,22 +131,22 @@ impl ConnectionOptions {
         self
     }
 
-    /// Takes user, password and certificates from `secrets` at each login, as far as they are set there.
+    /// Takes user, password and certificates from `secrets` at each login, if they are set there.
     ///
     /// When the user or the password changes, open connections authenticate again, as they do with a
     /// [provider](Self::with_credentials). If there is a provider too, its user and password apply. Sentinels get only
     /// the certificates. A pool and a `ConnectionManager` use their own login.
     ///
-    /// Certificates need the feature `tls`, and apply to `rediss://` URLs. The authority may be the server's own
-    /// self-signed certificate.
+    /// Certificates need the feature `tls`, and apply to `rediss://` URLs. The CA may be the server's own self-signed
+    /// certificate.
     ///
     /// # Errors
     ///
     /// A constructor fails at once if the login is refused. Later a refusal of these secrets is `Unavailable`, so
     /// acquisitions and renewals try again until newer ones arrive.
     ///
-    /// The certificates of a client from `Client::build_with_tls` can only be replaced together. Connecting fails with
-    /// `InvalidInput` if the secrets have only the authority or only the client's certificate.
+    /// A client from `Client::build_with_tls` has its own certificates, and the secrets must replace all or none of
+    /// them. Connecting fails with `InvalidInput` if the secrets have only the CA or only the client's certificate.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = Some(secrets);
@@ -169,18 +170,19 @@ impl ConnectionOptions {
     /// # Errors
     ///
     /// Connecting fails with `Unavailable` if the provider returns an error, if it returns nothing within half of the
-    /// connect limit, or if the server refuses the credentials. Acquisitions and renewals then try again, because newer
-    /// credentials may follow. Errors contain the text of the provider's error, so that text must not contain a secret.
+    /// connect timeout, or if the server refuses the credentials. Acquisitions and renewals then try again, because
+    /// newer credentials may follow. Errors contain the text of the provider's error, so that text must not contain a
+    /// secret.
     #[must_use]
     pub fn with_credentials(mut self, provider: impl StreamingCredentialsProvider + 'static) -> Self {
         self.credentials = Some(Arc::new(Source::new(provider)));
         self
     }
 
-    /// Sets the authority to trust instead of the system's, and the certificate of the client. Needs the feature `tls`.
+    /// Sets the CA to trust instead of the system's, and the certificate of the client. Needs the feature `tls`.
     ///
     /// They apply to each `rediss://` URL that a constructor gets, also to those of sentinels and of Redlock's nodes. A
-    /// client, a pool and a `ConnectionManager` use their own. The authority may be the server's own certificate.
+    /// client, a pool and a `ConnectionManager` use their own. The CA may be the server's own certificate.
     ///
     /// # Errors
     ///

@@ -36,7 +36,7 @@ pub struct Script {
     /// The text that the server gets.
     source: String,
     digest: String,
-    /// A panic ends only the batch in which it happens.
+    /// Unwind safe, because a panic ends only the batch in which it happens.
     batches: Option<AssertUnwindSafe<Arc<Batches>>>,
 }
 
@@ -68,8 +68,8 @@ impl Script {
         self.batches.as_deref().filter(|batches| batches.work_on(connection))
     }
 
-    /// Runs the script by its digest. If the server does not have the script, it has not run, and is sent again as
-    /// text. After a quick start the server may not have it, so the text is sent at once.
+    /// Runs the script by its digest. If the server lacks the script, nothing has run, and the script is sent again as
+    /// text. With a quick start, no test lock has loaded the script, so the text is sent at once.
     pub(crate) fn run<T: FromRedisValue + Send>(
         &self,
         connection: &Connection,
@@ -89,7 +89,8 @@ impl Script {
 
     /// The reply to the script. This is separate from its conversion, so that it is compiled only once.
     ///
-    /// Each call of a backend allocates and copies this future. So what a member of a batch does not need is boxed.
+    /// Each call of a backend allocates and copies this future. To keep it small, the steps that a call in a batch does
+    /// not need are boxed.
     async fn reply(&self, connection: &Connection, call: &Call<'_>, is_idempotent: bool) -> Result<Value, Failure> {
         let running = self.batches(connection).map(|batches| (batches, batches.enter()));
         if let Some((batches, running)) = &running
@@ -130,7 +131,7 @@ impl Script {
         }
     }
 
-    /// Adds to the failure the command inside the script, or the key, that the server refuses.
+    /// Finds out which command of the script, or which key, the server has refused, and adds that to the failure.
     async fn forbidden(&self, connection: &Connection, call: &Call<'_>, failure: Failure) -> Failure {
         let Some(message) = failure.refusal().map(ToOwned::to_owned) else { return failure };
         if let Some(step) =
@@ -161,7 +162,8 @@ impl Script {
         Box::pin(self.run_each(connection, calls))
     }
 
-    /// Does the same on one dedicated connection, which is not tested for batches.
+    /// Like [`run_all`](Self::run_all), on a dedicated connection. It uses no batches, because that connection has not
+    /// been tested for shards.
     pub(crate) async fn run_all_on(
         &self,
         connection: &Connection,
@@ -172,7 +174,7 @@ impl Script {
     }
 
     async fn run_each(&self, connection: &Connection, calls: &[Call<'_>]) -> Vec<Result<i64, Failure>> {
-        // At a new master, a batch takes four round trips.
+        // A batch takes four round trips at a new master, which is too long if the server is slow.
         let batched = match self.batches(connection).filter(|_| calls.len() > 1 && !are_urgent(connection, calls)) {
             Some(batches) => batches.run(calls).await,
             None => vec![None; calls.len()],
@@ -232,10 +234,10 @@ impl Script {
         call.command("EVAL", &self.source)
     }
 
-    /// The commands that were refused inside the script, and their key. Servers before 7.2 report only the line number.
-    /// Without a line number it was the first `redis.pcall` on a key, whose error the script returns.
+    /// Names the command that was refused inside the script, and its key. Servers before 7.2 report only the line
+    /// number. If `message` has no line number, the script has returned the error of its first `redis.pcall` on a key.
     pub(crate) fn step(&self, call: &Call<'_>, message: &str) -> Option<String> {
-        // What stands before the names are functions, which do not return such an error.
+        // The text before `unpack(KEYS)` only defines functions, which do not return such an error.
         let (names, body) = self.source.split_once(" = unpack(KEYS)").map_or(("", &*self.source), |(before, body)| {
             (before.rsplit('\n').next().unwrap_or_default().trim_start_matches("local "), body)
         });
@@ -245,7 +247,7 @@ impl Script {
             }
             let name = line.split_once("call('")?.1.split([',', ')']).nth(1)?.trim();
             let at = names.split(", ").position(|known| known == name && !name.is_empty())?;
-            // The release of a hold may leave out the keys before its last one.
+            // The release of a hold may pass only its first and its last key.
             call.keys.get(at).or_else(|| call.keys.last())
         };
         let number =
@@ -288,7 +290,8 @@ impl Call<'_> {
     }
 }
 
-/// Whether a round trip costs these calls more than a larger request. With many, that could overload the server.
+/// Whether the server is so slow that these calls should avoid round trips, at the price of larger requests. This
+/// applies only to a few calls, because many large requests could overload the server.
 fn are_urgent(connection: &Connection, calls: &[Call<'_>]) -> bool {
     calls.len() <= CALLS && connection.grown_request_limit().is_some()
 }

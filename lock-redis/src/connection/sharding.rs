@@ -1,8 +1,8 @@
 //! Finds out whether one server has the keys of all locks.
 //!
-//! Some proxies spread keys over several servers, and send a script to that of its first key without a look at the
-//! others. A batch would then write locks where no other client looks for them, and they would have two holders. So it
-//! is not enough that a batch is accepted.
+//! Some proxies spread keys over several servers, and route a script only by its first key. A batch would then write
+//! locks to a server on which no other client looks for them, so they could have two holders. Such a proxy accepts the
+//! batch without an error, which is why a test is needed.
 //!
 //! An address may lead to such a proxy later, so a test counts only for the connection on which it was made. A manager
 //! and a pool do not show which connection a request uses, and therefore run a script for each lock.
@@ -25,7 +25,7 @@ use crate::connection::transport::multiplexed::Multiplexed;
 use crate::error::Failure;
 use crate::wire::request::{Request, typed};
 
-/// With two equal shards, one in 2^31 sets of so many keys lies on one of them.
+/// With two equal shards, the chance that all these keys are on the same shard is one in 2^31.
 const KEYS: usize = 32;
 
 /// The keys expire if the test ends early.
@@ -63,7 +63,7 @@ impl Sharding {
         let known = self.latest().as_ref().filter(counts).map(|latest| latest.is_one_server);
         let is_one_server = match known {
             Some(known) => known,
-            // Each task sends its own test, because the runtime of another task may have stopped.
+            // Tasks do not wait for each other's test, because the runtime of another task may have stopped.
             None => Box::pin(self.test(&link)).await?,
         };
         Ok(is_one_server.then_some(link))
@@ -100,7 +100,7 @@ impl Sharding {
         typed(self.multiplexed.send_on(link, Request::Many(pipeline)).await)
     }
 
-    /// Does the same for one command.
+    /// Like [`send`](Self::send), for one command.
     pub(super) fn send_one(
         &self,
         link: &Arc<Link>,
@@ -114,8 +114,8 @@ impl Sharding {
         let key = |_| format!("{}hasp-probe-{:032x}", self.prefix, Owner::random().bits());
         let keys: Vec<_> = (0..KEYS).map(key).collect();
         let mut pipeline = redis::pipe();
-        // A proxy may have one shard today and two tomorrow. It shares its connections among its clients, and therefore
-        // usually lacks this command.
+        // This detects most proxies, even one that has only one shard so far. A proxy shares its connections among its
+        // clients, and therefore usually lacks this command.
         pipeline.ignore_errors().cmd("CLIENT").arg("ID");
         pipeline.cmd("EVAL").arg(WRITE).arg(KEYS).arg(&keys);
         for key in &keys {

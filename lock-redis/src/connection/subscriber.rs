@@ -1,4 +1,4 @@
-//! Subscribes waiters, and runs the owner: the task that sends the requests which the subscriptions need.
+//! Subscribes waiters, and runs the *worker*: the task that sends all requests for the subscriptions.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -13,7 +13,7 @@ use crate::connection::transport::Transport;
 use crate::error::Failure;
 use crate::wire::pubsub_command::PubSubCommand;
 
-/// The subscriptions of a connection, and the transport on which their owner sends its requests.
+/// The subscriptions of a connection, and the transport on which their worker sends its requests.
 #[derive(Clone, Copy)]
 pub(crate) struct Subscriber<'a> {
     pub(crate) subscriptions: &'a Arc<Subscriptions>,
@@ -21,14 +21,14 @@ pub(crate) struct Subscriber<'a> {
 }
 
 impl Subscriber<'_> {
-    /// Adds a waiter to `channel`, and waits until the server has confirmed the subscription, at most for the request
-    /// limit. Without the confirmation the waiter is subscribed later; until then it tries again after each floor.
+    /// Adds a waiter to `channel`, and waits until the server confirms the subscription or the request timeout passes.
+    /// After a timeout the waiter is subscribed later, and until then it retries after each idle interval.
     pub(crate) async fn join(self, channel: &str) -> Subscription {
         let (subscription, confirmed) = self.subscriptions.register(channel);
         self.ensure_owner();
         if let Some(mut confirmed) = confirmed {
             let confirmed = async {
-                // The runtime of the owner may end before the confirmation arrives.
+                // The runtime of the worker may end before the confirmation arrives.
                 while timeout(MAX_DELAY, &mut confirmed).await.is_err() {
                     self.ensure_owner();
                 }
@@ -38,18 +38,18 @@ impl Subscriber<'_> {
         subscription
     }
 
-    /// Starts an owner for the subscriptions if there is none, or if the last one has ended or is late.
+    /// Starts a worker for the subscriptions if there is none, or if the last one has ended or is late.
     pub(crate) fn ensure_owner(self) {
         let Self { subscriptions, transport } = self;
         subscriptions.ensure_owner(|| tokio::spawn(run_owner(Arc::clone(subscriptions), Arc::downgrade(transport))));
     }
 }
 
-/// The owner: the only task that subscribes and unsubscribes. It has one such request under way for each node.
+/// The worker: the only task that subscribes and unsubscribes. It has one such request under way for each node.
 async fn run_owner(subscriptions: Arc<Subscriptions>, transport: Weak<Transport>) {
     let mut replies = FuturesUnordered::new();
     let mut busy = HashSet::new();
-    // Checks the connections at once, because this owner may replace one that was late.
+    // Checks the connections at once, because this worker may replace one that was late.
     let mut prove_at = Moment::now();
     loop {
         let Some(transport) = transport.upgrade() else { return };
@@ -57,7 +57,7 @@ async fn run_owner(subscriptions: Arc<Subscriptions>, transport: Weak<Transport>
         if prove_at.remaining().is_zero() {
             prove_at = Moment::now().saturating_add(PROOF_INTERVAL);
             for channel in subscriptions.sample_channels() {
-                // If the node is in doubt, the request finds the channel's master instead.
+                // If the node is unknown, `send` looks up the channel's master instead of sending the ping.
                 let node = transport.pubsub_node(&channel);
                 let proof = Batch { number: 0, node, command: PubSubCommand::Ping, channels: vec![channel] };
                 replies.push(send(Arc::clone(&transport), proof));

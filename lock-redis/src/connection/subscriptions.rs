@@ -1,4 +1,4 @@
-//! Subscriptions, one per channel, managed by one task, the owner. The owner also checks that the connections are
+//! Subscriptions, one per channel, managed by one task, the worker. The worker also checks that the connections are
 //! alive, with one request per connection. A failure on one node or channel does not delay the others.
 //!
 //! A subscription outlives its last waiter by [`KEPT`], because a client that waits for a lock often does so again soon.
@@ -23,7 +23,7 @@ use crate::error::Failure;
 use crate::wire::address::Address;
 use crate::wire::pubsub_command::PubSubCommand;
 
-/// How late the owner may be before another task replaces it. Its runtime may have stopped.
+/// How late the worker may be before another task replaces it. Its runtime may have stopped.
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a subscription is kept after its last waiter has left.
@@ -32,9 +32,9 @@ const KEPT: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Subscriptions {
     state: Mutex<State>,
-    /// Wakes the owner, because there is work.
+    /// Wakes the worker, because there is work.
     pub(super) work: Notify,
-    /// The waiters of fair locks, which messages name.
+    /// The waiters of fair locks. Their messages name one claim.
     pub(crate) hand_overs: Arc<HandOvers>,
 }
 
@@ -88,7 +88,7 @@ impl Subscriptions {
             .map(|channel| channel.waiters)
     }
 
-    /// Adds a waiter to a channel. Its signal is proven, and then woken, when the server has confirmed the subscription.
+    /// Adds a waiter to a channel, and returns at once. The waiter is woken when the server confirms the subscription.
     pub(crate) fn add(self: &Arc<Self>, name: &str) -> Subscription {
         self.register(name).0
     }
@@ -125,8 +125,8 @@ impl Subscriptions {
                     channel.signal.wake_after_release();
                 }
             }
-            // The reply to our own request. Or another user of the connection has unsubscribed. Or the slot of the
-            // channel has moved, which ends its subscriptions.
+            // This confirms our own request, or another user of the connection has unsubscribed, or the slot of the
+            // channel has moved. In each case the subscription has ended.
             PushKind::Unsubscribe | PushKind::SUnsubscribe => {
                 let state = &mut *self.state();
                 if let Some(Ok(name)) = texts.next()
@@ -141,13 +141,13 @@ impl Subscriptions {
         }
     }
 
-    /// Notes that the subscriptions to these channels have ended. Wakes their waiters, because messages may have been
-    /// missed, and has the channels subscribed again.
+    /// Marks the subscriptions to these channels as ended, so that the worker subscribes again. Wakes their waiters,
+    /// because messages may have been missed.
     pub(crate) fn ended(&self, has_ended: impl Fn(&str) -> bool) {
         self.end_where(|name, _| has_ended(name));
     }
 
-    /// Does the same for all subscriptions on a connection that has ended.
+    /// Like [`ended`](Self::ended), for all subscriptions on a connection that is lost.
     pub(crate) fn lost(&self, liveness: &Arc<Liveness>) {
         self.end_where(|_, subscribed| subscribed.is_on(liveness));
     }
@@ -160,7 +160,7 @@ impl Subscriptions {
         self.wake(state);
     }
 
-    /// Wakes the owner, because there is work.
+    /// Wakes the worker, because there is work.
     fn wake(&self, state: &mut State) {
         state.set_due();
         self.work.notify_one();
@@ -172,7 +172,7 @@ impl Subscriptions {
         self.end_where(|_, _| true);
     }
 
-    /// Spawns an owner if there is none, or if the last one has ended or is late.
+    /// Spawns a worker if there is none, or if the last one has ended or is late.
     pub(super) fn ensure_owner(&self, spawn: impl FnOnce() -> JoinHandle<()>) {
         let mut state = self.state();
         if !state.channels.is_empty() && !state.is_owned() {
@@ -185,7 +185,7 @@ impl Subscriptions {
         }
     }
 
-    /// The requests to send now, or `None` if there are no channels left and the owner can end.
+    /// The requests to send now, or `None` if there are no channels left and the worker can end.
     pub(super) fn next_batches(
         &self,
         busy: &HashSet<PubSubNode>,
@@ -194,7 +194,7 @@ impl Subscriptions {
         let state = &mut *self.state();
         let batches = state.batches(busy, node_of);
         if state.channels.is_empty() && busy.is_empty() {
-            // Cleared while `state` is locked, so that the next waiter starts a new owner.
+            // Cleared while `state` is locked, so that the next waiter starts a new worker.
             state.owner = None;
             return None;
         }
@@ -212,7 +212,7 @@ impl Subscriptions {
         of_each.map(|(name, _)| Arc::clone(name)).collect()
     }
 
-    /// When the owner must do its next work: when the next deferred channel is due, or at `prove_at`.
+    /// When the worker must do its next work: when the next deferred channel is due, or at `prove_at`.
     pub(super) fn next_check(&self, prove_at: Moment) -> Moment {
         let state = &mut *self.state();
         let check_at = state.deferred.first().map_or(prove_at, |(at, _)| prove_at.min(*at));
@@ -234,7 +234,7 @@ impl Subscriptions {
         match batch.command {
             PubSubCommand::Subscribe => self.joined(batch, &answer, sent_at, limit),
             PubSubCommand::Unsubscribe => self.left(batch, answer.ok().flatten().as_ref()),
-            // If this request fails, the last proof expires when its reply is overdue.
+            // A failed ping needs no action, because the proof from the last successful ping expires by itself.
             PubSubCommand::Ping => {
                 let state = self.state();
                 if let Ok(Some(PubSubReply { liveness, outcomes })) = answer
@@ -275,8 +275,8 @@ impl Subscriptions {
         }
     }
 
-    /// Applies the end of a request that unsubscribes. Only a refusal that passes is worth another one: a request without
-    /// a reply still arrives, or the subscription ends with its connection.
+    /// Applies the result of a request that unsubscribes. It is repeated only after a temporary refusal. If there was
+    /// no reply, either the request still arrives, or the subscription ends with its connection.
     fn left(&self, batch: &Batch, reply: Option<&PubSubReply>) {
         // A full server refuses each command inside a transaction.
         const PASSING: [&str; 5] = ["OOM", "BUSY", "LOADING", "TRYAGAIN", "CLUSTERDOWN"];
@@ -337,7 +337,7 @@ impl Drop for Subscription {
             let end = now.saturating_add(KEPT);
             state.deferred.insert((end, Arc::clone(&self.channel)));
             if state.check_at.is_none_or(|check_at| end < check_at) {
-                // So that the owner plans its next work again.
+                // The worker would sleep past `end`.
                 self.subscriptions.wake(state);
             }
         }

@@ -66,7 +66,7 @@ pub(crate) struct Transport {
     identity: Mutex<Option<(Moment, Arc<Identity>)>>,
     /// The first version that the server has reported.
     version: OnceLock<(u32, u32)>,
-    /// Looks out for failovers.
+    /// The task that detects failovers.
     watch: Background,
 }
 
@@ -111,7 +111,7 @@ impl Transport {
         self.pubsub.is_some()
     }
 
-    /// Connects for a constructor, which waits for a slow login as long as `limit`. A manager connects by itself.
+    /// Connects for a constructor, and waits up to `limit` for the login. A manager connects by itself.
     pub(crate) fn open(&self, limit: Duration) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
             match &*self.connection {
@@ -128,7 +128,7 @@ impl Transport {
         })
     }
 
-    /// Does the same for the separate connection for subscriptions, if there is one.
+    /// Opens the separate connection for subscriptions, if there is one.
     pub(crate) fn open_pubsub(&self) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move { if let Some(pubsub) = &self.pubsub { pubsub.ensure_open().await } else { Ok(()) } })
     }
@@ -155,7 +155,7 @@ impl Transport {
                 const MESSAGE: &str = "this Redis may evict locks while they are held: set maxmemory-policy to \
                                        noeviction, or use another server";
                 match info::field(&info, "maxmemory") {
-                    // It evicts nothing until somebody sets a limit.
+                    // Without a memory limit, the server evicts nothing.
                     Some("0") => tracing::warn!(name: NO_DANGER, policy, "{MESSAGE}"),
                     _ => tracing::warn!(policy, "{MESSAGE}"),
                 }
@@ -173,7 +173,7 @@ impl Transport {
         }
     }
 
-    /// Makes sure that a task looks out for failovers, on `runtime` if that is given.
+    /// Makes sure that the task which detects failovers runs, on `runtime` if that is given.
     pub(crate) fn watch_masters(&self, runtime: Option<&Handle>) {
         if self.failovers().is_none() {
             return;
@@ -192,7 +192,7 @@ impl Transport {
         });
     }
 
-    /// Whether the server can keep readers and permits. One that hides its version is given the chance.
+    /// Whether the server supports readers and permits. If its version is unknown, this assumes that it does.
     pub(crate) fn has_groups(&self) -> bool {
         self.version.get().is_none_or(|version| *version >= info::GROUPS)
     }
@@ -202,7 +202,7 @@ impl Transport {
         self.watch_masters(None);
         let answer = match &*self.connection {
             ConnectionKind::Own(multiplexed) => multiplexed.send(request, self.limit).await,
-            // Boxed, so that the future of the usual kind does not have their size.
+            // Boxed, to keep this future small for the usual kind of connection.
             ConnectionKind::Manager(managed) => Box::pin(managed.send(request, self.limit)).await,
             ConnectionKind::Pool(pool) => Box::pin(pool.send(request, self.limit)).await,
             ConnectionKind::Cluster(cluster) => cluster.send(request).await,
@@ -229,8 +229,8 @@ impl Transport {
         matches!(*self.connection, ConnectionKind::Manager(_)) && failure.is_closed()
     }
 
-    /// Waits until a waiter may try to acquire. Over a pool, waiters leave one connection free. An attempt that
-    /// `is_pinned` needs a connection of its own.
+    /// Waits until a waiter may try to acquire. Over a pool, waiters leave one connection free. `is_dedicated` says
+    /// that the attempt needs a dedicated connection.
     pub(crate) async fn attempt_permit(&self, is_pinned: bool) -> WaiterPermit {
         let ConnectionKind::Pool(pool) = &*self.connection else { return WaiterPermit::default() };
         pool.waiter_permit(is_pinned).await
@@ -315,7 +315,7 @@ impl Transport {
         }
     }
 
-    /// The longest that a request may take now.
+    /// The current request timeout.
     pub(crate) fn limit(&self) -> Duration {
         self.grown_limit().unwrap_or(self.limit)
     }
@@ -347,7 +347,7 @@ impl Transport {
         }
     }
 
-    /// Subscribes or unsubscribes once, to test the right to do so.
+    /// Subscribes or unsubscribes once, to test the permission to do so.
     pub(crate) async fn try_channel(&self, command: PubSubCommand, channel: &str) -> Result<(), Failure> {
         self.find_pubsub_node(channel).await?;
         let reply = self.send_pubsub(&self.pubsub_node(channel), command, &[Arc::from(channel)]).await?;

@@ -15,7 +15,7 @@ use crate::connection::guarantees::ONE_SERVER;
 pub struct Ttl {
     /// The ttl that the lock really gets, in whole milliseconds.
     pub given: Duration,
-    /// The same as the argument of a command.
+    /// The ttl in milliseconds, as the argument of a command.
     pub millis: Digits,
     /// How long the server keeps the last fencing token, in milliseconds, as the argument of a command.
     pub fence_millis: Digits,
@@ -40,7 +40,7 @@ impl Ttl {
         Self::with_fence(ttl, Self::FENCE_OUTLIVES, backend, operation)
     }
 
-    /// The same for a last fencing token that `outlives` the lock by another time, which has been checked.
+    /// Like [`new`](Self::new), with the time by which the fence `outlives` the lock. The caller has checked that time.
     pub(crate) fn with_fence(
         ttl: Duration,
         outlives: Duration,

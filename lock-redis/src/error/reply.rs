@@ -35,11 +35,11 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
                 .iter()
                 .any(|words| detail.contains(words)) =>
         {
-            (ErrorKind::Rejected, "check the number of the database in the URL, and the user's right to it")
+            (ErrorKind::Rejected, "check the number of the database in the URL, and the user's permission for it")
         }
         "OOM" => (ErrorKind::Rejected, "its memory is full, so raise maxmemory or free memory"),
         "MISCONF" => (ErrorKind::Rejected, "it cannot save to its disk and refuses writes, see its log"),
-        "NOPERM" => (ErrorKind::Rejected, "grant the user the missing right (docs/operating.md lists them all)"),
+        "NOPERM" => (ErrorKind::Rejected, "grant the user the missing permission (docs/operating.md lists them all)"),
         "NOAUTH" | "WRONGPASS" => return about(ErrorKind::Rejected, Remedy::Login, "check user and password"),
         "WRONGTYPE" => (
             ErrorKind::Rejected,
@@ -53,7 +53,7 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
         "ERR" if is_unknown_command(detail) => {
             (ErrorKind::Unsupported, "the server or a proxy in front of it lacks this command, so use one that has it")
         }
-        // Redis 6.0 at `ZADD GT`, if the user may not ask for the version.
+        // Redis 6.0 refuses `ZADD GT`. This happens only if the user may not read the version.
         "ERR" if detail.starts_with("Error running script") && detail.contains("syntax error") => {
             (ErrorKind::Unsupported, "shared locks and semaphores need Redis 6.2 or newer, so upgrade it")
         }
@@ -66,8 +66,8 @@ pub(super) fn diagnose_code(code: &str, detail: &str) -> (ErrorKind, Advice) {
     (kind, text.into())
 }
 
-/// Whether the server has refused a request for a reason that another server need not have. That is every reason except
-/// the user's rights, and the command, script or key of the request.
+/// Whether the cause of a refusal lies in this server, so that another server might accept the request. That is every
+/// cause except the user's permissions, and the command, script or key of the request.
 pub(crate) fn blames_server(error: &RedisError) -> bool {
     match server_code(error) {
         None | Some("NOPERM" | "NOSCRIPT" | "WRONGTYPE" | "MOVED" | "ASK" | "TRYAGAIN" | "CROSSSLOT") => false,
@@ -81,11 +81,11 @@ pub(crate) fn is_acceptable(error: &Error, is_prefixed: bool) -> bool {
     let is_forbidden_key = |error: &RedisError| error.detail().is_some_and(is_about_key);
     match refusal.and_then(server_code) {
         Some("OOM" | "MISCONF" | "NOREPLICAS") => true,
-        // The user may still have rights to the keys of real locks.
+        // The user may still have permissions for the keys of real locks.
         Some("NOPERM") if !is_prefixed && refusal.is_some_and(is_forbidden_key) => {
             tracing::warn!(
                 name: NO_DANGER,
-                "the user's rights were not tested, because they do not include the test key; grant ~hasp-probe-*"
+                "the user's permissions were not tested, because they do not include the test key; grant ~hasp-probe-*"
             );
             true
         }
@@ -94,7 +94,7 @@ pub(crate) fn is_acceptable(error: &Error, is_prefixed: bool) -> bool {
     }
 }
 
-/// Whether the text says that the user has no right to a key or a channel. It covers the wording of every Redis
+/// Whether the text says that the user has no permission for a key or a channel. It covers the wording of every Redis
 /// version. The text may begin with the user's name.
 pub(crate) fn is_about_key(message: &str) -> bool {
     ["to access ", "can't access "].iter().any(|words| message.contains(words))
@@ -130,7 +130,7 @@ pub(crate) fn server_code(error: &RedisError) -> Option<&str> {
     let has_line = error.code() == Some("@user_script:");
     let code = if has_line { "ERR" } else { error.code()? };
     let Some(detail) = error.detail().filter(|_| code == "ERR") else { return Some(code) };
-    // The user has no right to a command inside the script: the wording up to Redis 7.0, and from 7.2 on.
+    // The user has no permission for a command inside the script: the wording up to Redis 7.0, and from 7.2 on.
     if detail.contains("The user executing the script can't") || detail.contains("ACL failure in script") {
         return Some("NOPERM");
     }

@@ -96,7 +96,7 @@ impl Entries {
         let (value, remaining, token, waiters) = found.map_err(|failure| self.explain(&failure, "inspect", key))?;
         let value =
             value.map_err(|error| self.explain(&Failure::from(error).at(&connection.server()), "inspect", key))?;
-        // Without fencing tokens, the last one is that of another client.
+        // If this client uses no fencing tokens, a stored token belongs to another client.
         let token = token.ok().flatten().filter(|_| self.has_fence());
         let entry = Found { value, remaining: remaining.ok(), token };
         // Waiters that poll cannot be counted.
@@ -148,7 +148,7 @@ impl Found {
                 inspection.fencing_token = self.token.map(FencingToken::new);
             }
             None => {
-                // The last fencing token is not that of a holder that uses another library.
+                // A holder from another library has no token, so the stored token is shown only for a group.
                 inspection.fencing_token = self.token.filter(|_| value == keys::GROUP).map(FencingToken::new);
                 inspection.holder = Some(value);
             }
@@ -162,8 +162,8 @@ pub(crate) fn is_group(inspection: &Inspection) -> bool {
     inspection.holder.as_deref() == Some(keys::GROUP)
 }
 
-/// The claim in a value that this crate has written, whether it is a reader or a permit to which the lock is handed
-/// over, and its label.
+/// Parses a value that this crate has written: `<claim>[~<size>][:label]`. Returns the claim, whether it has a size,
+/// and the label. A size means that the lock is being handed over to a reader or a permit.
 fn parse_value(value: &str) -> Option<(&str, bool, Option<&str>)> {
     let (claim, label) = value.split_once(':').map_or((value, None), |(claim, label)| (claim, Some(label)));
     let with_size = claim.split_once('~').filter(|(_, size)| size.parse::<u16>().is_ok());

@@ -31,39 +31,40 @@ const NAME: &str = "redis-fair";
 /// A waiter sends a heartbeat ([`heartbeat`](field@FairOptions::heartbeat)), which also finds out whether a message was
 /// lost. The server's clock, never a client's, decides whether a waiter is dead.
 ///
-/// | a waiter | costs the others |
+/// | a waiter | delays the others by |
 /// | --- | --- |
 /// | gives up, is cancelled, or its process ends while it is subscribed | nothing: it leaves the queue, or its connection is closed |
 /// | disappears with its machine, is stopped, or is killed while it polls | half a heartbeat, or the rest of another waiter's heartbeat, once |
 ///
-/// All tasks of one [`Locks`](lock_core::Locks) that want the same lock are one waiter at a time.
+/// Each [`Locks`](lock_core::Locks) puts one task at a time into the queue for an exclusive lock.
 ///
 /// A lock that is handed over is kept for at most half a heartbeat. The message only wakes the waiter, which confirms
 /// the hand-over with a request. Its lease counts from that request, and has its whole ttl.
 ///
-/// Without rights on the channels, and over a pool or a manager without pub/sub, waiters poll. They are served in order,
-/// too.
+/// Without permissions for the channels, and over a pool or a manager without pub/sub, waiters poll. They are served in
+/// order, too.
 ///
 /// # Shared locks and semaphores
 ///
-/// Readers and permits wait in the same queue as writers, so neither starve. While they hold the lock, its value is
-/// `~shared`, and `hasp-queue:holds:{<prefix><name>}` has the end of each hold. They need no further rights.
-/// `inspect` then shows the holder `~shared` and counts the holds, including those that are not confirmed yet.
+/// Readers and permits wait in the same queue as writers, so nobody starves. They need no further permissions. While
+/// they hold the lock, its value is `~shared`, and `hasp-queue:holds:{<prefix><name>}` has the expiry time of each
+/// hold. `inspect` then shows the holder `~shared` and counts the holds, including those that are not confirmed yet.
 ///
 /// # Keys
 ///
-/// `<prefix><name>` and `hasp-fence:{<prefix><name>}` are those of [`Token`], so both strategies exclude each other. A
-/// waiter of this one notices the release of a `Token` at its next heartbeat. While anybody waits,
-/// `hasp-queue:{<prefix><name>}` has the order and `hasp-alive:{<prefix><name>}` the end of each waiter's life. Each client
-/// subscribes to one channel, `hasp-granted:<client>`; in a cluster to one for each lock that it waits for,
-/// `hasp-granted:{<prefix><name>}:<client>`.
+/// `<prefix><name>` and `hasp-fence:{<prefix><name>}` are the same as for [`Token`], so both strategies exclude each
+/// other. A waiter of `Fair` notices a release by `Token` at its next heartbeat. While anybody waits,
+/// `hasp-queue:{<prefix><name>}` has the order, and `hasp-alive:{<prefix><name>}` has each waiter's expiry time. Each
+/// client subscribes to `hasp-granted:<client>`. In a cluster, it subscribes to
+/// `hasp-granted:{<prefix><name>}:<client>` for each lock that it waits for.
 ///
 /// An ACL user needs `~<prefix>* ~hasp-fence:* ~hasp-queue:* ~hasp-alive:* resetchannels &hasp-granted:*`, the commands of
 /// `Token`, and EXISTS, ZADD, ZREM, ZSCORE, ZRANGE, ZREVRANGE, ZRANGEBYSCORE, ZRANK and ZCOUNT.
 ///
 /// # Failures of the server
 ///
-/// As for `Token`: a server that loses its data loses its locks. The waiters then join again in their old order.
+/// The [guarantees of the crate](crate#guarantees) apply. If the server loses its data, the waiters join again in their
+/// old order.
 ///
 /// # Examples
 ///
@@ -89,8 +90,8 @@ pub struct Fair {
 }
 
 impl Fair {
-    /// The guarantees with default options, for a user who has the rights to publish and subscribe. An instance
-    /// may differ in `wake_up` and `request_limit`.
+    /// The guarantees with default options, for a user who has permission to publish and subscribe. An instance may
+    /// differ in `wake_up` and `request_limit`.
     pub const GUARANTEES: Guarantees = Guarantees { fair: true, wake_up: WakeUp::Queue, ..guarantees::ONE_SERVER };
 
     /// Connects to the server at `url` with the default options. [`Connection::connect_with`] describes the forms of a
@@ -120,13 +121,13 @@ impl Fair {
         Self::from_connection(Connection::connect(url).await?, options).await
     }
 
-    /// Keeps locks over `connection`. The constructor acquires, renews and releases test locks, `hasp-probe-…`, and waits
-    /// for one of them, to find missing rights, unless the connection has a
-    /// [`quick_start`](crate::ConnectionOptions::quick_start). Without rights on the channels, waiters poll.
+    /// Keeps locks over `connection`. The constructor acquires, renews and releases test locks, `hasp-probe-…`, and
+    /// waits for one of them, to find missing permissions, unless the connection has a
+    /// [`quick_start`](crate::ConnectionOptions::quick_start). Without permissions for the channels, waiters poll.
     ///
     /// # Errors
     ///
-    /// - `Rejected` or `Unsupported` if a right or a command is missing; the error names it.
+    /// - `Rejected` or `Unsupported` if a permission or a command is missing; the error names it.
     /// - `InvalidInput` for an option that is out of its range.
     /// - The errors of [`Connection::connect_with`].
     ///
@@ -154,8 +155,8 @@ impl Fair {
         Self { queue, inspect: Script::new(include_str!("queue/inspect.lua")), ledger: Ledger::default() }
     }
 
-    /// Lets a claim wait for a test lock and acquire it. So a missing right or command is reported now, and not when a
-    /// real lock is busy.
+    /// Lets a claim wait for a test lock and acquire it. So a missing permission or command is reported now, and not
+    /// when a real lock is busy.
     async fn rehearse_waiting(&self) -> Result<()> {
         let holder = probe::claim(&self.queue.connection, &self.queue.entries.prefix);
         let next = Claim::new(holder.key.clone(), Owner::random(), holder.lease);
@@ -208,8 +209,7 @@ impl Backend for Fair {
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        // A delayed acquire request may still reach the server after this one, and nothing that is sent now can rule
-        // that out.
+        // A delayed acquire request may still reach the server after this release.
         self.queue.release(claim, None, "abandon").await.map(|_| Undone::MayStillLand)
     }
 

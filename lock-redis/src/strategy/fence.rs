@@ -1,4 +1,5 @@
-//! How a request names one grant of a claim: by its fencing token, which `fence.lua` compares with the last one.
+//! A claim may be granted more than once. So a request names its grant by the fencing token, which `fence.lua` compares
+//! with the last token of the lock.
 
 use lock_core::FencingToken;
 

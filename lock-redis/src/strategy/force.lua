@@ -1,8 +1,9 @@
--- Ends the grants that a forced release has read, and returns whether there was one. From `first` on, the ARGV are the
--- value of the lock (`%XX` is a byte), the last token, and the holds of a group. Without the key `holds`, or the right
--- to change it, the token stands for the whole group. On a replica, it also returns the error.
+-- Ends the grants that a forced release has read, and returns whether any of them still existed. From `first` on, the
+-- ARGV are the value of the lock (`%XX` is a byte), the last token, and the holds of a group. Without the key `holds`,
+-- or the permission to change it, this ends the whole group that has the token. On a replica, the second result is the
+-- server's error.
 local function end_seen(lock, fence, holds, first)
-  -- Not the holds, which may be more than `unpack` can return.
+  -- The holds are not unpacked, because there may be more than `unpack` can return.
   local escaped, token = unpack(ARGV, first, first + 1)
   local value = string.gsub(escaped, '%%(%x%x)', function(hex) return string.char(tonumber(hex, 16)) end)
   -- GET fails for a key of another type, which is not a lock.
@@ -10,7 +11,7 @@ local function end_seen(lock, fence, holds, first)
   -- A reader or a permit to which the lock was handed over may have started its group since.
   local is_group = held == '~shared' and string.find(value, '^%x*~')
   if (held ~= value and not is_group) or is_interrupted(fence, token) then return false, replica_error(lock) end
-  -- No hold is empty, so this removes nothing. After this write a full server accepts the others.
+  -- This ZREM removes nothing. A full server accepts it, and then accepts the script's later writes too.
   if is_group and holds and redis.pcall('ZREM', holds, '') == 0 then
     local ended = {}
     for at = first + 2, #ARGV do
@@ -19,7 +20,7 @@ local function end_seen(lock, fence, holds, first)
     -- Holds that have joined since keep the lock until the latest one ends.
     local ends = tonumber(redis.call('ZRANGE', holds, -1, -1, 'WITHSCORES')[2] or 0)
     if ends > 0 then
-      -- They also keep the token, so only a mark shows that a hold was interrupted.
+      -- The group keeps its token, so each removed hold needs a mark to show that it was interrupted.
       for _, hold in ipairs(ended) do redis.call('ZADD', holds, -1, '~forced:' .. hold) end
       redis.call('SET', lock, held, 'PXAT', string.format('%.0f', ends))
       return #ended > 0

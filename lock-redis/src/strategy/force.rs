@@ -1,7 +1,8 @@
-//! The first step of a forced release: it reads the grants that its script then names. So a request that arrives late
-//! ends no other grant.
+//! The first step of a forced release reads the current grants. The script then ends only those, so a request that
+//! arrives late cannot end a newer grant.
 //!
-//! The script runs even if there is nothing to end, because only a write shows that the server is no lagging replica.
+//! The script runs even if there is nothing to end. The read may come from a lagging replica, and only a write detects
+//! a replica.
 
 use lock_core::backend::Inspection;
 use lock_core::{Effect, FencingToken, LockKey, Owner, Result};
@@ -35,7 +36,7 @@ impl Target {
         let token = last.map(FencingToken::value).filter(|&token| token > 0 && entries.has_fence());
         let found = Found { value: value.clone(), remaining: None, token }.inspection(None);
         let Some(value) = value.filter(|_| seen.is_none_or(|seen| found.has_grant_of(seen))) else {
-            // A claim that does not exist.
+            // A random value, so that the script ends nothing.
             return Ok(Self { fence: None, holds: None, args: vec![format!("{:032x}", Owner::random().bits())] });
         };
         let args = vec![escaped(&value), fence::argument(last).to_string()];
@@ -46,7 +47,7 @@ impl Target {
             let members = connection.transport().command(redis::cmd("ZRANGE").arg(&set).arg(0).arg(-1)).await;
             if let Some(mut members) = if_readable::<Vec<String>>(members).map_err(explain)? {
                 members.retain(|member| !member.starts_with("~forced:"));
-                // Until the group has started, the set is that of a former one.
+                // During a hand-over the new group has not started, so the set may still list the holds of an old one.
                 target.args.extend(if is_handed_over { vec![String::from_utf8_lossy(&value).into()] } else { members });
                 target.holds = Some(set);
             }
@@ -55,8 +56,8 @@ impl Target {
     }
 }
 
-/// Reads the last token, and then `lock` with `command`. In this order the token is never that of a later grant. It is
-/// zero if there is none, and `None` if the fence is not readable.
+/// Reads the last token, and then `lock` with `command`. In this order, the token cannot belong to a newer grant than
+/// the value does. The token is zero if there is none, and `None` if the fence is not readable.
 pub(crate) async fn read<T: FromRedisValue + Send>(
     connection: &Connection,
     command: &str,
@@ -73,7 +74,7 @@ pub(crate) async fn read<T: FromRedisValue + Send>(
     Ok((last.map(FencingToken::new), found))
 }
 
-/// A forced release needs rights only on the key of the lock, and works whatever the other keys contain.
+/// A forced release needs permissions only for the key of the lock, and works whatever the other keys contain.
 fn if_readable<T>(reply: Result<T, Failure>) -> Result<Option<T>, Failure> {
     match reply {
         Err(failure) if failure.is_command_missing() || failure.is_server_code("WRONGTYPE") => Ok(None),

@@ -15,13 +15,13 @@ pub(crate) const RELEASED: &str = "hasp-released";
 pub(crate) const QUEUE: &str = "hasp-queue";
 pub(crate) const ALIVE: &str = "hasp-alive";
 
-/// The set of a lock's readers and permits. It is in the namespace of the queue, which every release reserves.
+/// The set of a lock's readers and permits. It is in the namespace of the queue, which older versions also reserve.
 pub(crate) const HOLDS: &str = "hasp-queue:holds";
 
 /// The value of a lock that readers or permits hold.
 pub(crate) const GROUP: &str = "~shared";
 
-/// The namespace that `key` begins with, if it is one of those above. The own key of a lock never does.
+/// The reserved namespace that `key` begins with, if any. Such a key cannot be a lock.
 pub(crate) fn reserved(key: &str) -> Option<&'static str> {
     let namespaces = [FENCE, RELEASED, QUEUE, ALIVE];
     namespaces.into_iter().find(|namespace| key.strip_prefix(namespace).is_some_and(|rest| rest.starts_with(':')))
@@ -32,7 +32,7 @@ pub(crate) fn reserved(key: &str) -> Option<&'static str> {
 ///
 /// Two keys never share a sibling. If `key` contains a brace, the whole key follows the tag.
 pub(crate) fn sibling(namespace: &str, key: &str) -> String {
-    // Without an early exit, the compiler compares many bytes at once.
+    // `fold` is faster than `any`: without an early exit, the compiler compares many bytes at once.
     if key.bytes().fold(false, |found, byte| found | matches!(byte, b'{' | b'}')) {
         joined(&[namespace, ":{", &tag(key), "}:", key])
     } else {
@@ -74,7 +74,7 @@ pub(crate) fn of_claim(claim: &Claim) -> String {
     text
 }
 
-/// The same with `~` and the size of its mode after the id, unless the claim is exclusive.
+/// Like [`of_claim`], with `~<size>` after the id for a reader or a permit.
 pub(crate) fn of_hold(claim: &Claim) -> String {
     let text = of_claim(claim);
     let Some(size) = claim.mode.stored_size() else { return text };

@@ -4,8 +4,8 @@
 //! cluster, the new master may lack a grant, a renewal or a release.
 //!
 //! - **A held lock is confirmed** by a renewal for the rest of its lease. That restores a lost renewal, and extends no
-//!   lease. If the new master lacks the lock, or cannot be asked for long, the holder is told that it is lost.
-//! - **A release is repeated.** It names its grant, so it ends no other.
+//!   lease. If the new master lacks the lock, or stays unreachable, the lock is reported as lost.
+//! - **A release is repeated.** It names its grant, so it cannot end another grant.
 
 mod book;
 
@@ -56,7 +56,7 @@ impl Ledger {
         }))
     }
 
-    /// Records a grant, and gives it the signal for its loss.
+    /// Records a grant, and attaches the signal that reports its loss.
     pub(crate) fn granted(&self, grant: Option<Grant>) -> Option<Grant> {
         let Some(active) = &self.0 else { return grant };
         let grant = grant?;
@@ -84,7 +84,7 @@ impl Ledger {
         answers
     }
 
-    /// Records the release that `send` makes. The driver repeats one that fails.
+    /// Records the release that `send` makes. If it fails, the driver repeats it.
     pub(crate) async fn release<F>(&self, grant: &Grant, send: impl FnOnce() -> F + Send) -> Result<Release>
     where
         F: Future<Output = Result<Release>> + Send,
@@ -108,7 +108,7 @@ impl Active {
         self.connection.transport().watch_masters(runtime);
         self.task.ensure(runtime, || {
             let (book, plain) = (Arc::clone(&self.book), Arc::clone(&self.plain));
-            // Enough for a slow login, and then for slow replies.
+            // One connect timeout for a slow login, and one for slow replies.
             let limit = self.connection.options().login_limit().saturating_mul(2);
             Box::pin(async move {
                 join(confirm_grants(&book, &*plain, limit), repeat_releases(&book, &*plain)).await;
@@ -132,7 +132,7 @@ async fn confirm_grants(book: &Book, plain: &dyn Backend, limit: Duration) {
                         tracing::warn!(?limit, "the new master has not confirmed a lock in time; it counts as lost");
                         book.lose(entry);
                     }
-                    // Only the kind, because the text contains the key.
+                    // Only the kind is logged, because the message contains the key.
                     Err(error) => tracing::debug!(error = ?error.kind(), "the new master has not confirmed a lock yet"),
                 }
             }))
@@ -142,7 +142,8 @@ async fn confirm_grants(book: &Book, plain: &dyn Backend, limit: Duration) {
     }
 }
 
-/// Whether the new master shows the lock as held, or serves nobody. It may refuse writes until it has a replica.
+/// Whether the lock may still be ours although its renewal fails: the new master shows it as held, or refuses all
+/// clients. For example, a new master may refuse writes until it has a replica.
 async fn may_be_kept(plain: &dyn Backend, entry: &Entry) -> bool {
     match plain.inspect(&entry.grant.claim.key).await {
         Ok(found) => found.held,

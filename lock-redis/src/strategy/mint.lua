@@ -1,6 +1,7 @@
 -- How a fencing token is made. The key `fence` has the last one.
 
--- The last reading of the clock. Most tokens equal it, and to join its digits is much cheaper than to format a number.
+-- The last reading of the clock, as a number and as text. Most tokens equal it, and reusing this text is much cheaper
+-- than formatting a number.
 local reading, digits
 
 -- The server's clock in microseconds.
@@ -21,7 +22,7 @@ local function last_token(fence)
 end
 
 -- Stores and returns the token after `last`. A plain counter would start again on a server that has lost its data
--- (S43), so the token is at least the clock's `time`. It is written once, so an error never leaves a lower one.
+-- (S43), so the token is at least the clock's `time`. There is only one write, so an error cannot leave a lower token.
 local function next_token(fence, fence_ttl, last, time)
   local token = math.max(last + 1, time)
   redis.call('SET', fence, token == reading and digits or text(token), 'PX', fence_ttl)

@@ -13,8 +13,8 @@ use crate::strategy::keys;
 /// The ttl of a test lock. If it expired on a slow connection, its renewal and release would skip the commands under test.
 const TTL: Duration = Duration::from_secs(10);
 
-/// Acquires, renews and releases a test lock. So a missing right or command is reported now, and not while a lock is
-/// held. Afterwards the server has the scripts.
+/// Acquires, renews and releases a test lock. So a missing permission or command is reported now, and not while a lock
+/// is held. Afterwards the server has the scripts.
 ///
 /// `is_prefixed`: the keys of all locks have the same prefix as the key of the test lock.
 pub(crate) fn rehearse(backend: &dyn Backend, claim: Claim, is_prefixed: bool) -> BoxFuture<'_, Result<()>> {
@@ -48,7 +48,7 @@ fn random_claim() -> Claim {
     Claim::new(key, owner, Lease::fixed(TTL))
 }
 
-/// Accepts the error of a test lock if real locks may work.
+/// Ignores the error of a test lock if real locks may still work.
 pub(crate) fn passed(error: Error, is_prefixed: bool) -> Result<()> {
     if is_acceptable(&error, is_prefixed) { Ok(()) } else { Err(error.with_effect(Effect::None)) }
 }

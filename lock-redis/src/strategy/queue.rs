@@ -49,7 +49,7 @@ pub(crate) struct Queue {
     pub(crate) channel: Channel,
     pub(crate) scripts: Scripts<Script>,
     pub(crate) holds: HoldScripts<Script>,
-    /// Releases the lock without a look at the queue.
+    /// The release script of `Token`, which ignores the queue.
     release_alone: Script,
     options: FairOptions,
     /// How long a waiter counts as alive after a request, and the ttl of a lock that is handed over, in milliseconds.
@@ -58,18 +58,18 @@ pub(crate) struct Queue {
     /// Names the channel of this client: 64 random bits in hex.
     client: String,
     tickets: Tickets,
-    /// Whether a release of `Token`, which does not look at the queue, also wakes these waiters.
+    /// Whether waiters also subscribe to the channel of `Token`, whose releases ignore the queue.
     pub(crate) hears_token: bool,
 }
 
-/// The answer to an acquiring request.
+/// The answer to an acquire request.
 pub(crate) enum Answer {
     Granted(Grant),
     Waiting(Place),
 }
 
-/// What a script has left to do: nothing, to look at more waiters, to send a message that the server refuses, or to
-/// admit waiters to a group.
+/// What remains to be done after a script: nothing; check more waiters; wake the next waiter, whose message the server
+/// has refused; or admit waiters to a group.
 const DONE: i64 = 0;
 const MORE: i64 = 1;
 const REFUSED: i64 = 2;
@@ -124,7 +124,8 @@ impl Queue {
         let subscription = match subscriber.subscriptions.rejoin(|| channel.clone()) {
             Some(subscription) => subscription,
             None => {
-                // A waiter joins the queue only when it can be reached. Otherwise it would be passed over.
+                // A waiter must subscribe before it joins the queue, or a release would skip it. So the first request
+                // has no ticket.
                 match self.ask_in_turn(claim, texts, stop, None).await? {
                     None => return Ok(None),
                     Some(Answer::Granted(grant)) => return Ok(Some(grant)),
@@ -134,7 +135,7 @@ impl Queue {
             }
         };
         let hand_overs = subscriber.subscriptions.hand_overs.expect(claim.id.bits());
-        // Boxed, like its future below, because most waiters have none.
+        // Boxed, like its future below, because most waiters do not have this subscription.
         let of_token =
             self.hears_token.then(|| Box::new(subscriber.subscriptions.add(&keys::channel_of(&texts.keys[0]))));
         loop {
@@ -160,13 +161,13 @@ impl Queue {
         }
     }
 
-    /// Asks regularly, because no message can reach this client. The lock is kept for it when its turn comes.
+    /// Polls, because no message can reach this client. A release still reserves the lock for it when its turn comes.
     async fn poll(&self, claim: &Claim, texts: &Texts, stop: &Stop, ticket: &AtomicU64) -> Result<Option<Grant>> {
         let attempt = || self.attempt(claim, texts, Some(ticket));
         self.channel.wait(&self.connection, String::new, stop, false, &attempt).await
     }
 
-    /// Asks for the lock until the server has looked at all dead waiters. One script looks at a limited number of them.
+    /// Makes one attempt. That may take several requests, because a script removes a limited number of dead waiters.
     async fn attempt(&self, claim: &Claim, texts: &Texts, ticket: Option<&AtomicU64>) -> Result<Attempt> {
         loop {
             match self.ask(claim, texts, ticket).await? {
@@ -177,7 +178,7 @@ impl Queue {
         }
     }
 
-    /// Sends an acquiring request when the connection has room for it. Returns `None` if `stop` is fired before.
+    /// Sends an acquire request, over a pool only when it is this waiter's turn. Returns `None` if `stop` fires first.
     async fn ask_in_turn(
         &self,
         claim: &Claim,
@@ -193,7 +194,7 @@ impl Queue {
         permit.run(self.ask(claim, texts, ticket)).await.map(Some)
     }
 
-    /// Sends an acquiring request. With a ticket the claim joins the queue, or stays in it.
+    /// Sends an acquire request. With a ticket the claim joins the queue, or stays in it.
     pub(crate) async fn ask(&self, claim: &Claim, texts: &Texts, ticket: Option<&AtomicU64>) -> Result<Answer> {
         let ticket_text = ticket.map(|ticket| ticket.load(Ordering::Relaxed).to_string()).unwrap_or_default();
         let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
@@ -270,7 +271,7 @@ impl Queue {
 
     /// Reads the lock, ends the grants that it has found, and serves the waiters.
     pub(crate) async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
-        // A claim that does not exist, because the scripts also name the claim that they are for.
+        // The scripts of the queue always take a claim, so this passes one that holds nothing.
         let nobody = Claim::new(key.clone(), Owner::random(), Lease::default());
         let texts = Texts::new(self, &nobody, "force_release")?;
         let target = Target::read(&self.connection, &self.entries, key, seen).await?;
@@ -285,8 +286,8 @@ impl Queue {
         Ok(self.channel.released(answer))
     }
 
-    /// Runs a script that releases the lock. Returns 0 if the lock was not released, 1 if it was, and 2 if also the server
-    /// refused the message to the next waiter.
+    /// Runs a script that releases the lock, and completes the hand-over. Returns 0 if the lock was not released, 1 if
+    /// it was, and 2 if it was released but the server refused the message to the next waiter.
     async fn free(&self, script: &Script, call: &Call<'_>, texts: &Texts) -> Result<i64, Failure> {
         let (released, mut left): (i64, i64) = script.run(&self.connection, call).await?;
         while left == MORE {
@@ -304,13 +305,13 @@ impl Queue {
 }
 
 impl Queue {
-    /// Tests only the rights on the channels. `name` is that of the strategy in errors.
+    /// Tests only the permissions for the channels. `name` is the strategy's name in errors.
     pub(crate) async fn new(connection: Connection, options: FairOptions, name: &'static str) -> Result<Self> {
         options.check(name)?;
         let entries = Entries::new(name, &options.prefix, Some(options.fence_outlives))?;
         let sample = |name: &str| texts::channels(&connection, &format!("{}{name}", entries.prefix)) + "probe";
         let channel = Channel::probe(&connection, &sample, name).await?;
-        // A lock is kept for the pickup ttl until its next holder asks for it.
+        // A reservation lasts only for the pickup ttl, so a waiter must poll more often than that.
         let channel = channel.with_longest_poll_interval(options.pickup_ttl() / 2);
         Ok(Self::with_channel(connection, entries, channel, options, format!("{:016x}", Owner::random().bits() >> 64)))
     }
@@ -370,9 +371,9 @@ pub(crate) const SCRIPTS: Scripts<&str> = Scripts {
     ),
 };
 
-/// Logs the failure of a request that only serves waiters. Nothing is left to do then.
+/// Logs that a request to hand the lock over has failed. It is not repeated, because the waiters retry by themselves.
 fn hand_over_failed(failure: &Failure) -> i64 {
-    // Without `forbidden`, which may contain the key.
-    tracing::debug!(error = ?failure.cause, "the next waiter has not been told; it asks by itself");
+    // Only the cause is logged, because the rest of the failure may contain the key.
+    tracing::debug!(error = ?failure.cause, "the next waiter was not woken; it retries by itself");
     DONE
 }

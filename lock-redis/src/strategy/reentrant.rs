@@ -53,7 +53,7 @@ impl Reentrant {
             None => self.scripts.acquire.run_idempotent(&self.connection, &call).await,
             Some(min_replicas) => {
                 let undo = self.end_hold(claim, None, "acquire");
-                // Boxed, so that the future of an attempt without replicas does not have its size.
+                // Boxed, to keep the future of the usual attempt small.
                 Box::pin(min_replicas.acquire(&self.connection, &self.scripts.acquire, &call, undo)).await
             }
         };
@@ -101,7 +101,7 @@ impl Reentrant {
         let names = Names::new(key, "force_release")?;
         let read = force::read::<Vec<Vec<u8>>>(&self.connection, "HKEYS", key.as_str()).await;
         let (last, fields) = read.map_err(|failure| explain(failure).with_effect(Effect::None))?;
-        // The script would refuse it too, but a large hash would keep the server busy for long.
+        // A lock has only one owner. The script checks this too, but would block the server for long on a large hash.
         if fields.iter().filter(|field| !field.starts_with(clash::CLAIM.as_bytes())).count() > 1 {
             return Err(clash::error("force_release", key));
         }
@@ -160,8 +160,7 @@ impl Backend for Reentrant {
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        // A delayed acquire request may still reach the server after this one, and nothing that is sent now can rule
-        // that out.
+        // A delayed acquire request may still reach the server after this release.
         self.end_hold(claim, None, "abandon").await.map(|_| Undone::MayStillLand)
     }
 
@@ -169,7 +168,7 @@ impl Backend for Reentrant {
         self.reader.inspect(&self.connection, &self.channel, key).await
     }
 
-    /// Lists the held locks that have a fencing token, so not those that only Redisson uses. These cannot be
+    /// Lists the held locks that have a fence. This misses locks that only Redisson uses, because they cannot be
     /// distinguished from other hashes.
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
         self.reader.list(&self.connection, prefix).await
@@ -190,8 +189,8 @@ impl Backend for Reentrant {
 }
 
 impl Reentrant {
-    /// The guarantees with default options, for a user who has the rights to publish and subscribe. An instance
-    /// may differ in `wake_up` and `request_limit`.
+    /// The guarantees with default options, for a user who has permission to publish and subscribe. An instance may
+    /// differ in `wake_up` and `request_limit`.
     pub const GUARANTEES: Guarantees = Guarantees { reentrant: true, ..guarantees::ONE_SERVER };
 
     /// The texts of the scripts.
@@ -238,12 +237,12 @@ impl Reentrant {
     }
 
     /// Keeps locks over `connection`. The constructor acquires, renews and releases a test lock, `hasp-probe-…`, to
-    /// find missing rights, unless the connection has a
-    /// [`quick_start`](crate::ConnectionOptions::quick_start). Without rights on the channels, waiters poll.
+    /// find missing permissions, unless the connection has a [`quick_start`](crate::ConnectionOptions::quick_start).
+    /// Without permissions for the channels, waiters poll.
     ///
     /// # Errors
     ///
-    /// - `Rejected` or `Unsupported` if a right or a command is missing; the error names it.
+    /// - `Rejected` or `Unsupported` if a permission or a command is missing; the error names it.
     /// - `Unsupported` for `min_replicas` over a manager without a pool.
     /// - `InvalidInput` for `min_replicas` of zero, and for a `fence_outlives` above 365 days.
     /// - The errors of [`Connection::connect_with`].
@@ -253,7 +252,7 @@ impl Reentrant {
     /// Cancel safe: nothing is kept.
     pub async fn from_connection(connection: Connection, options: ReentrantOptions) -> Result<Self> {
         let reentrant = options.connect(connection).await?;
-        // The ledger waits for no replicas, because it moves no deadline.
+        // The ledger's renewals do not move the holder's deadline, so they need not wait for replicas.
         let options = ReentrantOptions { min_replicas: None, ..reentrant.options };
         let plain = || Self::plain(reentrant.connection.clone(), options, reentrant.channel.duplicate());
         let ledger = Ledger::new(&reentrant.connection, "", || Arc::new(plain()));

@@ -33,7 +33,7 @@ impl MinReplicas {
             let refused = |kind, message: &str| Err(Error::new(kind, Effect::None, backend, CONNECT, message));
             if self.count == 0 || self.limit < Duration::from_millis(1) || self.limit > Lease::MAX_TTL {
                 let message =
-                    "`min_replicas` needs a count of at least 1, and a limit from 1 ms to 365 days; correct the value";
+                    "`min_replicas` needs a count of at least 1, and a timeout from 1 ms to 365 days; correct them";
                 return refused(ErrorKind::InvalidInput, message);
             }
             let key = connection.testable(|number| number.to_string(), String::clone);
@@ -45,8 +45,7 @@ impl MinReplicas {
                 }
                 Err(failure) => return Err(explain(&failure, backend, CONNECT)),
             };
-            // WAIT for no replica returns at once. So a missing right to WAIT is reported now, and not after each
-            // grant.
+            // `WAIT 0` returns at once. So a missing permission is reported now, and not after each grant.
             self.wait(pinned, connection, "0").await.map(drop).map_err(|failure| explain(&failure, backend, CONNECT))
         })
     }
@@ -66,7 +65,7 @@ impl MinReplicas {
                 Ok(_) => return Err(failure.clone().with_cause(Cause::Undone(message.clone()))),
                 // The effect stays unknown, so the driver abandons the claim.
                 Err(error) => {
-                    // Only the kind, because the text contains the key.
+                    // Only the kind is logged, because the message contains the key.
                     tracing::debug!(error = ?error.kind(), "a grant with too few replicas is not undone yet");
                 }
             }

@@ -62,7 +62,7 @@ impl Token {
         let attempt = match (&fence, &self.options.min_replicas) {
             (Some(fence), _) => self.acquire_by_script(claim, ttl, &[key, fence], &value).await,
             (None, Some(_)) => self.acquire_by_script(claim, ttl, &[key], &value).await,
-            // Boxed, so that the future of the usual attempt does not have its size.
+            // Boxed, to keep the future of the usual attempt small.
             (None, None) => Box::pin(self.acquire_by_set(claim, ttl, key, &value)).await,
         };
         attempt.map_err(|failure| self.entries.explain(&failure, "acquire", &claim.key))
@@ -96,7 +96,7 @@ impl Token {
             None => self.scripts.acquire.run_idempotent(&self.connection, &call).await?,
             Some(min_replicas) => {
                 let undo = self.unlock(claim, None, "acquire");
-                // Boxed, so that the future of an attempt without replicas does not have its size.
+                // Boxed, to keep the future of the usual attempt small.
                 Box::pin(min_replicas.acquire(&self.connection, &self.scripts.acquire, &call, undo)).await?
             }
         };
@@ -115,7 +115,7 @@ impl Token {
         renewal::run(&self.connection, min_replicas, &self.scripts.renew, self.name(), batch, &add).await
     }
 
-    /// Step 3, for one grant of the claim or for any.
+    /// Step 3. Without `grant`, it ends whichever grant the claim has.
     async fn unlock(&self, claim: &Claim, grant: Option<&Grant>, operation: &'static str) -> Result<Release> {
         let token = grant.and_then(|grant| grant.fencing_token);
         let key = self.entries.key(&claim.key, operation)?;
@@ -124,7 +124,7 @@ impl Token {
         let answer = match (self.options.unlock, self.connection.pool()) {
             #[cfg(feature = "deadpool")]
             (Unlock::Watch, Some(pool)) if self.pool_leads_to_master() => {
-                // Boxed, so that the future of a release by script does not have its size.
+                // Boxed, to keep the future of the usual release small.
                 Box::pin(self.unlock_by_watch(pool, &key, &value, token, &channel)).await
             }
             (Unlock::Script | Unlock::Watch, _) => self.unlock_by_script(&key, &value, token, &channel).await,
@@ -147,7 +147,7 @@ impl Token {
         fence::release(&self.scripts.release, &self.connection, key, &args).await
     }
 
-    /// A pool does not follow the sentinels.
+    /// A pool does not follow the sentinels, so after a failover it may lead to the old master.
     #[cfg(feature = "deadpool")]
     fn pool_leads_to_master(&self) -> bool {
         self.connection.transport().failovers().is_none_or(Failovers::is_empty)
@@ -247,8 +247,7 @@ impl Backend for Token {
         if self.is_permit(claim) {
             return self.permits.abandon(claim).await;
         }
-        // A delayed acquire request may still reach the server after this one, and nothing that is sent now can rule
-        // that out.
+        // A delayed acquire request may still reach the server after this release.
         self.unlock(claim, None, "abandon").await.map(|_| Undone::MayStillLand)
     }
 
@@ -276,8 +275,8 @@ impl Backend for Token {
 }
 
 impl Token {
-    /// The guarantees with default options, for a user who has the rights to publish and subscribe. An instance
-    /// may differ in `fencing`, `wake_up` and `request_limit`.
+    /// The guarantees with default options, for a user who has permission to publish and subscribe. An instance may
+    /// differ in `fencing`, `wake_up` and `request_limit`.
     pub const GUARANTEES: Guarantees = guarantees::ONE_SERVER;
 
     /// The texts of the scripts.
@@ -332,12 +331,12 @@ impl Token {
     }
 
     /// Keeps locks over `connection`. The constructor acquires, renews and releases a test lock, `hasp-probe-…`, to
-    /// find missing rights, unless the connection has a [`quick_start`](crate::ConnectionOptions::quick_start). Without
-    /// rights on the channels, waiters poll.
+    /// find missing permissions, unless the connection has a [`quick_start`](crate::ConnectionOptions::quick_start).
+    /// Without permissions for the channels, waiters poll.
     ///
     /// # Errors
     ///
-    /// - `Rejected` or `Unsupported` if a right or a command is missing; the error names it.
+    /// - `Rejected` or `Unsupported` if a permission or a command is missing; the error names it.
     /// - `Unsupported` for [`Unlock::Watch`] without a pool, and for `min_replicas` over a manager without a pool.
     /// - `InvalidInput` for a prefix with control characters, for `min_replicas` of zero, and for a `fence_outlives`
     ///   above 365 days.
@@ -352,7 +351,7 @@ impl Token {
         Ok(Self { ledger, ..token })
     }
 
-    /// The same strategy for the ledger. It waits for no replicas, because it moves no deadline.
+    /// A copy for the ledger. Its renewals do not move the holder's deadline, so they need not wait for replicas.
     fn plain(&self) -> Self {
         Self {
             connection: self.connection.clone(),

@@ -19,12 +19,12 @@ pub(crate) enum PubSubCommand {
 impl PubSubCommand {
     /// The pipeline to send. It has the same number of commands for each channel.
     ///
-    /// SUNSUBSCRIBE is sent in a transaction. The server confirms it with a push. Since 1.8.2 the client does not take
-    /// that push for the reply, and waits for ever (redis-rs issue 2533). In a transaction the push is part of the
-    /// reply to EXEC.
+    /// SUNSUBSCRIBE is sent in a transaction, because the server confirms it only with a push. Since 1.8.2, the redis
+    /// crate does not count that push as the reply, and waits for ever (redis-rs issue 2533). In a transaction, the
+    /// push is part of the reply to EXEC.
     ///
-    /// The empty transaction before SSUBSCRIBE tests the right to MULTI and EXEC. Without that right, a subscription
-    /// could not be ended.
+    /// The empty transaction before SSUBSCRIBE tests the permission for MULTI and EXEC. Without that permission, a
+    /// subscription could not be ended.
     pub(crate) fn request(self, channels: &[Arc<str>], is_sharded: bool) -> Pipeline {
         let mut pipeline = Pipeline::with_capacity(channels.len().max(1));
         pipeline.ignore_errors();

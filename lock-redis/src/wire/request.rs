@@ -1,4 +1,4 @@
-//! Sends a request within a limit, and reads the reply.
+//! Sends a request with a timeout, and reads the reply.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl Request<'_> {
     }
 }
 
-/// Runs `request` for at most `limit`, unless the server is slow.
+/// Runs `request` with the timeout `limit`, which `growing` extends while the server is slow.
 pub(crate) async fn bounded<T>(
     growing: &RequestLimit,
     limit: Duration,
@@ -33,7 +33,7 @@ pub(crate) async fn bounded<T>(
     bounded_by(growing, limit, limit, request).await
 }
 
-/// The same for `left`, which is what remains of `limit`. The error names the whole limit.
+/// Like [`with_timeout`], when only `left` remains of `limit`. The error names the whole timeout.
 pub(crate) async fn bounded_by<T>(
     growing: &RequestLimit,
     left: Duration,

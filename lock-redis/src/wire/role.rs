@@ -1,10 +1,10 @@
-//! Asks a server whether it is a replica. HELLO reports that, and unlike ROLE and INFO it needs no right.
+//! Asks a server whether it is a replica. HELLO reports that, and unlike ROLE and INFO it needs no permission.
 
 use redis::{Cmd, Value};
 
 use crate::error::{Cause, Failure};
 
-/// The request for a connection with this version of the protocol, which it keeps.
+/// The request. `protocol` must be the connection's version of RESP, or HELLO would change it.
 pub(crate) fn request(protocol: u8) -> Cmd {
     let mut hello = redis::cmd("HELLO");
     hello.arg(protocol);

@@ -27,7 +27,8 @@ fn problem_with(url: &str) -> Option<String> {
     let Some((scheme, rest)) = network.filter_map(|scheme| Some((scheme, url.strip_prefix(scheme)?))).next() else {
         let is_socket = ["redis+unix:", "valkey+unix:", "unix:"].iter().any(|scheme| url.starts_with(scheme));
         if is_socket {
-            // The client ignores other parameters here, and programs that run with one must keep their locks.
+            // The redis crate ignores unknown parameters here. This only warns, so that programs with such a URL keep
+            // working and use the same locks.
             if let Some(advice) = options_for(url, &["db"]) {
                 tracing::warn!("a parameter of the URL has no effect, so `hasp` may use other locks; {advice}");
             }
@@ -76,8 +77,8 @@ fn problem_with(url: &str) -> Option<String> {
     Some(format!("the URL has an unknown parameter{name}; {advice}"))
 }
 
-/// Says what takes the place of the parameters of `hasp` in `url`, except those that are `honoured`. A program that
-/// only removed them would not exclude a `hasp` with this URL.
+/// Advises which options replace the parameters of `hasp` in `url`, except those that are `honoured`. If a program
+/// merely removed the parameters, it could use other locks than `hasp` does with this URL.
 fn options_for(url: &str, honoured: &[&str]) -> Option<String> {
     let names = url.split_once('?')?.1.split('&').filter_map(|pair| Some(pair.split_once('=')?.0.to_ascii_lowercase()));
     let options = names.filter(|name| !honoured.contains(&&**name)).filter_map(|name| {

@@ -1,4 +1,4 @@
-//! Connections over TCP, TLS and Unix sockets, and the rights of users.
+//! Connections over TCP, TLS and Unix sockets, and the permissions of users.
 
 use std::sync::Arc;
 
@@ -42,13 +42,13 @@ async fn a_password_works() {
 }
 
 #[tokio::test]
-async fn an_acl_user_with_the_documented_rights_and_a_database_work() {
-    // These are exactly the rights that the docs of `Token` list.
-    let rights = "+evalsha +eval +set +get +del +pttl +pexpire +time +ping +publish +subscribe +unsubscribe";
+async fn an_acl_user_with_the_documented_permissions_and_a_database_work() {
+    // These are exactly the permissions that the docs of `Token` list.
+    let permissions = "+evalsha +eval +set +get +del +pttl +pexpire +time +ping +publish +subscribe +unsubscribe";
     let basic = "+hello +select +info +client";
     let keys = "~hasp:* ~hasp-fence:* resetchannels &hasp-released:*";
     let server =
-        RedisServer::builder().config("user", &format!("app on >secret {keys} {rights} {basic}")).start().unwrap();
+        RedisServer::builder().config("user", &format!("app on >secret {keys} {permissions} {basic}")).start().unwrap();
     let url = format!("redis://app:secret@{}/3", server.addr());
     let token: Arc<dyn Backend> = Arc::new(token_at(&url).await.unwrap());
     assert_eq!(token.guarantees().wake_up, WakeUp::Push);
@@ -65,7 +65,7 @@ async fn an_acl_user_with_the_documented_rights_and_a_database_work() {
 }
 
 #[tokio::test]
-async fn a_user_without_rights_on_the_channel_polls_and_never_publishes() {
+async fn a_user_without_permissions_for_the_channel_polls_and_never_publishes() {
     let server = RedisServer::builder().config("user", "app on >secret ~* resetchannels +@all").start().unwrap();
     let url = format!("redis://app:secret@{}", server.addr());
     for backend in
@@ -91,7 +91,7 @@ async fn a_user_without_rights_on_the_channel_polls_and_never_publishes() {
 }
 
 #[tokio::test]
-async fn a_missing_right_to_run_scripts_is_reported_at_connect() {
+async fn a_missing_permission_to_run_scripts_is_reported_at_connect() {
     let server = RedisServer::builder().config("user", "app on >secret ~* &* +@all -@scripting").start().unwrap();
     let error = token_at(&format!("redis://app:secret@{}", server.addr())).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Rejected);
@@ -99,7 +99,7 @@ async fn a_missing_right_to_run_scripts_is_reported_at_connect() {
 }
 
 #[tokio::test]
-async fn locks_work_without_the_rights_to_script_and_info() {
+async fn locks_work_without_the_permissions_for_script_and_info() {
     let server = RedisServer::builder().config("user", "app on >secret ~* &* +@all -script -info").start().unwrap();
     acquires_and_releases(&format!("redis://app:secret@{}", server.addr())).await;
 }
@@ -154,8 +154,8 @@ async fn tls_works_and_an_unknown_certificate_is_refused() {
     assert!(server.command::<bool>(&["EXISTS", "hasp:a"]).unwrap());
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
 
-    // The system does not trust the authority.
+    // The system does not trust the CA.
     let error = token_at(&url).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, lock_core::Effect::None), "{error:?}");
-    assert!(error.to_string().contains("trust the server's authority"), "{error}");
+    assert!(error.to_string().contains("trust the server's CA"), "{error}");
 }

@@ -174,7 +174,7 @@ async fn each_lock_has_its_own_answer_token_label_and_ttl() {
 }
 
 #[tokio::test]
-async fn a_key_without_a_right_fails_no_other_lock_and_no_later_batch() {
+async fn a_key_without_a_permission_fails_no_other_lock_and_no_later_batch() {
     let fixture = Fixture::new();
     let backend = fixture.token(TEST_LIMIT).await;
     let (claims, allow) = (claims(5), |keys| {

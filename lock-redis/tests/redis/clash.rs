@@ -7,7 +7,7 @@ use lock_testkit::support::{acquire, fixed_claim, soon};
 
 use crate::fixture::{LONG, reentrant_at};
 use crate::hashes::{DATA, LOCKS, Sample};
-use crate::rights::server_for;
+use crate::permissions::server_for;
 
 fn write(server: &RedisServer, sample: &Sample) {
     println!("{sample:?}");
@@ -91,7 +91,7 @@ async fn no_release_deletes_fields_that_were_written_into_a_held_lock() {
 }
 
 #[tokio::test]
-async fn without_the_right_to_hscan_only_an_acquisition_takes_data_for_a_lock() {
+async fn without_the_permission_for_hscan_only_an_acquisition_takes_data_for_a_lock() {
     let (server, url) = server_for("~* &* +@all -hscan");
     let (backend, claim) = (reentrant_at(&url).await.unwrap(), fixed_claim("a", LONG));
     acquire(&backend, &claim).await;

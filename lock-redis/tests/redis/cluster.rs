@@ -196,14 +196,14 @@ async fn a_subscription_ends_although_its_node_redirects_the_request() {
     }
 }
 
-/// A subscription is ended in a transaction, so a user without that right does not subscribe.
+/// A subscription is ended in a transaction, so a user without that permission does not subscribe.
 #[tokio::test]
-async fn without_the_right_to_transactions_waiters_poll() {
+async fn without_the_permission_for_transactions_waiters_poll() {
     let cluster = start_cluster();
     for (refused, wake_up) in [("+multi", WakeUp::Push), ("-multi", WakeUp::Poll), ("-exec", WakeUp::Poll)] {
         for node in cluster.iter() {
-            let rights = ["ACL", "SETUSER", "app", "reset", "on", ">secret", "~*", "&*", "+@all", refused];
-            node.command::<()>(&rights).unwrap();
+            let permissions = ["ACL", "SETUSER", "app", "reset", "on", ">secret", "~*", "&*", "+@all", refused];
+            node.command::<()>(&permissions).unwrap();
         }
         let url = format!("redis://app:secret@{}", cluster[0].addr());
         let options = long_limit();
@@ -381,7 +381,7 @@ async fn fifty_locks_stay_usable_while_slots_move_and_a_master_fails() {
     soon(locks.shutdown()).await.unwrap();
 }
 
-/// The rights of a user may differ from node to node, and so may the server version during an upgrade.
+/// The permissions of a user may differ from node to node, and so may the server version during an upgrade.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_refuses_subscriptions_does_not_affect_waiters_at_other_nodes() {
     let cluster = start_cluster();

@@ -18,7 +18,7 @@ use crate::fixture::{
     until_renewed,
 };
 
-/// The provider, and a request limit that is long enough for a busy machine.
+/// The provider, and a request timeout that is long enough for a busy machine.
 fn with_provider(credentials: &Credentials) -> ConnectionOptions {
     long_limit().with_credentials(credentials.clone())
 }

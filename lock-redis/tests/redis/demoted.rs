@@ -293,10 +293,10 @@ async fn subscriptions_under_sentinel_leave_a_demoted_server() {
 #[tokio::test]
 async fn subscriptions_in_a_cluster_leave_a_demoted_node() {
     // Without INFO a client does not use sharded channels.
-    for right in ["+info", "-info"] {
+    for permission in ["+info", "-info"] {
         let cluster = start_cluster();
         for node in cluster.iter() {
-            node.command::<()>(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", right]).unwrap();
+            node.command::<()>(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", permission]).unwrap();
         }
         let urls = cluster.iter().map(|node| format!("redis://app:secret@{}", node.addr()));
         let connection = Connection::connect_cluster(urls, long_limit()).await.unwrap();

@@ -299,7 +299,7 @@ mod full {
         new.command::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]).unwrap();
         new.command::<()>(&["REPLICAOF", "NO", "ONE"]).unwrap();
         name_master(redis.sentinels(), new);
-        // At most five a second, so this lasts for more than twice the connect limit.
+        // At most five a second, so this lasts for more than twice the connect timeout.
         eventually("the confirmation is repeated", async || count(new, "errorstat_NOREPLICAS:count=") >= 110).await;
         assert!(!grant.loss.as_ref().unwrap().is_fired());
     }

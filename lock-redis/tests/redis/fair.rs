@@ -79,7 +79,7 @@ async fn a_free_lock_costs_one_request_and_so_does_its_release() {
     client.release(&grant).await;
     assert_eq!(client.scripts() - scripts, 2);
     assert_eq!(fixture.keys(), ["hasp-fence:{hasp:a}"]);
-    assert_eq!(client.proxy.count("SUBSCRIBE"), 1, "only the test of the rights");
+    assert_eq!(client.proxy.count("SUBSCRIBE"), 1, "only the test of the permissions");
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use lock_testkit::RedisServer;
 use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, renewed_claim, soon};
 
 use crate::fixture::{millis, open};
-use crate::rights::server_for;
+use crate::permissions::server_for;
 
 /// It publishes a grant with its token before it writes the lock.
 pub(crate) const RELEASE_OF_0_1_0: &str =
@@ -39,8 +39,8 @@ async fn subscriber(server: &RedisServer) -> redis::aio::PubSub {
 
 #[tokio::test]
 async fn closed_waiters_cost_nothing_while_a_pattern_is_subscribed() {
-    for right in ["+pubsub", "-pubsub"] {
-        let (server, url) = server_for(&format!("~* resetchannels &hasp-granted:* +@all {right}"));
+    for permission in ["+pubsub", "-pubsub"] {
+        let (server, url) = server_for(&format!("~* resetchannels &hasp-granted:* +@all {permission}"));
         let fair = Arc::new(fair(&url).await);
         let mut observer = subscriber(&server).await;
         observer.psubscribe("*").await.unwrap();
@@ -49,21 +49,21 @@ async fn closed_waiters_cost_nothing_while_a_pattern_is_subscribed() {
         let waiter = Waiter::start(Arc::clone(&fair), claim()).await;
         fair.release(&held).await.unwrap();
         waiter.granted().await;
-        assert_eq!(server.command::<Vec<redis::Value>>(&["ACL", "LOG"]).unwrap(), [], "{right}");
+        assert_eq!(server.command::<Vec<redis::Value>>(&["ACL", "LOG"]).unwrap(), [], "{permission}");
     }
 }
 
 /// Such a waiter reads `<claim> <token> <ttl>`. It asks the server at once if the token is not a new one.
 #[tokio::test]
 async fn a_waiter_of_0_1_0_is_made_to_confirm_a_lock_that_is_written() {
-    for right in ["+zrem", "-zrem"] {
+    for permission in ["+zrem", "-zrem"] {
         let (server, url) = server_for("~* &* +@all");
         let fair = fair(&url).await;
         let held = acquire(&fair, &claim()).await;
         let mut waiter = subscriber(&server).await;
         waiter.subscribe(format!("hasp-granted:{:016x}", 1)).await.unwrap();
         enqueue(&server, 1);
-        server.command::<()>(&["ACL", "SETUSER", "app", right]).unwrap();
+        server.command::<()>(&["ACL", "SETUSER", "app", permission]).unwrap();
         fair.release(&held).await.unwrap();
         let message: String = soon(waiter.on_message().next()).await.unwrap().get_payload().unwrap();
         assert_eq!(message, format!("{:032x} 0 0", 1));
@@ -74,15 +74,15 @@ async fn a_waiter_of_0_1_0_is_made_to_confirm_a_lock_that_is_written() {
 #[tokio::test]
 async fn a_waiter_confirms_the_message_of_a_release_of_0_1_0() {
     // Without ZREM, the script fails between the message and the write.
-    for right in ["+zrem", "-zrem"] {
+    for permission in ["+zrem", "-zrem"] {
         let (server, url) = server_for("~* &* +@all");
         let old = lab::fair_with_scripts(fair(&url).await, Scripts { release: RELEASE_OF_0_1_0, ..lab::FAIR_SCRIPTS });
         let held = acquire(&old, &claim()).await;
         let waiter = Waiter::start(fair(&server.url()).await, claim()).await;
-        server.command::<()>(&["ACL", "SETUSER", "app", right]).unwrap();
+        server.command::<()>(&["ACL", "SETUSER", "app", permission]).unwrap();
         old.release(&held).await.unwrap();
         let granted = waiter.granted().await;
         assert!(granted.fencing_token > held.fencing_token);
-        assert!(server.command::<i64>(&["PTTL", "hasp:a"]).unwrap() > 500_000, "{right}");
+        assert!(server.command::<i64>(&["PTTL", "hasp:a"]).unwrap() > 500_000, "{permission}");
     }
 }

@@ -1,5 +1,5 @@
 //! The queue of a fair lock in the server: repeated and late requests, dead waiters, a full server, foreign data and
-//! missing rights.
+//! missing permissions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, eventually, renewed_cla
 
 use crate::fixture::{LONG, fair_at, long_limit, millis, pool};
 use crate::idle::calls;
-use crate::rights::server_for;
+use crate::permissions::server_for;
 
 const LOCK: &str = "hasp:a";
 const FENCE: &str = "hasp-fence:{hasp:a}";
@@ -275,12 +275,12 @@ async fn each_missing_command_is_named_at_connect() {
 }
 
 #[tokio::test]
-async fn a_user_with_the_documented_rights_can_wait() {
-    // These are exactly the rights that the docs of `Fair` list, with those of `Token`.
-    let rights = "+evalsha +eval +set +get +del +pttl +pexpire +time +ping +publish +subscribe +unsubscribe \
+async fn a_user_with_the_documented_permissions_can_wait() {
+    // These are exactly the permissions that the docs of `Fair` list, with those of `Token`.
+    let permissions = "+evalsha +eval +set +get +del +pttl +pexpire +time +ping +publish +subscribe +unsubscribe \
                   +exists +zadd +zrem +zscore +zrange +zrevrange +zrangebyscore +zrank +zcount +hello +select +info +client";
     let keys = "~hasp:* ~hasp-fence:* ~hasp-queue:* ~hasp-alive:* resetchannels &hasp-granted:*";
-    let (_server, url) = server_for(&format!("{keys} {rights}"));
+    let (_server, url) = server_for(&format!("{keys} {permissions}"));
     let fair = Arc::new(fair_at(&url).await.unwrap());
     assert_eq!(fair.guarantees().wake_up, WakeUp::Queue);
     let held = acquire(&*fair, &renewed_claim("a", millis(60_000))).await;
@@ -361,7 +361,7 @@ fn total_calls(server: &RedisServer) -> u64 {
 }
 
 #[tokio::test]
-async fn a_revoked_right_leaves_nothing_without_a_ttl() {
+async fn a_revoked_permission_leaves_nothing_without_a_ttl() {
     let commands = ["get", "set", "del", "pttl", "pexpire", "exists", "zadd", "zrem", "zscore", "zrange", "zrank"];
     for command in commands {
         let (server, url) = server_for("~* &* +@all");

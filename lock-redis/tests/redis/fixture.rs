@@ -39,7 +39,7 @@ impl Fixture {
         self.server.url_at(self.proxy.addr())
     }
 
-    /// A client that connects through the proxy, with a request limit of `limit`.
+    /// A client that connects through the proxy, with a request timeout of `limit`.
     pub(crate) async fn token(&self, limit: Duration) -> Arc<dyn Backend> {
         let connection = open(&self.proxy_url(), limit).await;
         Arc::new(in_time(|| Token::from_connection(connection.clone(), TokenOptions::new())).await)
@@ -136,7 +136,7 @@ pub(crate) async fn open(url: &str, limit: Duration) -> Connection {
     in_time(|| Connection::connect_with(url, ConnectionOptions::new().with_request_limit(limit))).await
 }
 
-/// Calls a constructor until it meets the short request limit that its test needs later. Any other error fails the test.
+/// Calls a constructor until it meets the short request timeout that its test needs later. Any other error fails the test.
 pub(crate) async fn in_time<T, F: Future<Output = Result<T>>>(connect: impl Fn() -> F) -> T {
     let end = Moment::now().saturating_add(TEST_LIMIT);
     loop {
@@ -149,7 +149,7 @@ pub(crate) async fn in_time<T, F: Future<Output = Result<T>>>(connect: impl Fn()
     }
 }
 
-/// The default options, except for the request limit, which a busy machine exceeds.
+/// The default options, except for the request timeout, which a busy machine exceeds.
 pub(crate) fn long_limit() -> ConnectionOptions {
     ConnectionOptions::new().with_request_limit(TEST_LIMIT)
 }

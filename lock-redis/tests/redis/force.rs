@@ -10,7 +10,7 @@ use lock_testkit::support::{acquire, soon};
 
 use crate::fixture::{Fixture, LONG, fair_at, key_of, long_limit, pool, reentrant_at, requests, token_at};
 use crate::holds::HOLDS;
-use crate::rights::server_for;
+use crate::permissions::server_for;
 
 /// Each variant of a strategy, in each of its modes.
 async fn variants(url: &str) -> Vec<(Arc<dyn Backend>, Mode)> {
@@ -119,7 +119,7 @@ async fn a_forced_hold_stays_lost_in_a_group_that_lives_on() {
 }
 
 #[tokio::test]
-async fn rights_on_the_lock_suffice_to_end_a_group_or_a_value_that_is_no_text() {
+async fn permissions_for_the_lock_suffice_to_end_a_group_or_a_value_that_is_no_text() {
     let (server, url) = server_for("~hasp:* +@connection +info +eval +evalsha +get +set +del +pttl +pexpire");
     let connection = Connection::connect_with(&url, long_limit()).await.unwrap();
     let operator = Token::from_connection(connection, TokenOptions::new().without_fencing()).await.unwrap();

@@ -1,4 +1,4 @@
-//! Shared locks and permits in the server: what is stored, what it costs, other strategies, rights and lost data.
+//! Shared locks and permits in the server: what is stored, what it costs, other strategies, permissions and lost data.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use lock_testkit::tier::quick_or_full;
 use crate::cluster;
 use crate::fair_messages::RELEASE_OF_0_1_0;
 use crate::fixture::{Fixture, millis, open, reentrant_at, script, start_cluster, token_at};
-use crate::rights::server_for;
+use crate::permissions::server_for;
 
 pub(crate) const LOCK: &str = "hasp:a";
 pub(crate) const FENCE: &str = "hasp-fence:{hasp:a}";
@@ -289,7 +289,7 @@ const OF_FAIR: &str = "~hasp-queue:* ~hasp-alive:* &hasp-granted:* +exists +zadd
                        +zrangebyscore +zrank +zcount";
 
 #[tokio::test]
-async fn the_documented_rights_are_enough() {
+async fn the_documented_permissions_are_enough() {
     for of_token in ["", "&hasp-released:*"] {
         let (server, url) = server_for(&format!("{OF_TOKEN} {OF_FAIR} {of_token}"));
         let backend: Arc<dyn Backend> =
@@ -306,7 +306,7 @@ async fn the_documented_rights_are_enough() {
 }
 
 #[tokio::test]
-async fn token_needs_the_rights_of_fair_only_for_permits_and_to_count_them() {
+async fn token_needs_the_permissions_of_fair_only_for_permits_and_to_count_them() {
     let (server, url) = server_for(&format!("{OF_TOKEN} &hasp-released:* +pubsub +scan"));
     let (token, fair) = (token_at(&url).await.unwrap(), fair(&server.url()).await);
     let held = acquire(&token, &writer()).await;

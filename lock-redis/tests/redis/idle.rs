@@ -111,7 +111,7 @@ async fn a_connection_that_answers_no_request_is_replaced_although_messages_arri
     .await;
 }
 
-/// The connection is alive, but the subscription has ended, because the user has lost the right.
+/// The connection is alive, but the subscription has ended, because the user has lost the permission.
 #[tokio::test]
 async fn a_live_connection_without_the_subscription_proves_nothing() {
     let server = RedisServer::builder().config("user", "app on >secret ~* &* +@all").start().unwrap();

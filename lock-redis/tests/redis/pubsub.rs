@@ -64,7 +64,7 @@ async fn a_killed_pubsub_connection_is_replaced() {
     let locks = renewed(&waiting, millis(5_000));
     let waiter = tokio::spawn(async move { locks.lock("a").unwrap().acquire().await });
     eventually("the waiter is subscribed", async || subscribers(&fixture, "a") == 1).await;
-    // This also kills the connection of the holder, because it has tested the right to subscribe.
+    // This also kills the connection of the holder, because it has tested the permission to subscribe.
     fixture.server.command::<u64>(&["CLIENT", "KILL", "TYPE", "pubsub"]).unwrap();
     eventually("the waiter is subscribed again", async || subscribers(&fixture, "a") == 1).await;
     assert_eq!(holder.release(&grant).await.unwrap(), Release::Released);
@@ -104,15 +104,15 @@ fn a_pubsub_connection_is_replaced_when_its_runtime_has_ended() {
 }
 
 #[tokio::test]
-async fn waiters_poll_without_the_right_to_subscribe_or_if_the_servers_differ() {
+async fn waiters_poll_without_the_permission_to_subscribe_or_if_the_servers_differ() {
     let another = RedisServer::start().unwrap();
     for (channels, other_url, wake_up) in [
         ("allchannels", None, WakeUp::Push),
         ("resetchannels", None, WakeUp::Poll),
         ("allchannels", Some(another.url()), WakeUp::Poll),
     ] {
-        let rights = format!("app on >secret ~* {channels} +@all");
-        let server = RedisServer::builder().config("user", &rights).start().unwrap();
+        let permissions = format!("app on >secret ~* {channels} +@all");
+        let server = RedisServer::builder().config("user", &permissions).start().unwrap();
         let url = format!("redis://app:secret@{}", server.addr());
         let count_channels = client(other_url.as_ref().unwrap_or(&url), "resp2");
         let backend = token(pooled(&url).await.with_pubsub(count_channels)).await;
@@ -120,7 +120,7 @@ async fn waiters_poll_without_the_right_to_subscribe_or_if_the_servers_differ() 
     }
 }
 
-/// Waiters wait for a permit without a time limit, and not for a connection of the pool, which has one.
+/// Waiters wait for a permit without a timeout, and not for a connection of the pool, which has one.
 #[tokio::test]
 async fn a_crowd_of_waiters_leaves_a_connection_of_the_pool_free() {
     let fixture = Fixture::new();

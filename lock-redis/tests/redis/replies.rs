@@ -112,9 +112,9 @@ async fn a_renewal_without_a_reply_does_not_move_the_deadline() {
 
 #[tokio::test]
 async fn a_manager_that_mixes_up_replies_grants_no_held_lock() {
-    for right in ["+ping", "-ping"] {
+    for permission in ["+ping", "-ping"] {
         let fixture = Fixture::new();
-        fixture.server.command::<()>(&["ACL", "SETUSER", "default", right]).unwrap();
+        fixture.server.command::<()>(&["ACL", "SETUSER", "default", permission]).unwrap();
         let mut manager = manager(&format!("{}?protocol=resp3", fixture.server.url())).await;
         let connection = Connection::from_manager(manager.clone(), long_limit()).await.unwrap();
         let token = Token::from_connection(connection, TokenOptions::new()).await.unwrap();

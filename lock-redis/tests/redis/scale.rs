@@ -14,10 +14,10 @@ use lock_testkit::tier::quick_or_full;
 
 use crate::fixture::{Fixture, millis, open};
 
-/// A time limit for thousands of waiters, on a machine that is busy with other tests.
+/// A timeout for thousands of waiters, on a machine that is busy with other tests.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// A client with a long request limit, because thousands of requests may be ahead.
+/// A client with a long request timeout, because thousands of requests may be ahead.
 async fn client(server: &RedisServer) -> Arc<dyn Backend> {
     Arc::new(Token::from_connection(open(&server.url(), TEST_LIMIT).await, TokenOptions::new()).await.unwrap())
 }

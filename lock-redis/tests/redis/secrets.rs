@@ -71,7 +71,7 @@ async fn an_open_connection_changes_its_user_as_soon_as_the_server_has_it() {
 
 #[cfg(feature = "tls")]
 #[tokio::test]
-async fn each_login_checks_the_server_with_the_current_authority() {
+async fn each_login_checks_the_server_with_the_current_ca() {
     use lock_core::backend::WakeUp;
     use lock_testkit::Certificates;
     use redis::{Client, TlsCertificates};
@@ -87,8 +87,8 @@ async fn each_login_checks_the_server_with_the_current_authority() {
     assert_ne!(subscriber.guarantees().wake_up, WakeUp::Poll);
 
     let backend = token(Connection::connect_with(&url, options.clone()).await.unwrap()).await;
-    for (authority, at_start) in [(other.authority(), ErrorKind::Rejected), ("", ErrorKind::InvalidInput)] {
-        secrets.replace(right.clone().with_authority(authority));
+    for (ca, at_start) in [(other.authority(), ErrorKind::Rejected), ("", ErrorKind::InvalidInput)] {
+        secrets.replace(right.clone().with_authority(ca));
         server.command::<u64>(&["CLIENT", "KILL", "USER", "app"]).unwrap();
         until_refused(&*backend).await;
         assert_eq!(Connection::connect_with(&url, options.clone()).await.unwrap_err().kind(), at_start);
@@ -96,7 +96,7 @@ async fn each_login_checks_the_server_with_the_current_authority() {
     secrets.replace(right);
     soon(after_outages(async || backend.list("").await)).await;
 
-    // A fixed authority never gives way to those of the system.
+    // A fixed CA never gives way to those of the system.
     secrets.replace(login("app").with_certificate(own.server(), own.key()));
     let fixed = TlsCertificates { client_tls: None, root_cert: Some(own.authority().into()) };
     Connection::connect_with(&url, options.clone().with_certificates(fixed.clone())).await.unwrap();

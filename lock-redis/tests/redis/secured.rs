@@ -66,9 +66,9 @@ async fn servers_and_sentinels_may_have_different_passwords() {
 }
 
 #[tokio::test]
-async fn a_user_of_the_sentinels_needs_the_right_to_one_command() {
-    let rights = "app on >watch +sentinel|get-master-addr-by-name";
-    let redis = RedisSentinel::builder().sentinel_config("user", rights).start().unwrap();
+async fn a_user_of_the_sentinels_needs_the_permission_for_one_command() {
+    let permissions = "app on >watch +sentinel|get-master-addr-by-name";
+    let redis = RedisSentinel::builder().sentinel_config("user", permissions).start().unwrap();
     redis.set_automatic_failover(false).unwrap();
     let urls: Vec<_> =
         redis.sentinels().iter().map(|sentinel| format!("redis://app:watch@{}", sentinel.addr())).collect();
@@ -83,10 +83,10 @@ async fn a_user_of_the_sentinels_needs_the_right_to_one_command() {
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
 }
 
-/// Without the right to ROLE the client cannot check that the server is the master. A replica still refuses each
+/// Without the permission for ROLE the client cannot check that the server is the master. A replica still refuses each
 /// request.
 #[tokio::test]
-async fn locks_work_without_the_right_to_role() {
+async fn locks_work_without_the_permission_for_role() {
     let redis = start_sentinel();
     let [first, second] = redis.servers() else { panic!("there are two") };
     first.command::<()>(&["ACL", "SETUSER", "app", "on", ">secret", "~*", "&*", "+@all", "-role"]).unwrap();
@@ -128,7 +128,7 @@ mod tls {
 
     use super::*;
 
-    /// The certificate of the servers, followed by that of the authority. The servers also check each other's
+    /// The certificate of the servers, followed by that of the CA. The servers also check each other's
     /// certificates.
     fn chain(certificates: &Certificates) -> String {
         format!("{}{}", certificates.server(), certificates.authority())
@@ -164,13 +164,13 @@ mod tls {
         acquire_and_release(&*backend, &["b"]).await;
         redis.servers().iter().chain(redis.sentinels()).for_each(assert_no_plain_connection);
 
-        // The system does not trust the authority, so the client refuses the server, and the sentinels.
+        // The system does not trust the CA, so the client refuses the server, and the sentinels.
         let untrusting_client = redis::Client::open(master.as_str()).unwrap();
         let error = Connection::from_sentinel(sentinels, untrusting_client, long_limit()).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
         let error = Connection::connect_sentinel(&redis.urls(), &master, long_limit()).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
-        assert!(error.to_string().contains("trust the server's authority"), "{error}");
+        assert!(error.to_string().contains("trust the server's CA"), "{error}");
     }
 
     #[tokio::test]
@@ -190,6 +190,6 @@ mod tls {
 
         let error = Connection::connect_cluster(&cluster.urls()[..1], long_limit()).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
-        assert!(error.to_string().contains("trust the server's authority"), "{error}");
+        assert!(error.to_string().contains("trust the server's CA"), "{error}");
     }
 }

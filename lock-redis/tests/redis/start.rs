@@ -11,7 +11,7 @@ use lock_testkit::fault::{Direction, Message, Proxy};
 use lock_testkit::support::{acquire, fixed_claim};
 
 use crate::fixture::{long_limit, millis, renewed};
-use crate::rights::server_for;
+use crate::permissions::server_for;
 use crate::server::{HELLO, bulk, responder};
 
 async fn token(url: &str, quick_start: bool) -> Result<Arc<dyn Backend>> {
@@ -71,7 +71,7 @@ fn round_trips(proxy: &Proxy) -> Arc<Mutex<Vec<Vec<String>>>> {
 }
 
 #[tokio::test]
-async fn a_quick_start_finds_missing_rights_on_the_channels_and_waiters_poll() {
+async fn a_quick_start_finds_missing_permissions_for_the_channels_and_waiters_poll() {
     for missing in ["-subscribe", "-publish", "resetchannels"] {
         let (_server, url) = server_for(&format!("~* &* +@all {missing}"));
         for backend in [token(&url, true).await.unwrap(), reentrant(&url).await.unwrap()] {
@@ -88,7 +88,7 @@ async fn a_quick_start_finds_missing_rights_on_the_channels_and_waiters_poll() {
 }
 
 #[tokio::test]
-async fn after_a_quick_start_the_first_lock_names_the_missing_right() {
+async fn after_a_quick_start_the_first_lock_names_the_missing_permission() {
     let (_server, url) = server_for("~* &* +@all -set");
     let backend = token(&url, true).await.unwrap();
     let error = backend.try_acquire(&fixed_claim("a", millis(30_000))).await.unwrap_err();

@@ -51,7 +51,7 @@ async fn the_end_of_a_crashed_holders_lease_is_noticed() {
     }
 }
 
-/// PTTL is 0 in the last millisecond of a lock. If a waiter took that for a lock without an end, it would sleep for a
+/// PTTL is 0 in the last millisecond of a lock. If a waiter took that for a lock without a ttl, it would sleep for a
 /// whole heartbeat.
 #[test]
 fn a_fair_lock_that_is_about_to_end_has_time_left() {
@@ -105,7 +105,7 @@ async fn one_subscription_serves_all_waiters_of_a_key_and_ends_with_the_last() {
         left -= 1;
     }
     eventually("no subscription is left", async || subscribers(&fixture, "a") == 0).await;
-    assert_eq!(fixture.proxy.count("SUBSCRIBE"), 2, "one for the test of the rights, and one for all waiters");
+    assert_eq!(fixture.proxy.count("SUBSCRIBE"), 2, "one for the test of the permissions, and one for all waiters");
 }
 
 #[tokio::test]

@@ -159,7 +159,7 @@ fn a_request_with_a_token_changes_nothing_if_the_fence_has_another_one() {
 }
 
 #[test]
-fn a_forced_release_ends_the_holds_that_it_names_or_without_rights_the_group() {
+fn a_forced_release_ends_the_holds_that_it_names_or_without_permissions_the_group() {
     let mut server = start();
     let group = server.after(&[&wait(READER), &wait(PERMIT)]);
     // The lock is handed over, and the set of a former group is left.
@@ -239,11 +239,11 @@ fn a_full_server_keeps_its_holders_and_waiters_but_adds_none() {
 
 /// Each refused command is an entry in the server's ACL log.
 #[test]
-fn an_optional_right_is_tested_before_its_command_is_sent() {
+fn an_optional_permission_is_tested_before_its_command_is_sent() {
     let mut server = start();
-    for (requests, right) in [(&[&wait(READER), &wait(WRITER)][..], "PUBSUB"), (&[&wait(READER)], "PUBLISH")] {
+    for (requests, permission) in [(&[&wait(READER), &wait(WRITER)][..], "PUBSUB"), (&[&wait(READER)], "PUBLISH")] {
         let data = server.after(requests);
-        let commands = server.run(&data, &READER.release("PUBLISH").refusing(&[right])).commands;
+        let commands = server.run(&data, &READER.release("PUBLISH").refusing(&[permission])).commands;
         assert!(!commands.iter().any(|command| command.starts_with("refused")), "{commands:#?}");
     }
 }

@@ -153,12 +153,12 @@ fn an_acquisition_refuses_a_hash_that_is_recognisably_no_lock() {
     }
     server.compare(&mut data, &request.refusing(&["acl_check_cmd"]), |_| "WRONGTYPE".into());
     server.compare(&mut data, &request.refusing(&["acl_check_cmd", "HSCAN"]), |data| busy(data));
-    let without_right = server.run(&data, &request.refusing(&["HSCAN"]));
-    assert_eq!((without_right.answer, without_right.commands.len()), (busy(&data), 2));
+    let without_permission = server.run(&data, &request.refusing(&["HSCAN"]));
+    assert_eq!((without_permission.answer, without_permission.commands.len()), (busy(&data), 2));
 }
 
 #[test]
-fn the_last_release_costs_two_commands_and_needs_no_right_to_hdel() {
+fn the_last_release_costs_two_commands_and_needs_no_permission_for_hdel() {
     let (mut server, (owner, claim)) = (Server::start(), HOLDS[0]);
     let held = server.after(&[&acquisition(HOLDS[0], 30)]);
     let release = Request::new(SCRIPTS.release, &[LOCK], &[&owner, &claim, &"", &"PUBLISH"]);

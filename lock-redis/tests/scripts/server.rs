@@ -36,7 +36,7 @@ impl Request {
         Self { script, keys, args, refused: " ".into(), is_full: false, is_replica: false }
     }
 
-    /// The user has no right to these commands.
+    /// The user has no permission for these commands.
     pub(crate) fn refusing(&self, commands: &[&str]) -> Self {
         Self { refused: commands.iter().fold(self.refused.clone(), |all, name| all + name + " "), ..self.clone() }
     }

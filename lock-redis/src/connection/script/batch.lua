@@ -4,8 +4,8 @@
 -- same for all locks, else `+`); the common arguments; the others of each lock in turn.
 -- Returns the answer for each lock, or nil in place of an error. A number is the answer for all locks.
 
--- A shortcut that serves locks sets `usual` to their answer. Under the number of each other lock it puts the answer
--- into `unusual`, or `true` to leave that lock to the script.
+-- If the shortcut handles any locks, it sets `usual` to their common answer. For each other lock n, it sets
+-- `unusual[n]` to that lock's answer, or to `true` if the script must handle it.
 local usual, unusual = nil, {}
 do
 --[[shortcut]]

@@ -1,10 +1,10 @@
 //! Runs a script for many locks in one request, because starting a script costs the server more than its commands do.
 //!
-//! 1. **Collect.** Renewals come as a list. Other calls meet in [`lock_core::backend::batch`].
+//! 1. **Collect.** Renewals arrive as a list. [`lock_core::backend::batch`] collects the other calls.
 //! 2. **Run.** `batch.lua` is a loop around the script for one lock, after its shortcut if it has one. It catches
 //!    the error of each lock. It is sent only on a connection that has passed the test of [`Sharding`].
-//! 3. **Repeat alone** each call that has failed in the loop, and all if the server refuses one of the keys. So an
-//!    error has the same words as without a batch. An outage fails all calls, and repeats none.
+//! 3. **Repeat alone** each call that has failed in the loop, or every call if the server refuses one of the keys. So
+//!    errors are the same as without a batch. An outage fails all calls, and none is repeated.
 //!
 //! A batch has up to 64 locks, and uses the same keys, values, messages and permissions as separate calls. With only a
 //! few busy tasks, collecting the calls costs slightly more than it saves.
@@ -35,7 +35,7 @@ use crate::connection::sharding::Sharding;
 use crate::connection::transport::link::Link;
 use crate::error::Failure;
 
-/// What a batch gives to one of its calls; `None` if the call has to be sent alone.
+/// The result of one call of a batch; `None` if the call has to be sent alone.
 pub(super) type Answer = Option<Result<Value, Box<Failure>>>;
 
 /// The reply to a whole batch.
@@ -48,7 +48,7 @@ pub(super) struct Batches {
     /// The script inside `batch.lua`.
     source: String,
     digest: String,
-    /// Set when the server, or a proxy, has shown that it takes no batches.
+    /// Set when the server, or a proxy, has refused a batch as a whole.
     are_refused: AtomicBool,
     collected: batch::Batches<Calls, Answer>,
 }
@@ -146,7 +146,7 @@ impl Batches {
             Ok(_) => self.answer_after(
                 RedisError::from((redis::ErrorKind::UnexpectedReturnType, "not an answer for each lock")).into(),
             ),
-            // The connection has just failed its test.
+            // The text was not sent, because the connection has just failed the test for shards.
             Err(failure) if failure.is_server_code("NOSCRIPT") => None,
             Err(failure) => self.answer_after(failure),
         };
@@ -160,7 +160,7 @@ impl Batches {
             return Some(Err(failure.into()));
         }
         if kind != ErrorKind::Rejected && !self.are_refused.swap(true, Ordering::Relaxed) {
-            // Without the server's words, which may contain a key.
+            // The server's message is not logged, because it may contain a key.
             tracing::info!(
                 server = &*self.connection.server(),
                 "a batch was refused; each lock now has its own request"
@@ -180,7 +180,7 @@ fn lacks_script(reply: &Reply) -> bool {
     reply.as_ref().is_err_and(|failure| failure.is_server_code("NOSCRIPT"))
 }
 
-/// The command with the KEYS and ARGV of `batch.lua`, for calls with one shape.
+/// Builds the command with the KEYS and ARGV of `batch.lua`. The calls have equal numbers of keys and arguments.
 fn command(name: &str, script: &str, calls: &[Call<'_>]) -> Cmd {
     let (first, (keys, args)) = (&calls[0], calls[0].shape());
     let sign = |at: usize| if calls.iter().all(|call| call.args[at] == first.args[at]) { '=' } else { '+' };

@@ -1,14 +1,15 @@
 use super::Call;
 
-/// Copies of calls, in one text. An allocation for each word would be half of the client's work for a renewal.
+/// Copies of calls, stored in one string. An allocation for each key and argument would be half of the client's work
+/// for a renewal.
 pub(crate) struct Calls {
     text: String,
-    /// That of each key and argument.
+    /// The length of each key and argument.
     lengths: Vec<usize>,
     shapes: Vec<(usize, usize)>,
 }
 
-/// Has room for a small batch, because other tasks wait while it grows.
+/// Reserves room for a small batch, because other tasks would have to wait during a reallocation.
 impl Default for Calls {
     fn default() -> Self {
         Self::with_capacity(16)

@@ -9,7 +9,7 @@ const FOR_EACH_LOCK: &str = "\n-- For each lock:\n";
 #[derive(Clone, Copy, Debug, Default)]
 #[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
 pub struct Shortcut {
-    /// For one lock. It returns the answer, or runs to its end.
+    /// The shortcut for one lock. It returns the answer, or falls through to the script.
     pub(crate) alone: &'static str,
     /// For a batch, as `batch.lua` describes.
     pub(crate) batch: &'static str,

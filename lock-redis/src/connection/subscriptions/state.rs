@@ -14,7 +14,7 @@ use crate::connection::liveness::Liveness;
 use crate::error::Failure;
 use crate::wire::pubsub_command::PubSubCommand;
 
-/// The most channels in one request, so that its confirmations arrive within the request limit.
+/// The most channels in one request, so that its confirmations arrive within the request timeout.
 const BATCH: usize = 512;
 
 /// The first pause after a failed subscription. It doubles each time, up to the interval between two checks of a
@@ -31,7 +31,7 @@ pub(super) struct State {
     /// The number of the last request.
     requests: u64,
     pub(super) owner: Option<JoinHandle<()>>,
-    /// When the owner must do its next work.
+    /// When the worker must do its next work.
     pub(super) check_at: Option<Moment>,
     /// Whether the task that receives the pushes has ended. The server may still send them.
     pub(super) are_pushes_lost: bool,
@@ -44,13 +44,13 @@ impl State {
         self.check_at = Some(self.check_at.map_or(now, |at| at.min(now)));
     }
 
-    /// Whether there is an owner, and it is not late.
+    /// Whether there is a worker, and it is not late.
     pub(super) fn is_owned(&self) -> bool {
         let is_late = self.check_at.is_some_and(|at| Moment::now() > at.saturating_add(MAX_DELAY));
         self.owner.as_ref().is_some_and(|owner| !owner.is_finished()) && !is_late
     }
 
-    /// Marks each channel without a confirmed subscription as changed, for a new owner. The last owner may have ended
+    /// Marks each channel without a confirmed subscription as changed, for a new worker. The last worker may have ended
     /// while its request was under way.
     pub(super) fn reset_unconfirmed(&mut self) {
         for (name, channel) in &mut self.channels {
@@ -147,8 +147,8 @@ impl State {
         self.channels.get_mut(name)
     }
 
-    /// Notes that the subscription to a channel has ended. Wakes its waiters, because messages may have been missed,
-    /// and has the channel subscribed again.
+    /// Marks the subscription to a channel as ended, so that the worker subscribes again. Wakes its waiters, because
+    /// messages may have been missed.
     pub(super) fn end(&mut self, name: &Arc<str>) {
         let Some(channel) = self.channels.get_mut(name) else { return };
         if !matches!(channel.subscribed, Subscribed::No) {

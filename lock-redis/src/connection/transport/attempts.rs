@@ -15,14 +15,14 @@ use tokio::task::JoinSet;
 use crate::connection::options::ConnectionOptions;
 use crate::error::{Cause, Failure};
 
-/// Connects within the given limit, and stores the connection where requests find it.
+/// Connects within the given timeout, and stores the connection where requests find it.
 pub(crate) type Connect<'a> = &'a (dyn Fn(Duration) -> BoxFuture<'static, Result<(), Failure>> + Sync);
 
-/// The attempts to open one connection. The first that succeeds ends the others, and so does a drop of this value.
+/// The attempts to open one connection. All are cancelled when one succeeds, or when this value is dropped.
 ///
-/// A slow server and a silent one look the same. So an attempt continues while newer ones start beside it, which may
-/// reach another server. The first has the connect limit, the second half of it, the third a quarter, and so on down to
-/// the request limit. Therefore only a few run at once.
+/// A slow server and a dead one look the same. So an attempt continues while newer attempts start, which may reach
+/// another server. The first gets the whole connect timeout, the second half of it, the third a quarter, and so on down
+/// to the request timeout. Therefore only a few run at once.
 pub(crate) struct Attempts {
     running: Arc<Mutex<Vec<Attempt>>>,
     request_limit: Duration,
@@ -30,9 +30,9 @@ pub(crate) struct Attempts {
 }
 
 struct Attempt {
-    /// How often the connect limit was halved for this attempt.
+    /// How often the connect timeout was halved for this attempt.
     level: u32,
-    /// The end of its limit. The task may outlive it if its runtime has stopped.
+    /// When the attempt times out. The task may exist for longer if its runtime has stopped.
     until: Moment,
     progress: Progress,
     _task: JoinSet<()>,
@@ -80,7 +80,7 @@ impl Attempts {
         self.newest(&mut self.running(), patience, connect);
     }
 
-    /// Lets a login that a request has begun run to its end, unless another one is running.
+    /// Continues a login in the background after its request has timed out, unless another login is running.
     pub(crate) fn finish(&self, login: BoxFuture<'static, Result<(), Failure>>) {
         let login = Mutex::new(Some(login));
         let take = || login.lock().unwrap_or_else(PoisonError::into_inner).take().expect("one attempt is started");
@@ -122,7 +122,7 @@ impl Attempts {
 }
 
 impl Attempt {
-    /// `grace` is the time that the task has after its limit to report its failure.
+    /// After its timeout, the task has `grace` to report its failure.
     fn is_running(&self, now: Moment, grace: Duration) -> bool {
         let failure = &self.progress.failure;
         now < self.until.saturating_add(grace) && failure.has_changed().is_ok() && failure.borrow().is_none()

@@ -45,7 +45,7 @@ use crate::wire::slot::slot;
 /// How many nodes one request may be sent to. One redirect is normal, and a second one happens while nodes disagree.
 const MAX_NODES_PER_REQUEST: usize = 4;
 
-/// How long the slots are used before they are read again.
+/// The shortest interval at which requests read the slots again.
 const SLOTS_LIFETIME: Duration = Duration::from_millis(100);
 
 /// How many masters are asked at once, to find one that answers.
@@ -75,7 +75,7 @@ struct Topology {
     nodes: HashMap<Address, Arc<Node>>,
     /// Nodes that may no longer be masters. A request for one of them reads the slots again first.
     suspected: HashSet<Address>,
-    /// Masters that have been replaced. One that is cut off from its peers does not know that.
+    /// Masters that have been replaced. Such a node still acts as a master if it is cut off from its peers.
     former: HashSet<Address>,
     /// The master that has last reported the slots. It gets the requests that any master can answer.
     answering: Option<Address>,
@@ -109,8 +109,8 @@ impl Cluster {
         })
     }
 
-    /// Reads the slots within the connect limit. If that is slow, it also connects to the masters, because the tests of
-    /// the constructors would not have the time.
+    /// Reads the slots within the connect timeout. If that is slow, this also connects to the masters, because the
+    /// constructor's tests have only the request timeout, which would be too short for a login.
     pub(crate) async fn open(&self) -> Result<(), Failure> {
         let slow_after = Moment::now().saturating_add(self.options.request_limit / 4);
         self.learn(self.options.login_limit()).await?;
@@ -143,7 +143,7 @@ impl Cluster {
         self.sharded.load(Ordering::Relaxed)
     }
 
-    /// The request limit of the slowest node, if that has grown.
+    /// The request timeout of the slowest node, if it has grown.
     pub(crate) fn grown_limit(&self) -> Option<Duration> {
         self.topology().nodes.values().filter_map(|node| node.requests.limit().grown()).max()
     }
@@ -203,11 +203,12 @@ impl Cluster {
                 }
                 Err(failure) => {
                     let is_limit = matches!(failure.cause, Cause::Limit(_));
-                    // In a slow cluster, reading the slots would delay the next request. The watch finds a failover.
+                    // A timeout in a slow cluster does not make the node suspect, because reading the slots would delay
+                    // the next request. `watch::run` still detects a failover.
                     if failure.suggests_failover() && !(is_limit && self.grown_limit().is_some()) {
                         self.suspect(&address);
                     }
-                    // Finding the node may have used a part of the limit, so the error names the whole limit.
+                    // The node had only the rest of the request timeout, but the error names the whole timeout.
                     return Err(if is_limit {
                         failure.with_cause(Cause::Limit(self.options.request_limit))
                     } else {
@@ -306,7 +307,7 @@ impl Cluster {
         if let Some(master) = self.known_master(slot) {
             return Ok(master);
         }
-        // Half of the request limit, so that time is left for the request itself.
+        // Half of the request timeout, so that time is left for the request itself.
         let limit = self.options.request_limit / 2;
         let late_at = Moment::now().saturating_add(limit / 4);
         let Ok(_turn) = timeout(limit, self.learning.take(limit / 2)).await else {
@@ -324,8 +325,8 @@ impl Cluster {
             .ok_or_else(|| Cause::Master(format!("according to {}, no node has this slot", self.names())).into())
     }
 
-    /// Whether the slots have just been read. Then the suspected masters are tried again. Otherwise every request of a
-    /// crowd whose master is down would ask all nodes for the slots.
+    /// Whether the slots have just been read. If so, this clears the suspected masters, so that they are tried again.
+    /// Otherwise each of many requests for a master that is down would ask all nodes for the slots.
     fn has_just_learnt(&self) -> bool {
         let mut topology = self.topology();
         let is_new = topology.learnt_at.is_some_and(|at| Moment::now() < at.saturating_add(SLOTS_LIFETIME));
@@ -390,14 +391,14 @@ impl Cluster {
         }
     }
 
-    /// Whether a node that is none of our masters names a former one. It may have missed the failover.
+    /// Whether `node` may have missed a failover: it is not a known master, and its answer names a former master.
     fn may_be_outdated(&self, node: &Address, answer: &[Slots]) -> bool {
         let topology = self.topology();
         answer.iter().any(|slots| topology.former.contains(&slots.master))
             && topology.masters.iter().all(|slots| slots.master != *node)
     }
 
-    /// Uses the connection for requests, because the node may accept no other.
+    /// Sends `CLUSTER SLOTS` on the connection for requests, because the node may accept no new connection.
     async fn ask_for_slots(&self, address: &Address, limit: Duration) -> Result<Vec<Slots>, Failure> {
         let (node, asked_at) = (self.node(address)?, Moment::now());
         let answer: Vec<Value> =
@@ -412,7 +413,7 @@ impl Cluster {
         Ok(slots)
     }
 
-    /// The names in errors of the nodes that are asked for the slots.
+    /// The nodes that are asked for the slots, as errors name them.
     pub(crate) fn names(&self) -> String {
         let mut names: Vec<_> = self.seeds.iter().chain(self.topology().nodes.keys()).map(Address::to_string).collect();
         names.sort();
@@ -431,7 +432,7 @@ impl Cluster {
             let kept: HashSet<_> = masters.iter().map(|slots| &slots.master).collect();
             topology.answering.take_if(|master| !kept.contains(&*master));
             topology.former.retain(|master| !kept.contains(master));
-            // A master that keeps other slots has moved these, and no write is lost.
+            // If the old master still has other slots, this is a migration and not a failover, so no write is lost.
             for slots in before.iter().filter(|slots| !kept.contains(&slots.master)) {
                 self.failovers.note(slots.first..=slots.last);
                 if topology.former.insert(slots.master.clone()) {
@@ -443,7 +444,7 @@ impl Cluster {
         // Dropped outside the lock, because closing these connections wakes their waiters.
         drop(gone);
         if before != masters {
-            // A reply of the old master proves nothing about a channel whose slot has moved away.
+            // A channel whose slot has moved must be subscribed at its new master, even if the old one still answers.
             self.subscriptions.ended(|channel| {
                 let slot = slot(channel);
                 master_in(&before, slot) != master_in(masters, slot)
@@ -451,8 +452,8 @@ impl Cluster {
         }
     }
 
-    /// Ends the suspicions if a slow master that is not suspected names the known slots. Asking again would take as
-    /// long once more.
+    /// Clears the suspected masters if a slow master, which is not suspected itself, reports the known slots. Requests
+    /// then need not wait for another slow reply to `CLUSTER SLOTS`.
     fn confirm(&self, by: &Address, slots: &[Slots]) {
         let mut topology = self.topology();
         let is_slow = topology.nodes.get(by).is_some_and(|node| node.requests.limit().grown().is_some());

@@ -1,4 +1,4 @@
-//! Finds the server of a multiplexed connection, and logs in.
+//! Finds the server of a multiplexed connection, and opens its sockets.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -50,13 +50,13 @@ impl fmt::Debug for Server {
     }
 }
 
-/// What the attempts to connect share with the requests.
+/// The part of a `Multiplexed` that its background tasks need to replace the socket.
 pub(crate) struct Connector {
     pub(crate) server: Server,
     pub(crate) options: ConnectionOptions,
     pub(crate) shared: Shared<Link>,
     pub(crate) limit: RequestLimit,
-    /// The master that the sentinels name, and since when this client knows that.
+    /// The master that the sentinels name, and when this client learned of it.
     master: Mutex<Option<(Arc<str>, Moment)>>,
 }
 
@@ -70,7 +70,7 @@ impl Connector {
         self.lock_master().clone()
     }
 
-    /// Leaves any master other than the one that the sentinels have named. Returns false if their answer is outdated.
+    /// Switches to the master that the sentinels have named. Returns false if they were asked before the last switch.
     pub(crate) fn follow(&self, named: &Arc<str>, asked_at: Moment) -> bool {
         let mut master = self.lock_master();
         match &*master {
@@ -113,10 +113,11 @@ impl Connector {
                 Server::Under(sentinels) => connector.open_master(sentinels, &old, limit).await?,
             };
             if connector.limit.grown().is_some() && old.upgrade().is_some_and(|old| old.identity.get().is_some()) {
-                // Redlock needs it before each request. Meanwhile the old connection serves, if it has recovered.
+                // Redlock needs the identity before each request, so it is read before requests use the new socket.
+                // Meanwhile they use the old socket, if that has recovered.
                 let _read_again_after_failure = link.identity(&connector.limit, connector.options.request_limit).await;
             }
-            // Locked until the link is stored, so that `follow` cannot miss it.
+            // Locked until the socket is stored, so that `follow` cannot miss it.
             let master = connector.lock_master();
             if master.as_ref().is_some_and(|(ours, _)| *ours != link.server) {
                 return Err(no_longer_named(&link.server));
@@ -127,7 +128,7 @@ impl Connector {
     }
 
     async fn open_master(&self, sentinels: &Sentinels, old: &Weak<Link>, limit: Duration) -> Result<Link, Failure> {
-        // The sentinels get half of the limit, so that time is left to connect to the master.
+        // The sentinels get half of the timeout, so that time is left to connect to the master.
         let asked_at = Moment::now();
         let client = sentinels.master(&self.options, limit / 2).await?;
         let named = address::name(client.get_connection_info().addr());
@@ -159,7 +160,7 @@ impl Connector {
         Ok(Link::new(session, liveness, client, &self.options))
     }
 
-    /// If this fails, no request for a lock has been sent.
+    /// Opens a socket and sets its client name. If this fails, no request for a lock has been sent.
     pub(crate) async fn log_in(
         &self,
         client: &Client,
@@ -168,7 +169,7 @@ impl Connector {
     ) -> Result<Session, Failure> {
         let logging_in = async {
             let began = Instant::now();
-            // Each request has its own limit.
+            // Each request has its own timeout.
             let mut session = Session::open(client, config.set_response_timeout(None), &self.options, limit).await?;
             let mut name = redis::cmd("CLIENT");
             name.arg("SETNAME").arg(&self.options.client_name).set_no_response(true);
@@ -180,7 +181,7 @@ impl Connector {
         logging_in.await.map_err(at)
     }
 
-    /// Why there is no connection when `limit` has passed.
+    /// The failure for a request that got no connection within `limit`.
     pub(crate) fn not_within(&self, limit: Duration) -> Failure {
         let cause = match &self.server {
             _ if self.options.credentials.as_ref().is_some_and(|source| source.is_pending()) => {
@@ -203,7 +204,7 @@ async fn check_role(connection: &mut MultiplexedConnection, server: &Arc<str>) -
     match redis::cmd("ROLE").query_async(connection).await {
         Ok(Role::Primary { .. }) => Ok(()),
         Ok(_) => Err(Cause::Master(format!("the sentinels name {server}, which is a replica")).into()),
-        // The user has no right to ROLE. If the server is a replica, it refuses each request.
+        // The user has no permission for ROLE. If the server is a replica, it refuses each request.
         Err(error) if server_code(&error) == Some("NOPERM") => Ok(()),
         Err(error) => Err(Failure::from(error).before_sending().at(server)),
     }

@@ -1,4 +1,4 @@
-//! A connection for one caller, to the same server as the multiplexed one.
+//! A connection for one caller, for commands that block it or depend on its state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,8 @@ pub(crate) enum Purpose {
 pub(crate) struct Dedicated {
     multiplexed: Arc<Multiplexed>,
     link: Arc<Link>,
-    /// `None` for a renewal that could not log in. It uses the multiplexed connection, and delays its other requests.
+    /// `None` for a renewal that could not log in. Its `WAIT` then runs on the shared socket, and delays other
+    /// requests.
     session: Option<Session>,
     _permit: OwnedSemaphorePermit,
 }
@@ -68,11 +69,11 @@ impl Dedicated {
             return Err(failovers::replaced().before_sending().at(&self.link.server));
         }
         let Some(session) = &mut self.session else {
-            // Always the same link, because WAIT covers only the writes of its own connection.
+            // Never a newer socket, because WAIT covers only the writes of its own connection.
             let (mut connection, _in_flight) = self.link.session.for_request();
             return self.multiplexed.observe(&self.link, bounded(growing, limit, request.on(&mut connection))).await;
         };
-        // A missing reply here says nothing about the multiplexed connection, and a reply does not prove it alive.
+        // `observe` is not used, because this reply says nothing about the health of the shared socket.
         self.multiplexed.check(&self.link, bounded(growing, limit, request.on(&mut session.connection)).await)
     }
 

@@ -1,4 +1,4 @@
-//! Opens one connection: the socket, TLS and the handshake.
+//! Opens one socket: TCP, TLS and the handshake of Redis.
 
 use std::io;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::error::is_torn;
 /// A client with the certificates of one login.
 pub(crate) struct Dialer {
     client: Client,
-    /// `None` if there is no TLS, or the client library does it.
+    /// `None` if there is no TLS, or if the redis crate handles it.
     #[cfg(feature = "tls-no-provider")]
     tls: Option<Tls>,
 }
@@ -36,7 +36,7 @@ impl Dialer {
         tls::prepare(client, options, login).map(|(client, tls)| Self { client, tls })
     }
 
-    /// The program may have enabled TLS in the client library. That would ignore the certificates.
+    /// Refuses certificates. The program may have enabled TLS in the redis crate, which would silently ignore them.
     #[cfg(not(feature = "tls-no-provider"))]
     pub(crate) fn new(client: &Client, _: &ConnectionOptions, login: &Login) -> RedisResult<Self> {
         let is_tls = matches!(client.get_connection_info().addr(), ConnectionAddr::TcpTls { .. });
@@ -46,9 +46,8 @@ impl Dialer {
         Ok(Self { client: client.clone() })
     }
 
-    /// Connects as [`Client::get_multiplexed_async_connection_with_config`] does, but runs the task of the connection
-    /// so that it writes the requests of several tasks at once. With its own TLS the client library does not allow
-    /// that.
+    /// Connects as [`Client::get_multiplexed_async_connection_with_config`] does, but spawns the I/O task itself, so
+    /// that one write can carry the requests of several tasks. This is not possible if the redis crate handles TLS.
     pub(crate) async fn connect(
         &self,
         config: AsyncConnectionConfig,
@@ -61,7 +60,7 @@ impl Dialer {
             return start(client, stream, config, requests, tasks).await;
         }
         match info.addr() {
-            // The library does not return the linger time, so it has to set it itself.
+            // The redis crate has no getter for the linger time. If one is set, that crate must open the socket.
             ConnectionAddr::Tcp(host, port) if !format!("{:?}", info.tcp_settings()).contains("linger_time: Some") => {
                 let stream = connect_tcp(host, *port, info.tcp_settings()).await?;
                 start(client, stream, config, requests, tasks).await
@@ -71,12 +70,12 @@ impl Dialer {
                 let stream = tokio::net::UnixStream::connect(path).await?;
                 start(client, stream, config, requests, tasks).await
             }
-            // The caller limits the time.
+            // The caller has its own timeout.
             _ => client.get_multiplexed_async_connection_with_config(&config.set_connection_timeout(None)).await,
         }
     }
 
-    /// Connects for a few requests.
+    /// Opens a connection with little traffic, such as one to a sentinel.
     pub(crate) fn connect_within<'a>(
         &'a self,
         limit: Duration,

@@ -1,4 +1,4 @@
-//! When this client has left a master. The new master may lack the effect of any earlier request.
+//! Records when this client has switched to a new master, which may lack the effect of any earlier request.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::error::Failure;
 
-/// Ranges of slots, and when their master was left. The latest is last.
+/// Ranges of slots, each with the moment of its last failover, oldest first.
 type Log = Vec<(RangeInclusive<u16>, Moment)>;
 
 /// The failovers that one connection has followed. Clones share them.
@@ -42,7 +42,8 @@ impl Failovers {
     }
 }
 
-/// Replaces the reply of a former master. Its effect is unknown, because the new master may have the write.
+/// The failure for a request that a former master has answered. Its effect is unknown, because the write may have
+/// reached the new master.
 pub(crate) fn replaced() -> Failure {
     RedisError::from(io::Error::other("another server has become the master")).into()
 }

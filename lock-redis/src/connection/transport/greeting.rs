@@ -1,7 +1,7 @@
-//! Keeps what a server says before it closes a new connection.
+//! Keeps the error that a server sends before it closes a new connection.
 //!
-//! A server in protected mode or at `maxclients` sends one error and closes the connection. The client library waits
-//! for the replies to all commands of its handshake, and reports only that the connection was closed.
+//! A server in protected mode or at `maxclients` sends one error and closes the connection. The redis crate waits for
+//! the replies to all commands of its handshake, and reports only that the connection was closed.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use redis::{RedisError, Value};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The error with which the server has begun, if it has.
+/// The first reply on a connection, if it is an error.
 #[derive(Clone, Default)]
 pub(crate) struct Greeting(Arc<OnceLock<Option<RedisError>>>);
 
@@ -40,15 +40,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for Greeted<S> {
     }
 }
 
-/// The error at the beginning of `bytes`. A part of its line could be taken for another error, so that counts only
-/// for the long text of the protected mode.
+/// The error at the beginning of `bytes`. An incomplete line could be mistaken for another error, so it is ignored. The
+/// exception is `DENIED`, whose long text may not arrive in one read.
 fn refusal(bytes: &[u8]) -> Option<RedisError> {
     let line = bytes.split(|byte| *byte == b'\r').next().filter(|line| line.starts_with(b"-"))?;
     if line.len() == bytes.len() && !line.starts_with(b"-DENIED ") {
         return None;
     }
     let error = redis::parse_redis_value(&[line, b"\r\n"].concat()).and_then(Value::extract_error).err()?;
-    // With RESP2 the first command may be `CLIENT SETINFO`, whose refusal ends no connection.
+    // With RESP2 the first command may be `CLIENT SETINFO`. A server that refuses it keeps the connection open.
     let words = error.detail().unwrap_or_default().to_ascii_lowercase();
     (!["setinfo", "'client'", "`client`"].iter().any(|command| words.contains(command))).then_some(error)
 }

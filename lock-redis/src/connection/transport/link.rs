@@ -1,4 +1,4 @@
-//! One open multiplexed connection, and whether requests may use it.
+//! The socket that the requests of a multiplexed connection share, and whether they may use it.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) struct Link {
     /// The name of the server in errors.
     pub(crate) server: Arc<str>,
     pub(crate) identity: OnceLock<Arc<Identity>>,
-    /// The slow login of a dedicated connection.
+    /// Logins of dedicated sockets that continue after their request has timed out.
     pub(crate) dedicating: Attempts,
     /// Dedicated connections to the same server that are not in use.
     idle: Mutex<Vec<Session>>,
@@ -37,12 +37,12 @@ pub(crate) struct Link {
     probe: Mutex<JoinSet<()>>,
 }
 
-/// A silent connection stays open until another one replaces it, because the server may accept no other.
+/// A silent socket stays open until it is replaced, because the server may accept no new connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Health {
     /// Requests have used the connection since this moment.
     Trusted(Moment),
-    /// It has given no answer for a whole request limit.
+    /// It has given no answer for a whole request timeout.
     Silent,
     /// It was silent, and then its server has answered as a master.
     Recovered,
@@ -68,7 +68,7 @@ impl Link {
         if let Some(identity) = self.identity.get() {
             return Ok(Arc::clone(identity));
         }
-        // Each task sends its own request, because the runtime of another task may have stopped.
+        // Tasks do not wait for each other's request, because the runtime of another task may have stopped.
         let (mut connection, _in_flight) = self.session.for_request();
         let info = bounded(growing, limit, Request::One(redis::cmd("INFO").arg("server")).on(&mut connection)).await;
         let identity =
@@ -80,7 +80,7 @@ impl Link {
         matches!(*self.health.borrow(), Health::Trusted(_))
     }
 
-    /// Whether the connection is neither new nor just trusted again.
+    /// Whether the socket was opened, or trusted again, at least `age` ago. An untrusted socket counts as old.
     pub(crate) fn is_older_than(&self, age: Duration) -> bool {
         match *self.health.borrow() {
             Health::Trusted(since) => Moment::now() >= since.saturating_add(age),
@@ -88,8 +88,8 @@ impl Link {
         }
     }
 
-    /// Keeps requests away from the connection, and asks its server for a sign of life. That shows how slow the server
-    /// is, together with the time for which a request has `waited`.
+    /// Stops requests from using the socket, and sends `HELLO` to find out whether it recovers. If it does, `limit`
+    /// learns the server's delay: the time that the failed request has `waited`, plus the time that `HELLO` takes.
     pub(crate) fn distrust(&self, limit: &RequestLimit, waited: Duration) {
         let mut probe = self.probe.lock().unwrap_or_else(PoisonError::into_inner);
         if self.health.send_replace(Health::Silent) == Health::Silent {

@@ -50,7 +50,8 @@ impl Managed {
         Self { _push_task: Some(AbortOnDrop(task.abort_handle())), ..self }
     }
 
-    /// Finds out whether `PING` can be the marker. The user may have no right to it, or a proxy may drop its argument.
+    /// Finds out whether `PING` can be the marker. The user may have no permission for it, or a proxy may drop its
+    /// argument.
     pub(crate) async fn choose_marker(&self, limit: Duration) -> Result<(), Failure> {
         let Some(uses_script) = &self.marker_uses_script else { return Ok(()) };
         let (mut manager, mut ping) = (self.manager.clone(), redis::pipe());
@@ -89,9 +90,9 @@ impl Managed {
     }
 }
 
-/// Sends a request, and once more if the connection was refused. The manager returns the error of its last attempt to
-/// connect, even an old one, and only then starts a new attempt. The first request was not sent, so it can be repeated,
-/// and it waits for the new attempt.
+/// Sends a request, and repeats it once if the connection was refused. The manager returns the error of its last
+/// attempt to connect, however old, and only then starts a new attempt. The repeated request waits for that attempt.
+/// This is safe, because the first request was never sent.
 async fn retry_if_refused(manager: &mut (impl ConnectionLike + Send), request: Request<'_>) -> RedisResult<Value> {
     match request.on(manager).await {
         Err(error) if error.is_connection_refusal() => request.on(manager).await,

@@ -1,8 +1,8 @@
 //! Checks that the replies of a connection manager belong to their request.
 //!
 //! With `set_automatic_resubscription`, a manager that reconnects subscribes to all channels in one command, and awaits
-//! only one confirmation. It takes the others for the replies to the next requests, whose own replies then go to later
-//! ones. So one lock could get the grant of another. A manager does not show whether it has that setting.
+//! only one confirmation. It mistakes the other confirmations for replies, so each later reply goes to the wrong
+//! request. One lock could then get the grant of another. A manager does not show whether it has that setting.
 //!
 //! Therefore each request ends with a *marker*: a command that returns a random text. Replies keep their order, so if
 //! the last one is that text, the others belong to the request too.

@@ -48,7 +48,7 @@ pub(crate) struct Multiplexed {
     pub(crate) connector: Arc<Connector>,
     attempts: Attempts,
     refusals: Refusals,
-    /// Limits how many connections may be pinned at once.
+    /// Limit the numbers of dedicated sockets for grants and for renewals.
     grants: Arc<Semaphore>,
     renewals: Arc<Semaphore>,
 }
@@ -134,8 +134,8 @@ impl Multiplexed {
         Ok(Some(PubSubReply { liveness: Arc::clone(&link.liveness), outcomes }))
     }
 
-    /// Checks that the connection is alive, and discards it if it leads to a replica. A replica refuses no request of an
-    /// idle waiter, and its master does not count its subscribers.
+    /// Checks that the connection is alive, and discards it if it leads to a replica. An idle waiter writes nothing, so
+    /// it would not notice the replica, and the master would not count it as a subscriber.
     async fn prove(&self, link: &Arc<Link>, limit: Duration) -> Result<PubSubReply, Failure> {
         let (mut connection, _in_flight) = link.session.for_request();
         let answer =
@@ -190,7 +190,7 @@ impl Multiplexed {
         Box::pin(async move {
             let silent = self.shared().alive().filter(|link| !link.is_trusted());
             let connect = |limit| self.connector.attempt(silent.as_ref(), limit);
-            // Under Sentinel the attempt decides that, when the sentinels have answered.
+            // Under Sentinel, `open_master` decides whether to use the silent socket again, once it knows the master.
             let fallback = silent.as_ref().filter(|_| matches!(self.server(), Server::At(_)));
             let recovered = || {
                 if let Some(link) = fallback {
@@ -234,7 +234,7 @@ impl Multiplexed {
         let answers = link.liveness.answers();
         let answer = answer.await;
         if let Err(Failure { cause: Cause::Limit(limit), .. }) = &answer {
-            // On a new connection, the request had less than the whole limit.
+            // On a new socket, the login has used part of the timeout, so the socket is not suspected.
             if link.liveness.answers() == answers && link.is_older_than(*limit) {
                 link.distrust(self.limit(), *limit);
                 self.replace(link);

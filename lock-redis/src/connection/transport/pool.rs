@@ -33,10 +33,10 @@ pub(crate) struct NamedPool {
     has_pipelines: bool,
     /// Limits how many waiters try at once: as many as fit into their pipelines.
     waiters: Arc<Semaphore>,
-    /// They use all connections but one, so that renewals and releases find one.
+    /// The pipelines of waiters use all connections but one, which stays free for renewals and releases.
     of_waiters: Arc<Pipelines>,
     of_others: Arc<Pipelines>,
-    /// The slow login of a connection for the pool.
+    /// Logins that continue after their request has timed out.
     growing: Arc<Attempts>,
     refusals: Arc<Refusals>,
     limit: RequestLimit,
@@ -44,8 +44,8 @@ pub(crate) struct NamedPool {
 
 struct Pipelines {
     collected: Batches<Pipeline, Result<Value, Failure>>,
-    /// One for each connection that they may use. Commands wait here and not at the pool, which closes a connection if
-    /// the wait is dropped during its test.
+    /// A permit for each connection that these pipelines may use. Commands wait here and not at the pool, because the
+    /// pool closes a connection if its caller gives up while the connection is being tested.
     turns: Arc<Semaphore>,
 }
 
@@ -87,8 +87,8 @@ impl NamedPool {
         &self.limit
     }
 
-    /// Waits until a waiter may try once. There is no time limit here, so a crowd of waiters does not fail at the limit
-    /// for a connection of the pool.
+    /// Waits until a waiter may try once. This wait has no timeout, so that many waiters queue here instead of timing
+    /// out at the pool.
     pub(crate) async fn waiter_permit(&self, is_pinned: bool) -> WaiterPermit {
         if self.has_pipelines && !is_pinned {
             return WaiterPermit { _places: Some(acquire(&self.waiters, 1).await), turn: None };
@@ -108,7 +108,7 @@ impl NamedPool {
         let pool = self.pool.clone();
         let mut taking = Box::pin(async move { pool.get().await.map_err(Failure::from) });
         let taken = self.limit.timeout(left, &mut taking).await.unwrap_or_else(|waited| {
-            // The login occupies a place in the pool, and its address may be silent.
+            // A login that hangs occupies a place in the pool, so it must not continue in a pool with only one place.
             if self.pool.status().max_size > 1 {
                 let (limit, since) = (self.limit.clone(), Instant::now());
                 self.growing.finish(Box::pin(async move {
@@ -146,7 +146,7 @@ impl NamedPool {
         }
     }
 
-    /// Returns the answer to each command. It has the whole limit, because the last one may have come just now.
+    /// Returns the answer to each command. The pipeline gets the whole timeout, because its last command may be new.
     async fn send_each(
         self,
         mut pipeline: Pipeline,
@@ -181,7 +181,8 @@ impl NamedPool {
     /// Closes the old idle connections if the server answers as a replica or keeps refusing requests, because the
     /// pool's address may lead to another server by now.
     fn check(&self, answer: Result<Value, Failure>) -> Result<Value, Failure> {
-        // A full server still renews locks, and a pool cannot open a connection before it closes the old ones.
+        // OOM does not count. A full server still renews locks, and the pool would have to close its working
+        // connections before it can open new ones.
         let is_useless = |error: &RedisError| blames_server(error) && server_code(error) != Some("OOM");
         if from_replica(&answer) || (is_refused(&answer, is_useless) && self.refusals.count()) {
             self.close_old();

@@ -58,7 +58,7 @@ impl PubSub {
         Self { settings, options: options.clone(), server, shared, attempts }
     }
 
-    /// Connects within the connect limit.
+    /// Connects within the connect timeout.
     pub(crate) async fn ensure_open(&self) -> Result<(), Failure> {
         let limit = self.options.login_limit();
         let opened = timeout(limit, self.connect(limit)).await.unwrap_or_else(|_| Err(Cause::Login(limit).into()));
@@ -93,7 +93,7 @@ impl PubSub {
                 reply.unwrap_or_else(|_elapsed| Err(Cause::Limit(limit).into()))
             }
             (PubSubCommand::Subscribe, None) => {
-                // If connecting took long, the request had less than the whole limit, so the connection is kept.
+                // A timeout does not discard the connection here, because connecting has used part of the time.
                 let asking = async { Ok(self.connect(limit).await?.ask(command, channels).await) };
                 timeout(limit, asking).await.unwrap_or_else(|_elapsed| Err(Cause::Limit(limit).into()))
             }
@@ -102,8 +102,8 @@ impl PubSub {
         reply.map(Some).map_err(|failure: Failure| failure.at(&self.server))
     }
 
-    /// Has the channels subscribed on a new connection, unless this one is new. The address may lead to another server by
-    /// now.
+    /// Drops the connection unless it is new, so that the worker subscribes again. The address may lead to another
+    /// server by now.
     pub(crate) fn reconnect_later(&self) {
         if let Some(link) = self.shared.alive()
             && Moment::now().saturating_duration_since(link.since) > RECONNECT_AFTER
@@ -128,7 +128,8 @@ async fn open(
     limit: Duration,
 ) -> Result<(), Failure> {
     let client = Client::open(settings)?;
-    // This one first: if the address moves between the two, it leads to the former master, and both are replaced.
+    // `for_role` connects first. If the address moves to a new master before the subscriber connects, `for_role` then
+    // finds a replica, and both connections are replaced.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
     let for_role = Session::open(&client, config, &options, limit).await?;
     let login = options.login().await;
@@ -192,7 +193,7 @@ fn accept_refusal(failure: Failure) -> Result<(), Failure> {
     if failure.is_refusal() { Ok(()) } else { Err(failure) }
 }
 
-/// Receives messages until the connection ends, or the runtime that it runs on.
+/// Receives messages until the connection or its runtime ends.
 async fn receive(mut messages: PubSubStream, pushes: Pushes) {
     while let Some(message) = messages.next().await {
         let channel = Value::BulkString(message.get_channel_name().into());

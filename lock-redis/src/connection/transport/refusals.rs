@@ -1,4 +1,4 @@
-//! Decides when to leave a server that keeps refusing requests, whatever its words are.
+//! Decides when to reconnect because a server keeps refusing requests, whatever the error is.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

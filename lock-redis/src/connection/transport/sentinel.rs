@@ -51,12 +51,12 @@ impl Sentinels {
     /// A client for the server that the sentinels name as the master. The caller must check that this server is a
     /// master.
     ///
-    /// All sentinels are asked at once, so a silent one delays nothing. The answer of more than half of them counts.
-    /// Fewer may be cut off together with an old master. So their answer counts only if no sentinel names another
-    /// server, and one of them confirms that it reaches a majority itself.
+    /// All sentinels are asked at once, so a silent one delays nothing. A majority decides. A minority may be cut off
+    /// together with an old master. So its answer counts only if no sentinel names another server, and one of its
+    /// members confirms that it reaches a majority (`SENTINEL CKQUORUM`).
     ///
-    /// A sentinel has `limit` to log in and to answer. After the first one has named a master, a majority is waited
-    /// for until half of the request limit has passed. Without the confirmation, the wait then goes on.
+    /// Each sentinel has `limit` to log in and to answer. If there are votes but no majority after half of the request
+    /// timeout, this asks for that confirmation. If it fails, this waits for the remaining sentinels.
     pub(crate) async fn master(&self, options: &ConnectionOptions, limit: Duration) -> Result<Client, Failure> {
         let login = options.login().await;
         let mut answers: FuturesUnordered<_> =
@@ -69,7 +69,7 @@ impl Sentinels {
         loop {
             match timeout(decide_at.map_or(Duration::MAX, Moment::remaining), answers.next()).await {
                 Ok(Some(Ok(Some(vote)))) => {
-                    // If the first answer is late, logins are slow, and the others get the same time after it.
+                    // A late first answer means that logins are slow, so the wait for a majority starts only now.
                     let now = Moment::now();
                     let end = if now < usual_end { usual_end } else { now.saturating_add(patience) };
                     decide_at.get_or_insert(end);
@@ -95,7 +95,7 @@ impl Sentinels {
         })
     }
 
-    /// Why there is no master, when the limit has passed.
+    /// The message for a search that has timed out.
     pub(crate) fn not_within(&self, limit: Duration) -> String {
         format!("the sentinels {} named no reachable master within {limit:?}", self.names())
     }
@@ -105,7 +105,7 @@ impl Sentinels {
         format!("the master `{}` of the sentinels {}", self.name, self.names())
     }
 
-    /// The master that a minority of at least one names, or why its answer does not count.
+    /// The master that a minority names, or why its answer does not count. `votes` is not empty.
     async fn confirm(&self, votes: &mut [Vote]) -> Result<Address, String> {
         let master = votes[0].master.clone();
         if let Some(other) = votes.iter().find(|vote| vote.master != master) {

@@ -19,12 +19,12 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
-/// A connection that authenticates again whenever the program gives new credentials.
+/// A socket that has logged in, and authenticates again whenever the program gives new credentials.
 pub(crate) struct Session {
     pub(crate) connection: MultiplexedConnection,
-    /// Each request that waits for its reply has a clone.
+    /// Counts the requests in flight, each of which holds a clone.
     requests: Arc<()>,
-    /// The task that reads and writes, and the one that authenticates. They end when the session is dropped.
+    /// The task that reads and writes, and the one that authenticates. They end when this is dropped.
     _tasks: JoinSet<()>,
 }
 
@@ -73,14 +73,14 @@ impl Session {
         Ok(Self { connection, requests, _tasks: tasks })
     }
 
-    /// The connection for one request, and a token that the request keeps until it has its reply.
+    /// Returns a handle for one request, and a value that counts the request as in flight until it is dropped.
     pub(crate) fn for_request(&self) -> (MultiplexedConnection, Arc<()>) {
         (self.connection.clone(), Arc::clone(&self.requests))
     }
 }
 
-/// Sends AUTH with each new user and password. If the server refuses them, the connection keeps its user. They are sent
-/// again later, because the server may get the new credentials after this program.
+/// Sends AUTH whenever the provider has new credentials. If the server refuses them, the connection keeps its user and
+/// retries, because the server may learn the new credentials later than this program.
 ///
 /// The redis crate can also do this (`AsyncConnectionConfig::set_credentials_provider`), but it stops for good at the
 /// first refusal.
@@ -111,7 +111,8 @@ async fn keep_authenticated(
     }
 }
 
-/// Does the same for secrets. `settings` has what they leave out, and `login` has opened the connection.
+/// Like [`keep_authenticated`], for `secrets`. `settings` has the values that the secrets do not set, and `login` has
+/// the secrets with which the connection was opened.
 async fn follow_secrets(
     mut connection: MultiplexedConnection,
     settings: RedisConnectionInfo,

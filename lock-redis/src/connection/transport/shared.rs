@@ -1,4 +1,4 @@
-//! A connection that all requests or all subscriptions share. Its loss ends the subscriptions that it carries.
+//! Holds the socket that is in use, and ends its subscriptions when it is lost or replaced.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -7,7 +7,7 @@ use redis::{PushInfo, PushKind};
 use crate::connection::liveness::Liveness;
 use crate::connection::subscriptions::Subscriptions;
 
-/// The connection in use, if there is one.
+/// The socket in use, if there is one.
 pub(crate) struct Shared<L> {
     link: Mutex<Option<Arc<L>>>,
     /// The subscriptions on this connection. They are notified when it is lost.
@@ -23,8 +23,8 @@ impl<L: AsRef<Arc<Liveness>>> Shared<L> {
         alive(&self.lock())
     }
 
-    /// Uses `link` from now on, unless there is a live connection other than `old`, which may already have
-    /// subscriptions.
+    /// Replaces `old` with `socket`. If another live socket has replaced `old` first, that one stays, because it may
+    /// already have subscriptions.
     pub(crate) fn put(&self, link: L, old: &Weak<L>) {
         let mut current = self.lock();
         if alive(&current).is_none_or(|current| Arc::as_ptr(&current) == old.as_ptr()) {
@@ -59,7 +59,7 @@ fn alive<L: AsRef<Arc<Liveness>>>(current: &Option<Arc<L>>) -> Option<Arc<L>> {
     current.as_ref().filter(|link| !(***link).as_ref().has_ended()).map(Arc::clone)
 }
 
-/// Receives the pushes of one connection. It is dropped when the connection ends, or the runtime that it runs on.
+/// Receives the pushes of one connection. It is dropped when the connection or its runtime ends.
 pub(crate) struct Pushes {
     liveness: Arc<Liveness>,
     subscriptions: Arc<Subscriptions>,
@@ -70,7 +70,7 @@ impl Pushes {
         if push.kind == PushKind::Disconnection {
             self.end();
         } else if !self.liveness.has_ended() {
-            // A message can arrive although no request reaches the server.
+            // A published message is no proof of life, because it can arrive although no request reaches the server.
             if !matches!(push.kind, PushKind::Message | PushKind::SMessage | PushKind::PMessage) {
                 self.liveness.answered();
             }

@@ -1,7 +1,7 @@
 //! TLS with the certificates of a login.
 //!
-//! With an authority this crate does the handshake itself. The client library takes no check of ours, and refuses the
-//! self-signed certificate that `openssl req -x509` makes.
+//! If a CA certificate is given, this crate does the TLS handshake itself. The redis crate accepts no custom verifier,
+//! and refuses the self-signed certificate that `openssl req -x509` makes.
 
 use std::fmt::Display;
 use std::io;
@@ -18,7 +18,7 @@ use crate::connection::options::ConnectionOptions;
 
 pub(crate) type Stream = Box<tokio_rustls::client::TlsStream<TcpStream>>;
 
-/// Returns the client for this login, and the TLS to use instead of that client's.
+/// Returns the client for this login, and the TLS settings if this crate does the handshake itself.
 pub(crate) fn prepare(
     client: &Client,
     options: &ConnectionOptions,
@@ -32,18 +32,18 @@ pub(crate) fn prepare(
     if options.secrets.is_none() && !(options.is_for_urls && options.certificates.is_some()) {
         return Ok((client.clone(), None));
     }
-    // The client does not show its own certificates, so one of them cannot be kept.
+    // A client does not expose its own certificates, so the secrets must replace all or none of them.
     match (tls_params, login.authority(), login.certificate()) {
         (None, ..) | (_, Some(_), Some(_)) => {}
         (_, None, None) => return Ok((client.clone(), None)),
-        _ => return Err(unusable("the client has its own, so the secrets need both an authority and a certificate")),
+        _ => return Err(unusable("the client has its own, so the secrets need both a CA and a client certificate")),
     }
     let fixed = options.certificates.as_ref();
     let client_tls =
         login.certificate().map(|(own, key)| ClientTlsConfig { client_cert: own.into(), client_key: key.into() });
     let client_tls = client_tls.or_else(|| fixed?.client_tls.clone());
     Ok(match login.authority().map(str::as_bytes).or_else(|| fixed?.root_cert.as_deref()) {
-        Some(authority) => (client.clone(), Some(Tls::new(host, authority, client_tls)?)),
+        Some(ca) => (client.clone(), Some(Tls::new(host, ca, client_tls)?)),
         None => {
             let certificates = TlsCertificates { client_tls, root_cert: None };
             (Client::build_with_tls(info.clone(), certificates).map_err(unusable)?, None)
@@ -57,8 +57,8 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    fn new(host: &str, authority: &[u8], own: Option<ClientTlsConfig>) -> RedisResult<Self> {
-        let verifier = tls::verifier(certificates(authority)?).ok_or_else(|| unusable("no authority can be read"))?;
+    fn new(host: &str, ca: &[u8], own: Option<ClientTlsConfig>) -> RedisResult<Self> {
+        let verifier = tls::verifier(certificates(ca)?).ok_or_else(|| unusable("no CA certificate can be read"))?;
         let config = tls::config(verifier).map_err(unusable)?;
         let config = match own {
             Some(own) => {

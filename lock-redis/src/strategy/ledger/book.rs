@@ -10,17 +10,17 @@ use tokio::sync::Notify;
 
 use crate::connection::transport::failovers::Failovers;
 
-/// How many releases are kept of brief holds, and of others. A lock whose release is forgotten ends with its ttl.
+/// How many releases each of the two lists keeps. If a lost release is not repeated, its lock ends with its ttl.
 const RELEASES: usize = 8_192;
 
-/// A release matters only if the replication has stopped during its hold. So many holds that are shorter than this must
-/// not displace a long one.
+/// Releases of shorter holds have their own list, so that many of them cannot displace the release of a long hold. A
+/// release needs repeating only if replication stopped during its hold, which is more likely for a long hold.
 const BRIEF: Duration = Duration::from_millis(100);
 
 pub(super) struct Book {
     entries: Mutex<Entries>,
     failovers: Failovers,
-    /// An entry was already in doubt when it was written.
+    /// Notified when an entry is already in doubt as it is recorded.
     late: Notify,
 }
 
@@ -29,7 +29,7 @@ struct Entries {
     held: HashMap<ClaimId, Entry>,
     /// At this number of grants, those that have ended without a release are removed.
     prune_at: usize,
-    /// The releases of long holds and of brief ones, oldest first.
+    /// The releases of long holds and of short ones, oldest first.
     released: [VecDeque<Entry>; 2],
 }
 
@@ -76,7 +76,7 @@ impl Book {
         }
     }
 
-    /// From now on it is no loss if the lock is gone.
+    /// Removes the loss signal, because the lock is expected to disappear from now on.
     pub(super) fn begin_release(&self, grant: &Grant) {
         if let Some(entry) = self.entries().of(grant) {
             entry.grant.loss = None;
@@ -117,7 +117,7 @@ impl Book {
         self.entries().held.values().filter(is_due).cloned().collect()
     }
 
-    /// Without the claims that hold their lock again, because only a fencing token tells their grants apart.
+    /// Leaves out claims that hold their lock again. Without a fencing token, the old release would end the new grant.
     pub(super) fn releases_in_doubt(&self) -> Vec<Entry> {
         let entries = self.entries();
         let newest_first = entries.released.iter().flat_map(|released| released.iter().rev());
@@ -130,21 +130,21 @@ impl Book {
         since.is_some_and(|since| Moment::now() > since.saturating_add(time))
     }
 
-    /// The confirmation does not cover a renewal that was recorded in the meantime.
+    /// Records a confirmation, unless a renewal has extended the lease meanwhile. The new master may lack that renewal.
     pub(super) fn confirmed(&self, asked: &Entry, sent_at: Moment) {
         if let Some(entry) = self.entries().of(&asked.grant).filter(|entry| entry.ends_at == asked.ends_at) {
             entry.sent_at = sent_at;
         }
     }
 
-    /// Tells the holder, unless the lease has ended by itself or is being released.
+    /// Reports the loss to the holder, unless the lease has expired or is being released.
     pub(super) fn lose(&self, asked: &Entry) {
         let take = |entry: &mut Entry| entry.grant.loss.take().filter(|_| !entry.has_ended());
         let signal = self.entries().of(&asked.grant).and_then(take);
         signal.iter().for_each(LossSignal::fire);
     }
 
-    /// The releases stay, because the next master may lack them again.
+    /// Records that releases were repeated. They stay in the list, because the next master may lack them again.
     pub(super) fn repeated(&self, claims: &HashSet<ClaimId>, sent_at: Moment) {
         let mut entries = self.entries();
         for entry in entries.released.iter_mut().flatten().filter(|entry| claims.contains(&entry.grant.claim.id)) {

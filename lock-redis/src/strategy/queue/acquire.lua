@@ -1,8 +1,8 @@
 
 -- In one step: acquires the lock, or finds that the claim already has it, or joins the queue. A waiter repeats this
--- request to show that it is alive.
--- Returns the fencing token. Or zero, the remaining ms of the lock (negative: none), how many waiters are ahead, the
--- ticket, and 1 if the request must be repeated at once.
+-- request to show that it is alive. Returns the fencing token if the claim has the lock. Otherwise returns zero, the
+-- remaining ms of the lock (negative: none), the number of waiters ahead, the ticket, and 1 if the request must be
+-- repeated at once.
 
 local function take(time)
   local token = mint(time)
@@ -32,7 +32,7 @@ if not held and redis.call('EXISTS', queue) == 0 then return take(time) end
 local ticket = last_ticket ~= '' and join(time)
 local left = 0
 if held then
-  -- While the lock is held for long, waiters come and die.
+  -- Without this, dead waiters would pile up while the lock is held for a long time.
   if ticket then remove_dead(math.floor(time / 1000)) end
 else
   local first
@@ -45,6 +45,6 @@ else
 end
 local ahead = ticket and redis.call('ZRANK', queue, entry) or 0
 local remaining = redis.call('PTTL', lock)
--- In its last millisecond the lock has zero, which would look like a lock without an end.
+-- PTTL is zero in the lock's last millisecond, but the client reads zero as "no ttl".
 if remaining == 0 then remaining = 1 end
 return {0, remaining, ahead, ticket or 0, left == 1 and 1 or 0}

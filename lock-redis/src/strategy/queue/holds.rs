@@ -1,12 +1,13 @@
 //! Shared locks and permits. Their *holds* form a *group*, which looks to a writer like one holder: the lock has the
-//! value `~shared`, and ends with the latest hold. A sorted set has the end of each hold. All scripts contain
-//! `queue.lua` and `holds/group.lua`.
+//! value `~shared`, and expires with the latest hold. A sorted set has the expiry time of each hold. A reader always
+//! *fits* into the group, and a permit fits if there are fewer holds than its semaphore's size. All scripts contain
+//! `queue.lua` and `holds/group.lua`, and [`Queue`](super::Queue) sends them.
 //!
 //! 1. **Acquire** (`holds/acquire.lua`): start a group if the lock is free or handed over to the claim. Enter the group
 //!    if the claim fits and nobody waits. Otherwise wait in [the queue](super), as a writer does.
-//! 2. **Admit**: each acquiring or releasing request moves the first waiters into the group while they fit, and wakes
-//!    them. Their holds are short until they confirm them with a request, which admits the next ones.
-//! 3. **Renew** (`holds/renew.lua`): move the end of a live hold, and with it that of the lock.
+//! 2. **Admit**: each acquire or release request moves the first waiters into the group while they fit, and wakes them.
+//!    Such a hold has a short ttl until its waiter confirms it. That request admits the next waiters.
+//! 3. **Renew** (`holds/renew.lua`): extend a live hold, and the lock with it.
 //! 4. **Release** (`holds/release.lua`): remove the hold. The last one deletes the lock and hands it over. If nobody
 //!    waits, it publishes on the channel of `Token`, provided that the user has the permission.
 //!
@@ -31,7 +32,7 @@ use crate::error::Failure;
 use crate::strategy::entry::{Entries, Found, is_group};
 use crate::strategy::{fence, keys, renewal};
 
-/// The scripts for holds, or their texts. Their forced release is that of a lock.
+/// The scripts for holds, or their texts. A forced release uses the same script as for an exclusive lock.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(feature = "lab"), allow(unreachable_pub, reason = "only the hooks export it"))]
@@ -75,7 +76,7 @@ pub(crate) const SCRIPTS: HoldScripts<&str> = HoldScripts {
 };
 
 impl Queue {
-    /// Step 3, in batches.
+    /// Renews readers and permits in batches.
     async fn renew_holds(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
         renewal::run(&self.connection, None, &self.holds.renew, self.entries.strategy, batch, &add).await
@@ -89,7 +90,7 @@ impl Queue {
         })
     }
 
-    /// Step 4, also for a claim that only waits.
+    /// Releases a reader or a permit, or removes its claim from the queue.
     pub(super) fn release_hold<'a>(
         &'a self,
         claim: &'a Claim,
@@ -125,8 +126,8 @@ impl Queue {
     }
 }
 
-/// Reads a lock again that has just had the value of a group, and counts its holds. This is a second request, so that
-/// the inspection of an exclusive lock needs no right to their set.
+/// Inspects a lock that a first request has shown to be held by a group, and counts the holds. This is a separate
+/// request, so that inspecting an exclusive lock needs no permission for the set of the holds.
 pub(crate) async fn inspect(connection: &Connection, entries: &Entries, key: &LockKey) -> Result<Inspection> {
     let lock = entries.key(key, "inspect")?;
     let [fence, alive, holds] = [keys::FENCE, keys::ALIVE, keys::HOLDS].map(|name| keys::sibling(name, &lock));

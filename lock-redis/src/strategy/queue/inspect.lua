@@ -1,7 +1,7 @@
 -- Reads the lock. Returns the value, the remaining ms, the last fencing token, and the number of live waiters; for a
 -- group also that of its live holds.
 
-local lock, fence, alive, holds = unpack(KEYS) -- The holds come only for a group.
+local lock, fence, alive, holds = unpack(KEYS) -- `holds` is passed only for a group.
 
 local time = redis.call('TIME')
 local now = string.format('%.0f', time[1] * 1000 + math.floor(time[2] / 1000))

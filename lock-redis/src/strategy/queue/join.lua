@@ -1,14 +1,14 @@
 
 -- How a claim joins the queue. The scripts that acquire contain this text, and set these names.
 local life -- How long a waiter counts as alive after a request, in ms.
-local last_ticket -- That of the claim. It is 0 for a new waiter, and empty if the claim does not wait.
+local last_ticket -- The claim's ticket. It is 0 for a new waiter, and empty if the claim does not wait.
 
 -- Restarts the ttl of a key, and never shortens it, because another waiter may count as alive for longer.
 local function keep(key)
   redis.call('PEXPIRE', key, math.max(redis.call('PTTL', key), 2 * life))
 end
 
--- Adds the claim to a set. The set may be new, so the claim leaves it again if the server refuses the ttl.
+-- Adds the claim to a set. If the server refuses the ttl, removes the claim again, so that no new set stays for ever.
 local function add(key, score)
   redis.call('ZADD', key, score, entry)
   local is_kept, refusal = pcall(keep, key)
@@ -32,8 +32,8 @@ local function join(time)
     local last = redis.call('ZREVRANGE', queue, 0, 0, 'WITHSCORES')
     ticket = math.max((last[2] or 0) + 1, time)
   end
-  -- These two add nothing. If the server is full, or the user has no right to one of them, the script fails here and
-  -- leaves no set without a ttl.
+  -- These two commands only test the server. If it is full, or the user may not run one of them, the script fails here,
+  -- before it creates a set without a ttl.
   redis.call('ZADD', alive, 'XX', lives_until, entry)
   keep(alive)
   add(alive, lives_until)

@@ -12,8 +12,8 @@ pub struct FairOptions {
     pub prefix: String,
     /// How often an idle waiter shows that it is alive; 6 s unless set, from 200 ms to 1 hour.
     ///
-    /// A waiter whose machine has disappeared costs the others at most this time, once. A subscribed waiter whose
-    /// process has ended costs nothing, because its connection is closed.
+    /// Each waiter whose machine has failed delays the others by at most this time. A subscribed waiter whose process
+    /// has ended causes no delay, because its connection is closed.
     pub heartbeat: Duration,
     /// How long the last fencing token outlives its lock: see
     /// [`TokenOptions::fence_outlives`](field@crate::TokenOptions::fence_outlives).
@@ -58,7 +58,7 @@ impl FairOptions {
         Err(Error::new(ErrorKind::InvalidInput, Effect::None, strategy, "connect", message))
     }
 
-    /// How long a waiter counts as alive after a request: two heartbeats may be lost.
+    /// How long a waiter counts as alive after a request. One heartbeat may be lost, and the next may be late.
     pub(crate) fn life(&self) -> Duration {
         self.heartbeat * 5 / 2
     }

@@ -1,8 +1,8 @@
-//! A waiter's place in the queue, and when it asks again. There is no I/O here, so the simulation runs this code.
+//! A waiter's place in the queue, and when it asks again.
 
 use std::time::Duration;
 
-/// The reply to an acquiring request whose claim now waits in the queue.
+/// The reply to an acquire request whose claim now waits in the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     /// The remaining ttl of the lock, if it has one.
@@ -13,8 +13,7 @@ pub(crate) struct Place {
     pub(crate) is_unfinished: bool,
 }
 
-/// How long the second waiter in the queue leaves to the first one when the lock ends without a release, the third to
-/// the second, and so on.
+/// When a lock expires without a release, each waiter asks this much later than the waiter ahead of it.
 const TURN: Duration = Duration::from_millis(500);
 
 impl Place {

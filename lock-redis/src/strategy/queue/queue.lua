@@ -2,12 +2,12 @@
 -- them sets these names from its KEYS and ARGV.
 local lock, fence
 local queue -- Each waiter with its ticket.
-local alive -- Each waiter with the end of its life, in ms of the server's clock.
+local alive -- Each waiter with its expiry time, in ms of the server's clock.
 local holds -- See `holds/group.lua`.
-local value, entry -- Those of the claim, in the lock and in the queue.
+local value, entry -- The claim's value in the lock, and its entry in the queue.
 local publish -- PUBLISH or SPUBLISH; empty if the user may not publish.
 local channels -- The beginning of the waiters' channels.
-local ttl, fence_ttl, pickup_ttl -- In ms. The last is that of a lock that is handed over.
+local ttl, fence_ttl, pickup_ttl -- In ms. `pickup_ttl` is how long a lock stays reserved for a waiter.
 
 -- How many dead waiters one script removes, and how many others it tries to reach.
 local LIMIT = 32
@@ -34,15 +34,15 @@ local function send(channel, message)
   return tonumber(redis.pcall(publish, channel, message))
 end
 
--- Whether the server shows that no client is subscribed to the channel here. This decides only whose turn it is.
+-- Whether the channel has no subscriber on this server. A wrong answer affects only the order, and not exclusion.
 local function is_closed(channel)
   local count = publish == 'SPUBLISH' and 'SHARDNUMSUB' or 'NUMSUB'
-  -- PUBSUB is an optional right. Since Redis 7.0 a script can test it without an entry in the ACL log.
+  -- PUBSUB is an optional permission. Since Redis 7.0 a script can test it without an entry in the ACL log.
   local is_known, is_allowed = pcall(redis.acl_check_cmd, 'PUBSUB', count)
   local subscribers = (is_allowed or not is_known) and redis.pcall('PUBSUB', count, channel)[2]
   if subscribers then return subscribers == 0 end
-  -- The receivers of a message include the subscribers of patterns, which also receive it on an unused channel. This
-  -- message names no claim, so it wakes nobody.
+  -- Otherwise count the receivers of a message that wakes nobody. They include the subscribers of patterns, so compare
+  -- with the count for an unused channel.
   local receivers = send(channel, '0 0 0')
   return receivers and receivers == send(channel .. '-', '0 0 0')
 end
@@ -54,7 +54,7 @@ local function parse(waiter)
   return claim, rest, its_ttl, wake_up == 'push' and channels .. client
 end
 
--- Keeps the free lock for a waiter, and then wakes it if it has a channel. Returns false if the server refuses the
+-- Reserves the free lock for a waiter, and then wakes it if it has a channel. Returns false if the server refuses the
 -- message. The lock is then free again, because the waiter would not ask for it in time.
 local function reserve(claim, label, its_ttl, channel, time)
   mint(time)
@@ -77,7 +77,7 @@ local function hand_over(me, time)
     if first == me then return me end
     if tonumber(redis.call('ZSCORE', alive, first) or 0) > now then
       local claim, label, its_ttl, channel = parse(first)
-      -- A client of a later version gets the lock when it asks next.
+      -- An entry of a later version cannot be parsed. Its client takes the lock with its next request.
       if not claim then return nil, 0 end
       if channel and publish == '' then return nil, 2 end
       if channel and is_closed(channel) then

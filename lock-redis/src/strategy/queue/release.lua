@@ -13,18 +13,18 @@ value, entry, fence_ttl, publish, channels, pickup_ttl, token = unpack(ARGV)
 local held = redis.pcall('GET', lock)
 local released = held == value and not is_interrupted(fence, token) and 1 or 0
 if released == 1 then
-  -- Nothing fails after this, because a repetition could not tell that the lock was released.
+  -- No later step may fail, because a repeated request would answer that the lock was not held.
   redis.call('DEL', lock)
   if redis.pcall('EXISTS', queue) == 0 then return {1, 0} end
 elseif read_error(held) then
   return held
 end
--- The claim is in the queue if a late copy of an acquiring request has put it there. A replica, which may lag, refuses
+-- The claim is in the queue if a late copy of an acquire request has put it there. A replica, which may lag, refuses
 -- this write.
 local removed = redis.pcall('ZREM', queue, entry)
 if type(removed) == 'table' and string.find(removed.err, 'READONLY') then return removed end
 redis.pcall('ZREM', alive, entry)
 if released == 0 and held then return {0, held == '~shared' and removed == 1 and 3 or 0} end
--- The lock stays released if the queue or the fence is not what it should be.
+-- `pcall`, so that the release succeeds even if the queue or the fence is unusable.
 local done, _, left = pcall(function() return hand_over(nil, clock()) end)
 return {released, done and left or 0}

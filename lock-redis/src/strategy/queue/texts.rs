@@ -10,7 +10,7 @@ pub(crate) const GRANTED: &str = "hasp-granted";
 
 /// The keys and arguments in the requests of one claim. They stay the same for all its requests.
 pub(crate) struct Texts {
-    /// The lock, its fence, the queue, and the ends of the waiters' lives.
+    /// The lock, its fence, the queue, and the set of the waiters' expiry times.
     pub(super) keys: [String; 4],
     /// The value of the claim; its entry in the queue; the ttl of the fence; PUBLISH or SPUBLISH; the beginning of the
     /// waiters' channels; the ttl of a lock that is handed over.
@@ -46,8 +46,8 @@ impl Texts {
     }
 }
 
-/// The entry in the queue for the claim with this value. It tells the script that releases how to reserve the lock for
-/// the waiter, and how to wake it.
+/// The entry in the queue for the claim with this value. It tells the release script how to reserve the lock for the
+/// waiter, and how to wake it.
 pub(crate) fn entry(pushes: bool, value: &str, client: &str, ttl: &Ttl) -> String {
     let (id, label) = value.split_at(32);
     keys::joined(&["1:", if pushes { "push" } else { "poll" }, ":", id, ":", client, ":", &ttl.millis, label])

@@ -16,8 +16,8 @@ if remaining == -2 then
   -- The lock is free.
   -- Added: a fencing token (`mint.lua`), with which a resource refuses the write of a paused holder (S07+f).
   local token = next_token(fence, fence_ttl, last_token(fence), reading or clock())
-  -- Added: a server that refuses PEXPIRE would leave a lock without an end. So it is tried first, without effect,
-  -- and the hash is deleted if it fails all the same.
+  -- Added: a server that refuses PEXPIRE would leave a lock without a ttl. So PEXPIRE is tested first, on the missing
+  -- key. If the real one still fails, the hash is deleted.
   redis.call('PEXPIRE', lock, ttl)
   redis.call('HSET', lock, owner, 1, claim, label)
   local answer = redis.pcall('PEXPIRE', lock, ttl)
@@ -28,7 +28,7 @@ end
 
 local count, is_counted = unpack(redis.call('HMGET', lock, owner, claim))
 if not count then
-  -- Added: other data with this name is an error (`clash.lua`), because no wait would end it (S10).
+  -- Added: other data with this name is an error (`clash.lua`), because a waiter could wait for ever (S10).
   if is_data(lock, remaining >= 0) then return redis.error_reply('WRONGTYPE This hash is not a lock') end
   if remaining < 0 then return 0 end
   return -math.max(remaining, 1)

@@ -1,6 +1,6 @@
--- Whether a hash is recognisably no lock. `clash.rs` has the same rules, and explains them.
+-- Whether a hash is clearly not a lock. `clash.rs` has the same rules, and explains them.
 local function is_data(lock, has_ttl)
-  -- HSCAN is an optional right. Since Redis 7.0 a script can test it without an entry in the ACL log.
+  -- HSCAN is an optional permission. Since Redis 7.0 a script can test it without an entry in the ACL log.
   local is_known, is_allowed = pcall(redis.acl_check_cmd, 'HSCAN', lock, '0')
   if is_known and not is_allowed then return false end
   local cursor, page = unpack(redis.pcall('HSCAN', lock, '0', 'COUNT', '32'))

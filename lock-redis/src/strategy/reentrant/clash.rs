@@ -1,6 +1,6 @@
 //! Recognises a hash of the application that has the name of a lock. `clash.lua` does the same for an acquisition.
 //!
-//! In doubt, a hash is a held lock. So it counts as data only if no field of its first page is one of these:
+//! When in doubt, a hash counts as a held lock. It is data only if its first page of `HSCAN` has none of these fields:
 //!
 //! | field | value | whose it is |
 //! | --- | --- | --- |
@@ -27,7 +27,7 @@ const EXAMINED: usize = 256;
 /// How a hash is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Read {
-    /// Cheap for a hash of any size, but the right to HSCAN is optional.
+    /// Cheap for a hash of any size, but the permission for HSCAN is optional.
     FirstPage,
     Whole,
 }
@@ -58,7 +58,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// Whether the hash is recognisably no lock. `pttl` is the reply to PTTL, if there is one.
+    /// Whether the hash is clearly not a lock. `pttl` is the reply to PTTL, if there is one.
     pub(super) fn is_data(&self, pttl: Option<i64>) -> bool {
         let has_digit = |text: &str| text.contains(|c: char| c.is_ascii_digit());
         let may_be_owner = |field: &str| {
@@ -82,13 +82,13 @@ pub(super) fn has_owner_id(text: &str) -> bool {
     before_numbers(text).any(|id| id.matches('-').count() >= 4 && id.rsplit('-').take(4).all(is_hex))
 }
 
-/// The error for such a hash. It has the words of the scripts' refusal, so that the manual explains both at once.
+/// The error for a hash that is not a lock. It has the same words as the scripts' error, which the manual explains.
 pub(super) fn error(operation: &'static str, key: &LockKey) -> Error {
     let message = "WRONGTYPE This hash is not a lock; the key holds data of another program, so use another name";
     Error::new(ErrorKind::Rejected, Effect::None, NAME, operation, message).with_key(key)
 }
 
-/// Each part of the text that a colon and a digit follow.
+/// The parts of the text that are followed by a colon and a digit.
 fn before_numbers(text: &str) -> impl Iterator<Item = &str> {
     let pairs = text.split(':').zip(text.split(':').skip(1));
     pairs.filter(|(_, next)| next.starts_with(|c: char| c.is_ascii_digit())).map(|(part, _)| part)

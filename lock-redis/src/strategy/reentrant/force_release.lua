@@ -4,7 +4,7 @@
 --
 -- Returns 1; 2 if the server refused the message; or 0 if the grant had ended.
 
-local lock, fence = unpack(KEYS) -- The fence comes only if it was read.
+local lock, fence = unpack(KEYS) -- `fence` is passed only if it was read.
 local channel, publish, owner, token = unpack(ARGV)
 
 -- Added: other data with this name stays (S10). A lock has one owner (a uuid and a number) with a count, and claims.

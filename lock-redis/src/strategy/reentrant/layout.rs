@@ -58,7 +58,7 @@ pub(crate) fn label(claim: &Claim) -> &str {
     claim.label.as_deref().unwrap_or_default()
 }
 
-/// Inspects and lists locks. A name may be that of a very large hash, so it begins with one page if the user may.
+/// Inspects and lists locks. A name may belong to a very large hash, so this reads one page first if HSCAN is allowed.
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     is_scan_refused: AtomicBool,
@@ -109,7 +109,7 @@ impl Reader {
         Ok(held)
     }
 
-    /// Leaves out the hashes that are no locks. One that cannot be read counts as a lock.
+    /// Leaves out the hashes that are not locks. A hash that cannot be read counts as a lock.
     async fn without_data(&self, connection: &Connection, names: &[LockKey]) -> Result<Vec<LockKey>, Failure> {
         'read: loop {
             let (read, mut pipeline) = (self.first_read(), redis::pipe());
@@ -155,7 +155,7 @@ pub(super) fn inspection(fields: impl Iterator<Item = (String, String)>, token: 
             inspection.holder = Some(field);
         }
     }
-    // Without a claim the holder uses Redisson, and the last fencing token is not its own.
+    // A hash without a claim belongs to Redisson, so the stored token is not the holder's and is not shown.
     inspection
 }
 
@@ -170,7 +170,7 @@ async fn hashes(connection: &Connection, prefix: &str) -> Result<Vec<LockKey>> {
         .filter_map(|name| LockKey::new(name).ok())
         .collect();
     let mut held = Vec::new();
-    // A fence outlives its lock. Locks of other strategies are no hashes.
+    // The type is checked, because a fence outlives its lock, and the string locks of other strategies have fences too.
     for names in names.chunks(AT_ONCE) {
         let mut pipeline = Pipeline::with_capacity(names.len());
         for name in names {

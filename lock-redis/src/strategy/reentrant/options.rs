@@ -47,7 +47,7 @@ impl ReentrantOptions {
         self
     }
 
-    /// Checks the options, and tests the user's rights with a test lock.
+    /// Checks the options, and tests the user's permissions with a test lock.
     pub(super) async fn connect(self, connection: Connection) -> Result<Reentrant> {
         if self.fence_outlives > Lease::MAX_TTL {
             let message = "`fence_outlives` is above 365 days; use a shorter one";

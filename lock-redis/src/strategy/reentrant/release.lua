@@ -6,7 +6,7 @@
 -- Here the ttl of the remaining holds does not change, because they may have a longer lease than this one.
 -- Returns 1; 2 if the server refused the message; 2 plus its receivers if it has any; or 0 if the claim holds nothing.
 
-local lock, fence = unpack(KEYS) -- The fence comes only with a token.
+local lock, fence = unpack(KEYS) -- `fence` is passed only with a token.
 -- `publish` is PUBLISH or SPUBLISH. An empty channel: no message.
 local owner, claim, channel, publish, token = unpack(ARGV)
 
@@ -22,7 +22,7 @@ end
 
 if count ~= '1' then
   -- Added: an HDEL that removes nothing. A full server refuses a script whose first write is HSET, but lets it go on
-  -- after another write (S26a). It also tests the right to HDEL before the count changes.
+  -- after another write (S26a). It also tests the permission for HDEL before the count changes.
   redis.call('HDEL', lock, '')
   redis.call('HSET', lock, owner, count - 1)
   local answer = redis.pcall('HDEL', lock, claim)
@@ -30,8 +30,8 @@ if count ~= '1' then
   if answer ~= 1 then redis.call('HSET', lock, owner, count) end
   return answer
 end
--- Added: HDEL spares the fields that an application has written into the hash. Without any, it deletes the key. DEL is
--- for a user who never re-enters, and has no right to HDEL.
+-- Added: HDEL keeps any fields that an application has written into the hash, and otherwise deletes the key. DEL is the
+-- fallback for a user who never re-enters, and has no permission for HDEL.
 if redis.pcall('HDEL', lock, owner, claim) ~= 2 then redis.call('DEL', lock) end
 -- Added: the message is only a hint, so a refusal does not fail the release (S26d).
 local receivers = channel == '' and 0 or redis.pcall(publish, channel, '0')

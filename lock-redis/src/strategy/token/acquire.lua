@@ -30,8 +30,8 @@ else
 end
 
 if not held then
-  -- The key and its ttl are one write, so a crash leaves no lock without an end (S01). It is the last write, so an
-  -- error leaves no lock at all.
+  -- The key and its ttl are one write, so a crash leaves no lock without a ttl (S01). It is the last write, so an error
+  -- leaves no lock at all.
   redis.call('SET', lock, value, 'PX', ttl)
 elseif remaining < tonumber(ttl) then
   redis.call('PEXPIRE', lock, ttl)

@@ -2,8 +2,8 @@
 -- script ends only the grants that the client has read. Then it wakes the waiters, as `release.lua` does.
 -- Returns 1; 2 if the server refused the message; or 0 if the grants had ended.
 
-local lock, fence, holds = unpack(KEYS) -- The holds come only if they were read.
-local channel, publish = unpack(ARGV, 1, 2) -- Those of `end_seen` follow.
+local lock, fence, holds = unpack(KEYS) -- `holds` is passed only if the client has read it.
+local channel, publish = unpack(ARGV, 1, 2) -- The rest is for `end_seen`.
 
 local has_ended, refusal = end_seen(lock, fence, holds, 3)
 if not has_ended then return refusal or 0 end

@@ -35,14 +35,15 @@ pub struct TokenOptions {
     pub unlock: Unlock,
     /// How many replicas must have a grant or a renewal before it counts; none unless set.
     pub min_replicas: Option<MinReplicas>,
-    /// Whether each grant has a fencing token; yes unless set.
+    /// Whether each grant has a fencing token; true unless set.
     pub fencing: bool,
     /// How long the last fencing token outlives its lock; a day unless set, and at most 365 days. Each name keeps a
-    /// small key for so long, so shorten it if there are many names. After it has expired, tokens still grow with the
-    /// server's clock, unless that clock steps back by more than this time.
+    /// small key for this long, so shorten the time if there are many names. After that key has expired, tokens still
+    /// grow with the server's clock, unless the clock steps back by more than this time.
     ///
-    /// A failover to a replica whose clock is behind is such a step, and is covered if the replica has the last token.
-    /// The default covers a wrong time zone. If clients set different values, the last holder's value applies.
+    /// A failover to a replica whose clock is behind also counts as a step back. Tokens then still grow if the replica
+    /// has the last token. The default is long enough for a clock that is set to the wrong time zone. If clients set
+    /// different values, the last holder's value applies.
     pub fence_outlives: Duration,
 }
 
@@ -118,7 +119,7 @@ impl TokenOptions {
         self
     }
 
-    /// Checks the options, and tests the user's rights with a test lock.
+    /// Checks the options, and tests the user's permissions with a test lock.
     pub(super) async fn connect(mut self, connection: Connection) -> Result<Token> {
         let name = self.unlock.strategy();
         if self.unlock == Unlock::Watch && connection.cluster().is_some() {

@@ -12,7 +12,7 @@ use super::options::TokenOptions;
 use crate::connection::{Channel, Connection};
 use crate::strategy::queue::{Queue, holds, options::FairOptions};
 
-/// The backend for the permits. It is made on first use, because only their users have the rights that it needs.
+/// The backend for the permits. It is created on first use, because it needs permissions that other users may lack.
 pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: &Channel, has_batches: bool) -> Lazy {
     let fence_outlives = if options.fencing { options.fence_outlives } else { Duration::ZERO };
     let of_fair = FairOptions::new().with_prefix(&options.prefix).with_fence_outlives(fence_outlives);
@@ -31,7 +31,7 @@ pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: 
 }
 
 impl Token {
-    /// Acquires a permit, or refuses the mode. It waits only with `stop`.
+    /// Acquires a permit, or refuses an unsupported mode. Without `stop`, it tries only once.
     pub(super) fn acquire_permit<'a>(
         &'a self,
         claim: &'a Claim,
@@ -39,7 +39,7 @@ impl Token {
     ) -> BoxFuture<'a, Result<Option<Grant>>> {
         Box::pin(async move {
             claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-            // Bad input is refused before the first use sends its requests.
+            // Checks the input before `permits` is created, because creating it sends requests.
             self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
             self.entries.key(&claim.key, "acquire")?;
             let mut granted = match stop {
@@ -53,7 +53,7 @@ impl Token {
         })
     }
 
-    /// Whether `claim` may have left something with the private backend.
+    /// Whether `claim` belongs to the backend `permits`.
     pub(super) fn is_permit(&self, claim: &Claim) -> bool {
         !claim.mode.is_exclusive() && self.supports(claim.mode)
     }
@@ -69,7 +69,7 @@ impl Token {
     /// Counts the holds of a group. `subscribed` is the number of clients on the channel of its releases.
     pub(super) async fn inspect_group(&self, key: &LockKey, subscribed: Option<u64>) -> Result<Inspection> {
         let mut inspection = holds::inspect(&self.connection, &self.entries, key).await?;
-        // Writers do not queue. Those that wait for permits do, and most of them are subscribed, too.
+        // Writers only subscribe. Waiters for permits queue, and most also subscribe, so a sum would count them twice.
         inspection.waiters = inspection.waiters.max(subscribed);
         Ok(inspection)
     }

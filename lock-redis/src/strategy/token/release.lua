@@ -6,7 +6,7 @@
 -- the lock.
 -- A full server accepts every command here (S26a).
 
-local lock, fence = unpack(KEYS) -- The fence comes only with a token.
+local lock, fence = unpack(KEYS) -- `fence` is passed only with a token.
 local value, channel, publish, token = unpack(ARGV) -- `publish` is PUBLISH or SPUBLISH. An empty channel: no message.
 
 local held = redis.pcall('GET', lock)

@@ -4,7 +4,7 @@
 --
 -- Returns 1, or 0 if the claim does not hold the lock.
 
-local lock, fence = unpack(KEYS) -- The fence comes only with fencing tokens.
+local lock, fence = unpack(KEYS) -- `fence` is passed only with fencing tokens.
 local value, ttl, fence_ttl, is_last, token = unpack(ARGV)
 
 local held = redis.pcall('GET', lock)

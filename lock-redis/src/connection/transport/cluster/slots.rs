@@ -49,7 +49,7 @@ pub(super) fn slots(range: Value, answered_by: &Address) -> Option<Slots> {
     let mut master = master.into_iter();
     let host = redis::from_redis_value::<Option<String>>(master.next()?).ok()?;
     let port = redis::from_redis_value(master.next()?).ok()?;
-    // A node that does not know its own host leaves it out. Then the master is the node that was asked.
+    // If the reply has no host for the master, the host is that of the node that was asked.
     let host = host.filter(|host| !matches!(&**host, "" | "?")).unwrap_or_else(|| answered_by.host.clone());
     Some(Slots { first, last, master: Address { host, port } })
 }

@@ -1,7 +1,7 @@
-//! Notices a failover that no reply shows: the old master is cut off from its peers, or gets no request.
+//! Detects a failover that requests do not reveal, because the old master is cut off from its peers or gets none.
 //!
-//! The masters are asked for the slots in turn. `CLUSTER SLOTS` does not show which of two answers is newer. So other
-//! masters are accepted only if more than half of the old and the new ones together name them.
+//! The masters are asked for the slots in turn. `CLUSTER SLOTS` does not show which of two answers is newer. So a new
+//! set of masters needs a majority of the votes of all old and new masters.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const INTERVAL: Duration = Duration::from_millis(400);
 /// Makes `cluster` follow its failovers. It never returns.
 pub(crate) async fn run(cluster: &Cluster) {
     let (mut round, mut due) = (Vec::new(), Instant::now() + INTERVAL);
-    // A silent master delays no other, and has one question at a time.
+    // The checks run concurrently, so a silent master delays no other. Each master has at most one check.
     let (mut checks, mut asked) = (FuturesUnordered::new(), HashSet::new());
     let start = fastrand::usize(..);
     loop {
@@ -48,7 +48,7 @@ pub(crate) async fn run(cluster: &Cluster) {
     }
 }
 
-/// Asks one master. If it names other masters than ours, asks them all. A node that fails has no vote.
+/// Asks one master for the slots. If it names another set of masters, they all vote. A node that fails has no vote.
 async fn check(cluster: &Cluster, master: &Address) {
     let (ours, limit) = (cluster.known_masters(), cluster.options.login_limit());
     if !ours.contains(master) {
@@ -57,14 +57,15 @@ async fn check(cluster: &Cluster, master: &Address) {
     let Ok(slots) = cluster.ask_for_slots(master, limit).await else { return };
     let theirs = masters_in(&slots);
     if theirs.is_empty() || theirs == ours {
-        // A node that lagged behind may have led us to a former master again.
+        // An outdated node may have made this client connect to a former master again.
         cluster.close_former();
         cluster.confirm(master, &slots);
         return;
     }
     let mut answers: FuturesUnordered<_> = ours.union(&theirs).map(|node| cluster.ask_for_slots(node, limit)).collect();
     let mut missing = answers.len() / 2 + 1;
-    // The votes come at about the same time. If the nodes still disagree, the next turn asks them again.
+    // Votes arrive at about the same time, so the wait is shorter after the first agreeing one. Without a majority, the
+    // next check asks again.
     let mut patience = limit;
     while let Ok(Some(answer)) = timeout(patience, answers.next()).await {
         let Some(slots) = answer.ok().filter(|slots| masters_in(slots) == theirs) else { continue };

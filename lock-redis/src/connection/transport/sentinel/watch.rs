@@ -1,7 +1,7 @@
 //! Notices that the sentinels name another master, although the old one still answers.
 //!
-//! Each sentinel is asked at intervals, because its message `+switch-master` can be lost or forbidden. The message only
-//! makes all sentinels be asked at once. Without an answer that counts, the connection stays as it is.
+//! Each sentinel is asked at intervals, because its message `+switch-master` can be lost or forbidden. When that
+//! message arrives, all sentinels are asked at once. Until they agree on another master, nothing changes.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -43,7 +43,7 @@ struct Watch<'a> {
     answers: Mutex<Vec<Option<Answer>>>,
     /// A sentinel has announced a failover.
     switched: Arc<Notify>,
-    /// A minority has left our master.
+    /// A minority of the sentinels has switched from our master to another.
     in_doubt: Notify,
 }
 
@@ -51,7 +51,7 @@ struct Watch<'a> {
 struct Answer {
     master: Arc<str>,
     asked_at: Moment,
-    /// When this sentinel last named the master that was ours.
+    /// When this sentinel last agreed with this client about the master.
     agreed_at: Option<Moment>,
 }
 
@@ -66,7 +66,7 @@ impl Watch<'_> {
                 match failure.kind() {
                     ErrorKind::Unavailable => {}
                     ErrorKind::Unsupported => sentinel = given.clone(),
-                    // Reading the secrets again may be expensive, so a sentinel that is down does not cause it.
+                    // Only a refusal reloads the secrets, because that may be expensive.
                     _ => _ = join(self.connector.options.login(), sleep(AFTER_REFUSAL)).await,
                 }
             }
@@ -74,8 +74,8 @@ impl Watch<'_> {
         }
     }
 
-    /// Returns after an answer has decided a failover. If the address is that of a load balancer, one outdated sentinel
-    /// could otherwise do so again and again.
+    /// Keeps asking one sentinel. Returns when its answer has decided a failover, so that the caller reconnects. Behind
+    /// a load balancer, the connection could otherwise stay with an outdated sentinel that decides again and again.
     async fn ask_on_one_connection(&self, number: usize, sentinel: &Client) -> RedisResult<()> {
         let (options, mut tasks) = (&self.connector.options, JoinSet::new());
         let limit = options.login_limit();
@@ -125,18 +125,18 @@ impl Watch<'_> {
         if votes.count() > answers.len() / 2 {
             return true;
         }
-        // A sentinel that has never named our master may have missed the last failover.
+        // A sentinel that has never named our master is ignored, because it may have missed the last failover.
         if agreed_at >= Some(since) {
             self.in_doubt.notify_one();
         }
         false
     }
 
-    /// Leaves our master for the `named` one, unless that is its replica. Sentinels name a replica if they have
+    /// Switches to the `named` server, unless it is a replica of our master. Sentinels name a replica if they have
     /// restarted with a configuration from before the last failover.
     async fn follow(&self, named: &Client, asked_at: Moment) -> bool {
         let options = &self.connector.options;
-        // By default, this and the interval are less than a second.
+        // With the default options, this timeout plus `INTERVAL` is less than a second.
         let limit = options.request_limit / 5 * 2;
         let role = async {
             let mut session = Session::open(named, AsyncConnectionConfig::new(), options, limit).await?;
@@ -151,7 +151,7 @@ impl Watch<'_> {
         self.connector.follow(&name(named), asked_at)
     }
 
-    /// A minority decides by the same rule as for a new connection.
+    /// Whenever a minority names another master, decides by the same rule as for a new connection.
     async fn resolve_doubts(&self) {
         let options = &self.connector.options;
         loop {

@@ -5,7 +5,8 @@
 lock, fence, queue, alive, holds = unpack(KEYS)
 value, entry, fence_ttl, publish, channels, pickup_ttl, ttl, life, last_ticket = unpack(ARGV)
 
--- After how many ms a claim behind a writer asks again. A writer wakes nobody if it is killed, or of release 0.1.0.
+-- After how many ms a claim behind a waiting writer asks again. That writer wakes nobody when it leaves the queue if it
+-- is killed, or if it runs version 0.1.0.
 local BEHIND_WRITER = 1000
 
 local time = clock()
@@ -41,8 +42,8 @@ end
 -- Gives the claim its whole ttl in the group, if it has a hold, or if it fits and nobody waits.
 local function enter()
   if is_live(now) then
-    -- The claim was admitted, or the reply to its last request was lost.
-    -- After this write a full server accepts the others.
+    -- The claim was admitted, or the reply to its last request was lost. A full server accepts this removal, and then
+    -- accepts the script's later writes too.
     remove(entry)
   elseif has_waiters or not fits(value, now) then
     return nil

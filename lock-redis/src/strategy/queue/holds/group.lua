@@ -1,22 +1,22 @@
 
 -- The group of a lock: the readers and permits that hold it together. The scripts for holds contain `queue.lua` and
--- this text. The value of their claim is `<claim>~<size>[:label]`, where the size 0 means a reader.
--- The set `holds` has the value of each claim, with its last ms by the server's clock.
+-- this text. The value of their claim is `<claim>~<size>[:label]`, where the size 0 means a reader. The set `holds` has
+-- the value of each claim. Its score is the hold's expiry time, in ms of the server's clock.
 
--- The value of a lock that a group holds. The set counts only while the lock has it, so the holds end with it.
+-- The value of a lock that a group holds. The set is valid only while the lock has this value.
 local GROUP = '~shared'
 
 local function is_live(now)
   return tonumber(redis.call('ZSCORE', holds, value) or 0) >= now
 end
 
--- Whether a forced release has ended the claim's hold in this group. A late acquiring request may have added it again.
+-- Whether a forced release has ended the claim's hold in this group. A late acquire request may have added it again.
 -- The score of the mark is negative, so it counts as no hold, and stays until the group ends.
 local function is_forced()
   return redis.call('ZSCORE', holds, '~forced:' .. value)
 end
 
--- Whether the live holds admit the claim with this value. A writer has no size.
+-- Whether the group has room for the claim with this value. A writer has no size, and never fits.
 local function fits(hold, now)
   local size = tonumber(string.match(hold, '^%x+~(%d+)'))
   return size and (size == 0 or redis.call('ZCOUNT', holds, text(now), '+inf') < size)
@@ -27,7 +27,7 @@ local function prolong(hold, ends)
   redis.call('ZADD', holds, 'GT', text(ends), hold)
 end
 
--- Another hold may need the fence for longer.
+-- Extends the fence's ttl. It never shortens it, because another hold may need the fence for longer.
 local function keep_fence()
   if redis.call('PTTL', fence) < tonumber(fence_ttl) then redis.call('PEXPIRE', fence, fence_ttl) end
 end
@@ -57,7 +57,7 @@ local function admit(now)
     if not first then return 0 end
     if first == entry or tonumber(redis.call('ZSCORE', alive, first) or 0) > now then
       local claim, rest, its_ttl, channel = parse(first)
-      -- Nobody passes a client of a later version.
+      -- An entry of a later version cannot be parsed, and must not be overtaken.
       if not claim then return 0 end
       if first == entry then channel = false end
       local may_publish = channel and publish ~= ''

@@ -11,12 +11,12 @@ if not queue then holds = fence end
 
 local held = redis.pcall('GET', lock)
 if read_error(held) then return held end
--- For an interrupted grant, the lock has a foreign holder.
+-- If the grant was interrupted, treat the lock as held by another client.
 if held and is_interrupted(fence, token) then held = true end
 local latest = held == GROUP and redis.call('ZREVRANGE', holds, 0, 1) or {}
 local released, now, remaining = 0, nil, nil
 if held == value or (latest[1] == value and not latest[2]) then
-  -- The lock was only handed over to the claim, or ends with its hold.
+  -- The lock is only reserved for the claim, or the claim has the last hold.
   redis.call('DEL', lock, holds)
   released, held = 1, false
 elseif latest[1] then
@@ -39,7 +39,8 @@ local function serve()
   end
   if not remaining then return 0, true end
   local left, writer, channel = admit(now)
-  -- The writer sleeps until the former end of the group or its heartbeat, and the other holders may be dead.
+  -- The group now expires earlier than the waiting writer expects. Wake the writer, so that it learns the new time. The
+  -- other holders may be dead, and would then never wake it.
   local ends_early = latest[1] == value and remaining < 2 * pickup_ttl
   if channel and ends_early then send(channel, writer .. ' 0 0') end
   return left, true
@@ -47,14 +48,14 @@ end
 
 local left = 0
 if queue and redis.call('EXISTS', queue) == 1 then
-  -- The hold stays released if the queue or the fence is not what it should be.
+  -- `pcall`, so that the release succeeds even if the queue or the fence is unusable.
   local done, to_do, is_held = pcall(serve)
   if done then left, held = to_do or 0, is_held end
   if remaining then settle(now) end
 end
 if released == 1 and not held and publish ~= '' then
-  -- The users of `Fair` need no right to this channel. Since Redis 7.0 a script can test it without an entry in the
-  -- ACL log.
+  -- The users of `Fair` need no permission for this channel. Since Redis 7.0 a script can test it without an entry in
+  -- the ACL log.
   local is_known, is_allowed = pcall(redis.acl_check_cmd, publish, token_channel, '0')
   if is_allowed or not is_known then send(token_channel, '0') end
 end

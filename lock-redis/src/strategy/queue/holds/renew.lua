@@ -11,7 +11,7 @@ local held = redis.pcall('GET', lock)
 if held ~= GROUP or not is_live(now) or is_forced() or is_interrupted(fence, token) then
   return replica_error(lock) or read_error(held) or 0
 end
--- No hold is empty, so this removes nothing. After this write a full server accepts the others.
+-- This ZREM removes nothing. A full server accepts it, and then accepts the script's later writes too.
 redis.call('ZREM', holds, '')
 keep_fence()
 if is_last == '1' then

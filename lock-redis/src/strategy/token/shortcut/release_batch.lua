@@ -19,7 +19,7 @@ if has_own_token or common_token or signs == '++=' then
       unusual[at] = true
     end
   end
-  -- This fails without any lock, too.
+  -- If `locks` is empty, DEL fails, and the script handles every lock.
   local deleted = call('DEL', unpack(locks))
   if type(deleted) == 'number' then
     usual = 1

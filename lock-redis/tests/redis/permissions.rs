@@ -1,4 +1,4 @@
-//! Missing rights and unknown commands. They are reported at connect if possible, are named in the error, and never
+//! Missing permissions and unknown commands. They are reported at connect if possible, are named in the error, and never
 //! cost a lock.
 
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
 use crate::fixture::{key_of, long_limit, millis, pool, reentrant_at, renewed, token_at};
 
-/// A server with a user `app` with these rights.
-pub(crate) fn server_for(rights: &str) -> (RedisServer, String) {
-    let server = RedisServer::builder().config("user", &format!("app on >secret {rights}")).start().unwrap();
+/// A server with a user `app` with these permissions.
+pub(crate) fn server_for(permissions: &str) -> (RedisServer, String) {
+    let server = RedisServer::builder().config("user", &format!("app on >secret {permissions}")).start().unwrap();
     let url = format!("redis://app:secret@{}", server.addr());
     (server, url)
 }
@@ -23,7 +23,7 @@ async fn both(url: &str) -> [Arc<dyn Backend>; 2] {
     [Arc::new(token_at(url).await.unwrap()), Arc::new(reentrant_at(url).await.unwrap())]
 }
 
-/// The message to the waiters is only a hint. The lock must be released even if the user has lost the right to publish.
+/// The message to the waiters is only a hint. The lock must be released even if the user has lost the permission to publish.
 #[tokio::test]
 async fn a_refused_notification_does_not_prevent_the_release() {
     for refusal in ["-publish", "resetchannels"] {
@@ -70,11 +70,11 @@ async fn each_missing_command_is_named_at_connect() {
 }
 
 #[tokio::test]
-async fn a_reentrant_lock_needs_only_the_documented_rights() {
-    let rights = "+hello +select +info +client +evalsha +eval +get +set +del +time +pttl +pexpire +hset +hmget +hdel \
+async fn a_reentrant_lock_needs_only_the_documented_permissions() {
+    let permissions = "+hello +select +info +client +evalsha +eval +get +set +del +time +pttl +pexpire +hset +hmget +hdel \
                   +ping +publish +subscribe +unsubscribe";
     let keys = "~jobs:* ~hasp-fence:* ~hasp-probe-* resetchannels &redisson_lock__channel:*";
-    let (_server, url) = server_for(&format!("{keys} {rights}"));
+    let (_server, url) = server_for(&format!("{keys} {permissions}"));
     let backend: Arc<dyn Backend> = Arc::new(reentrant_at(&url).await.unwrap());
     assert_eq!(backend.guarantees().wake_up, WakeUp::Push);
     let lock = renewed(&backend, millis(5_000)).lock("jobs:1").unwrap().with_owner(&lock_core::Owner::random());
@@ -92,7 +92,7 @@ async fn a_missing_key_pattern_is_named() {
     assert_eq!(error.kind(), ErrorKind::Rejected);
     assert!(error.to_string().contains("the key `hasp-fence:{hasp:hasp-probe-"), "{error}");
 
-    // Without a prefix, the user may have rights to the keys of the locks and not to the test key.
+    // Without a prefix, the user may have permissions for the keys of the locks and not to the test key.
     let (_server, url) = server_for("~job ~hasp-fence:* &* +@all");
     let plain = TokenOptions::new().with_prefix("");
     let token =
@@ -110,9 +110,9 @@ async fn a_missing_key_pattern_is_named() {
     }
 }
 
-/// Whichever right is revoked: every key has a ttl, and a failed acquisition leaves no lock.
+/// Whichever permission is revoked: every key has a ttl, and a failed acquisition leaves no lock.
 #[tokio::test]
-async fn a_revoked_right_leaves_no_lock_behind() {
+async fn a_revoked_permission_leaves_no_lock_behind() {
     let commands = ["get", "set", "del", "pttl", "pexpire", "time", "hset", "hmget", "hdel"];
     for command in commands {
         let (server, url) = server_for("~* &* +@all");
@@ -199,5 +199,5 @@ async fn unlocking_by_watch_deletes_nothing_if_multi_is_refused() {
     // The test lock must outlast round trips that are longer than the shortest ttl.
     proxy.set_delay(Direction::ToClient, Token::GUARANTEES.min_ttl);
     let error = Token::from_connection(connection, by_watch).await.unwrap_err();
-    assert!(error.to_string().contains("'multi'"), "the constructor reports the missing right: {error}");
+    assert!(error.to_string().contains("'multi'"), "the constructor reports the missing permission: {error}");
 }
