@@ -6,7 +6,7 @@ use redis::{AsyncConnectionConfig, Client, RedisResult};
 use tokio::task::JoinSet;
 
 use crate::ConnectionOptions;
-use crate::connection::transport::dialer::Dialer;
+use crate::connection::transport::socket_opener::SocketOpener;
 
 /// Opens a connection for the checks of `hasp doctor`. It does not reconnect.
 ///
@@ -15,8 +15,8 @@ use crate::connection::transport::dialer::Dialer;
 pub async fn connect(client: &Client, options: &ConnectionOptions) -> RedisResult<MultiplexedConnection> {
     // The response timeout is set after the login, which may take longer.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
-    let (dialer, mut tasks) = (Dialer::new(client, options, &options.login().await)?, JoinSet::new());
-    let mut connection = dialer.connect_within(options.connect_limit, config, &mut tasks).await?;
+    let (opener, mut tasks) = (SocketOpener::new(client, options, &options.login().await)?, JoinSet::new());
+    let mut connection = opener.connect_within(options.connect_limit, config, &mut tasks).await?;
     connection.set_response_timeout(options.request_limit);
     tasks.detach_all();
     Ok(connection)

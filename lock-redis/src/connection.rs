@@ -47,13 +47,12 @@ use self::sharding::Sharding;
 use self::subscriber::Subscriber;
 use self::subscriptions::Subscriptions;
 use self::transport::cluster::Cluster;
-use self::transport::connector::Server;
-use self::transport::dedicated::Purpose;
+use self::transport::dedicated::{DedicatedConnection, Purpose};
 use self::transport::manager::Managed;
 use self::transport::multiplexed::Multiplexed;
-use self::transport::pinned::Pinned;
 use self::transport::pool::NamedPool;
 use self::transport::pubsub::PubSub;
+use self::transport::reconnector::Server;
 use self::transport::sentinel::Sentinels;
 use self::transport::{ConnectionKind, Transport};
 pub use self::ttl::{Digits, Ttl};
@@ -105,7 +104,7 @@ use crate::wire::address;
 pub struct Connection {
     transport: Arc<Transport>,
     subscriptions: Option<Arc<Subscriptions>>,
-    pinned: Option<NamedPool>,
+    dedicated_pool: Option<NamedPool>,
     options: ConnectionOptions,
 }
 
@@ -405,8 +404,8 @@ impl Connection {
     pub async fn from_pool(pool: Pool, options: ConnectionOptions) -> Result<Self> {
         options.check()?;
         let pool = NamedPool::new(pool, &options);
-        let pinned = Some(pool.clone());
-        Ok(Self { pinned, ..Self::new(ConnectionKind::Pool(pool), None, options).await? })
+        let dedicated_pool = Some(pool.clone());
+        Ok(Self { dedicated_pool, ..Self::new(ConnectionKind::Pool(pool), None, options).await? })
     }
 
     /// Adds a pool of connections to the same server and database, for requests that need a dedicated connection:
@@ -430,7 +429,7 @@ impl Connection {
     #[cfg(feature = "deadpool")]
     #[must_use]
     pub fn with_pool(mut self, pool: Pool) -> Self {
-        self.pinned = Some(NamedPool::new(pool, &self.options));
+        self.dedicated_pool = Some(NamedPool::new(pool, &self.options));
         self
     }
 
@@ -529,7 +528,7 @@ impl Connection {
         let are_wanted = self.options.batches && !self.options.quick_start;
         let Some(multiplexed) = self.transport.own().filter(|_| are_wanted) else { return false };
         let sharding = Arc::new(Sharding::new(Arc::clone(multiplexed), prefix));
-        if let Err(failure) = Box::pin(sharding.link_to_one_server()).await {
+        if let Err(failure) = Box::pin(sharding.socket_to_one_server()).await {
             sharding::log_no_batches(&self.server(), &failure.problem());
         }
         if !sharding.may_be_one_server() {
@@ -602,7 +601,7 @@ impl Connection {
     /// Returns the request timeout while it has [grown](lock_core::backend::RequestLimit) because the server is slow.
     #[must_use]
     pub fn grown_request_limit(&self) -> Option<Duration> {
-        self.transport.grown_limit()
+        self.transport.grown_timeout()
     }
 
     /// Closes connections that are older than a second, so that the next request reconnects. Use it when this is the
@@ -669,8 +668,8 @@ impl Connection {
         options: ConnectionOptions,
     ) -> Result<Self> {
         let transport = Arc::new(Transport::new(kind, options.request_limit));
-        let connection = Self { transport, subscriptions, pinned: None, options };
-        let opened = connection.transport.open(connection.options.login_limit()).await;
+        let connection = Self { transport, subscriptions, dedicated_pool: None, options };
+        let opened = connection.transport.open(connection.options.login_timeout()).await;
         opened.map_err(|failure| explain(&failure.at_start(), "redis", CONNECT))?;
         if !connection.checks_later() {
             connection.transport.check_server().await?;
@@ -700,26 +699,25 @@ impl Connection {
     }
 
     pub(crate) fn pool(&self) -> Option<&NamedPool> {
-        self.pinned.as_ref()
+        self.dedicated_pool.as_ref()
     }
 
     /// A dedicated connection to the server that has `key`, or `None` if there is no way to get one.
-    pub(crate) async fn pin(&self, key: &str, purpose: Purpose) -> Result<Option<Pinned>, Failure> {
-        match (self.transport.pin(key, purpose).await?, &self.pinned) {
-            (None, Some(pool)) => Pinned::from_pool(pool, self.options.request_limit).await.map(Some),
-            (pinned, _) => Ok(pinned),
+    pub(crate) async fn dedicated(&self, key: &str, purpose: Purpose) -> Result<Option<DedicatedConnection>, Failure> {
+        match (self.transport.dedicated(key, purpose).await?, &self.dedicated_pool) {
+            (None, Some(pool)) => DedicatedConnection::from_pool(pool, self.options.request_limit).await.map(Some),
+            (dedicated, _) => Ok(dedicated),
         }
     }
 
     /// Chooses a key for a test. In a cluster, this is the first of `candidates` whose master answers, so that a master
     /// which is down does not fail the constructor.
-    pub(crate) fn testable<T>(&self, candidates: impl Fn(u32) -> T, key: impl Fn(&T) -> String) -> T {
+    pub(crate) fn choose_for_test<T>(&self, candidates: impl Fn(u32) -> T, key: impl Fn(&T) -> String) -> T {
         // If the prefix has a hash tag, all candidates have the same slot.
         let find = |cluster: &Cluster| (0..1_000).map(&candidates).find(|one| cluster.has_answered_for(&key(one)));
         self.cluster().and_then(find).unwrap_or_else(|| candidates(0))
     }
 
-    /// The cluster, if this is a connection to one.
     pub(crate) fn cluster(&self) -> Option<&Cluster> {
         self.transport.cluster()
     }
@@ -744,7 +742,7 @@ impl fmt::Debug for Connection {
         f.debug_struct("Connection")
             .field("transport", &self.transport)
             .field("pushes", &self.has_pushes())
-            .field("pool", &self.pinned.is_some())
+            .field("pool", &self.dedicated_pool.is_some())
             .field("options", &self.options)
             .finish()
     }

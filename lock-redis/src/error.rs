@@ -32,9 +32,9 @@ pub(crate) enum Cause {
     /// The client failed, or the server refused.
     Redis(RedisError),
     /// No reply came within the request timeout.
-    Limit(Duration),
+    Timeout(Duration),
     /// No connection was open within the connect timeout.
-    Login(Duration),
+    ConnectTimeout(Duration),
     /// The pool had no free connection; the text says why.
     Pool(String),
     /// The master has applied the write, but too few replicas have; the text says how many.
@@ -59,7 +59,6 @@ impl Failure {
         self
     }
 
-    /// Notes that the request had not been sent yet.
     pub(crate) fn before_sending(mut self) -> Self {
         self.unsent = true;
         self
@@ -114,13 +113,11 @@ impl Failure {
         Self { awaits_secrets: false, ..self }
     }
 
-    /// Adds the command or key that the server refuses.
     pub(crate) fn forbidden(mut self, step: String) -> Self {
         self.forbidden = Some(step);
         self
     }
 
-    /// Replaces the cause, and keeps the server.
     pub(crate) fn with_cause(mut self, cause: Cause) -> Self {
         self.cause = cause;
         self
@@ -176,7 +173,7 @@ impl Failure {
     /// Whether the server may no longer be the master.
     pub(crate) fn suggests_failover(&self) -> bool {
         match &self.cause {
-            Cause::Limit(_) | Cause::Login(_) => true,
+            Cause::Timeout(_) | Cause::ConnectTimeout(_) => true,
             Cause::Redis(error) => {
                 self.unsent || error.is_io_error() || error.redirect_node().is_some() || blames_server(error)
             }
@@ -232,7 +229,7 @@ impl From<Cause> for Failure {
 
 impl From<RedisError> for Failure {
     fn from(error: RedisError) -> Self {
-        if is_torn(&error) {
+        if is_truncated(&error) {
             return Cause::Redis(io::Error::new(io::ErrorKind::UnexpectedEof, "inside a reply").into()).into();
         }
         Cause::Redis(without_arguments(error)).into()
@@ -240,7 +237,7 @@ impl From<RedisError> for Failure {
 }
 
 /// Whether the connection has ended inside a reply. Only the parser's text tells this from a reply that is not RESP.
-pub(crate) fn is_torn(error: &RedisError) -> bool {
+pub(crate) fn is_truncated(error: &RedisError) -> bool {
     error.kind() == redis::ErrorKind::Parse && error.to_string().contains("\nUnexpected end of input")
 }
 
@@ -307,10 +304,10 @@ impl Diagnosis {
 impl Cause {
     fn diagnose(&self, server: &str) -> Diagnosis {
         match self {
-            Self::Limit(limit) => {
+            Self::Timeout(limit) => {
                 Diagnosis::outage(Effect::Unknown, format!("{server} did not answer within {limit:?}"), NO_ANSWER)
             }
-            Self::Login(limit) => Diagnosis::outage(
+            Self::ConnectTimeout(limit) => Diagnosis::outage(
                 Effect::None,
                 format!("{server} did not answer within {limit:?}"),
                 Advice::about(

@@ -19,7 +19,7 @@ pub const ACQUIRE_SHORTCUT: Shortcut = token::shortcut::ACQUIRE;
 pub const RELEASE_SHORTCUT: Shortcut = token::shortcut::RELEASE;
 
 /// The beginning of the channels on which fair locks are handed over.
-pub const FAIR_CHANNELS: &str = queue::texts::GRANTED;
+pub const FAIR_CHANNELS: &str = queue::input::GRANTED;
 
 /// The same strategy with other scripts, for example one with a deliberate flaw.
 pub fn token_with_scripts(mut token: Token, texts: Scripts<&'static str>) -> Token {

@@ -25,7 +25,7 @@ const REFUSED: i64 = 2;
 /// the lock first, and ignore a refused message (`pcall`), because a message is only a hint.
 #[derive(Debug)]
 pub struct Channel {
-    rights: Rights,
+    permissions: Permissions,
     sharded: bool,
     poll_interval: Duration,
     /// Whether the warning about a refused message has been logged.
@@ -43,7 +43,7 @@ impl Channel {
         match (Self::probe_on(connection, &channel_of("probe"), backend).await, connection.cluster()) {
             (Err(error), Some(cluster)) if error.kind() == ErrorKind::Unavailable => {
                 cluster.find_answering().await;
-                let sample = connection.testable(|number| channel_of(&format!("probe-{number}")), String::clone);
+                let sample = connection.choose_for_test(|number| channel_of(&format!("probe-{number}")), String::clone);
                 Self::probe_on(connection, &sample, backend).await
             }
             (probed, _) => probed,
@@ -52,24 +52,24 @@ impl Channel {
 
     async fn probe_on(connection: &Connection, sample: &str, backend: &str) -> Result<Self> {
         connection.transport().open_pubsub().await.map_err(|failure| explain(&failure.at_start(), backend, CONNECT))?;
-        let rights = if connection.checks_later() {
-            let (checked, rights) =
-                join(connection.transport().check_server(), rights(connection, sample, backend)).await;
-            checked.and(rights)?
+        let permissions = if connection.checks_later() {
+            let (checked, permissions) =
+                join(connection.transport().check_server(), permissions(connection, sample, backend)).await;
+            checked.and(permissions)?
         } else {
-            rights(connection, sample, backend).await?
+            permissions(connection, sample, backend).await?
         };
-        Ok(Self::new(connection, rights))
+        Ok(Self::new(connection, permissions))
     }
 
     /// Like [`probe`](Self::probe), for a server whose version has already been checked.
     pub(crate) async fn of_checked(connection: &Connection, sample: &str) -> Result<Self> {
-        rights(connection, sample, "redis").await.map(|rights| Self::new(connection, rights))
+        permissions(connection, sample, "redis").await.map(|permissions| Self::new(connection, permissions))
     }
 
-    fn new(connection: &Connection, rights: Rights) -> Self {
+    fn new(connection: &Connection, permissions: Permissions) -> Self {
         Self {
-            rights,
+            permissions,
             sharded: connection.transport().is_sharded(),
             poll_interval: connection.options().poll_interval,
             has_warned: AtomicBool::new(false),
@@ -89,7 +89,7 @@ impl Channel {
     /// Returns the channel that a release publishes on, or an empty string if the user has no permission to publish.
     #[must_use]
     pub fn to_publish<S: Default>(&self, name: S) -> S {
-        if self.rights.publish { name } else { S::default() }
+        if self.permissions.publish { name } else { S::default() }
     }
 
     /// Returns the meaning of the result of a release script: 1 if the lock is released, 2 if it is released and the
@@ -137,7 +137,7 @@ impl Channel {
     /// Returns whether waiters are woken by push; if not, they poll.
     #[must_use]
     pub fn pushes(&self) -> bool {
-        self.rights.publish && self.rights.subscribe
+        self.permissions.publish && self.permissions.subscribe
     }
 
     /// Waits for the lock whose releases are published on `name`. `is_dedicated` says that each attempt needs a
@@ -147,7 +147,7 @@ impl Channel {
         connection: &Connection,
         name: impl Fn() -> String + Send + Sync,
         stop: &Stop,
-        is_pinned: bool,
+        is_dedicated: bool,
         attempt: &A,
     ) -> Result<Option<Grant>>
     where
@@ -158,14 +158,14 @@ impl Channel {
         let subscriber = connection.subscriber().filter(|_| self.pushes());
         let attempt = || {
             if let Some(subscriber) = subscriber.filter(|_| stop.is_waiting()) {
-                subscriber.ensure_owner();
+                subscriber.ensure_worker();
             }
             match connection.transport().pool() {
                 None => Either::Left(attempt()),
                 Some(pool) => Either::Right(Box::pin(async {
                     tokio::select! {
                         biased;
-                        permit = pool.waiter_permit(is_pinned) => {
+                        permit = pool.waiter_permit(is_dedicated) => {
                             // Created here, because a future that an async block captures is stored twice.
                             permit.run(attempt()).await
                         }
@@ -178,16 +178,15 @@ impl Channel {
             return Box::pin(wait::poll(stop, self.poll_interval, &attempt)).await;
         };
         if let Some(subscription) = subscriber.subscriptions.rejoin(&name) {
-            subscriber.ensure_owner();
+            subscriber.ensure_worker();
             return Box::pin(wait::subscribed(stop, &attempt, &subscription)).await;
         }
         wait::notified(stop, &attempt, || async { Ok(subscriber.join(&name()).await) }).await
     }
 }
 
-/// The user's permissions for a channel.
 #[derive(Clone, Copy, Debug)]
-struct Rights {
+struct Permissions {
     /// Releases can notify waiters.
     publish: bool,
     /// Waiters can subscribe.
@@ -195,7 +194,11 @@ struct Rights {
 }
 
 /// Tests the permissions for one channel.
-fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) -> BoxFuture<'a, Result<Rights>> {
+fn permissions<'a>(
+    connection: &'a Connection,
+    channel: &'a str,
+    backend: &'a str,
+) -> BoxFuture<'a, Result<Permissions>> {
     Box::pin(async move {
         let transport = connection.transport();
         let mut command = redis::cmd(publish(transport.is_sharded()));
@@ -222,7 +225,7 @@ fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) ->
                 name: NO_DANGER,
                 "waiters poll, because the client for pub/sub leads to another server; check the URL in `with_pubsub`"
             );
-            return Ok(Rights { publish: true, subscribe: false });
+            return Ok(Permissions { publish: true, subscribe: false });
         }
         let publish = permitted(subscribers.map(drop), backend)?;
         if !publish || (connection.has_pushes() && !subscribe) {
@@ -235,7 +238,7 @@ fn rights<'a>(connection: &'a Connection, channel: &'a str, backend: &'a str) ->
                  SUBSCRIBE, and in a cluster SPUBLISH, SSUBSCRIBE, SUNSUBSCRIBE, MULTI and EXEC"
             );
         }
-        Ok(Rights { publish, subscribe })
+        Ok(Permissions { publish, subscribe })
     })
 }
 

@@ -20,7 +20,7 @@ use crate::error::{Cause, Failure};
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a subscription may stay without credentials before it is replaced. Its runtime may have stopped.
-const FIRST_VALUE_LIMIT: Duration = Duration::from_secs(60);
+const FIRST_VALUE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A user and password that the program replaces when they change, for example when it reads a secret again.
 ///
@@ -184,7 +184,7 @@ impl Subscription {
 
     fn is_stale(&self) -> bool {
         let age = || Moment::now().saturating_duration_since(self.since);
-        self.latest.has_changed().is_err() || (self.latest.borrow().is_none() && age() > FIRST_VALUE_LIMIT)
+        self.latest.has_changed().is_err() || (self.latest.borrow().is_none() && age() > FIRST_VALUE_TIMEOUT)
     }
 }
 

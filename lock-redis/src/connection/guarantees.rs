@@ -19,5 +19,5 @@ pub(crate) const ONE_SERVER: Guarantees = Guarantees {
     outlives_client: true,
     min_ttl: Ttl::MIN,
     ttl_step: Ttl::STEP,
-    request_limit: ConnectionOptions::REQUEST_LIMIT,
+    request_limit: ConnectionOptions::REQUEST_TIMEOUT,
 };

@@ -26,10 +26,10 @@ impl HandOvers {
     }
 
     /// Receives the hand-overs to `claim` from now on.
-    pub(crate) fn expect(self: &Arc<Self>, claim: u128) -> Expected {
+    pub(crate) fn expect(self: &Arc<Self>, claim: u128) -> HandOverReceiver {
         let woken = Arc::new(Notify::new());
         self.waiters().insert(claim, Arc::clone(&woken));
-        Expected { claim, woken, hand_overs: Arc::clone(self) }
+        HandOverReceiver { claim, woken, hand_overs: Arc::clone(self) }
     }
 
     fn waiters(&self) -> MutexGuard<'_, HashMap<u128, Arc<Notify>>> {
@@ -38,20 +38,20 @@ impl HandOvers {
 }
 
 /// Receives the hand-overs to one claim until it is dropped.
-pub(crate) struct Expected {
+pub(crate) struct HandOverReceiver {
     claim: u128,
     woken: Arc<Notify>,
     hand_overs: Arc<HandOvers>,
 }
 
-impl Expected {
+impl HandOverReceiver {
     /// Ends at the first message after this call, even if that arrives before the future is polled.
     pub(crate) fn next(&self) -> Notified<'_> {
         self.woken.notified()
     }
 }
 
-impl Drop for Expected {
+impl Drop for HandOverReceiver {
     fn drop(&mut self) {
         self.hand_overs.waiters().remove(&self.claim);
     }
@@ -67,7 +67,7 @@ mod tests {
     fn a_hand_over_wakes_only_its_waiter() {
         let hand_overs = Arc::new(HandOvers::default());
         let waiters = [hand_overs.expect(0xab), hand_overs.expect(2)];
-        let woken = waiters.each_ref().map(Expected::next);
+        let woken = waiters.each_ref().map(HandOverReceiver::next);
         assert!(hand_overs.deliver("00ab 0 0") && hand_overs.deliver("0 0 0"));
         assert!(!hand_overs.deliver("2") && !hand_overs.deliver("xy 0 0"));
         assert_eq!(woken.map(FutureExt::now_or_never), [Some(()), None]);

@@ -18,21 +18,21 @@ pub struct Listener {
 impl Listener {
     pub(super) fn new(subscription: Subscription, connection: Connection) -> Self {
         let listener = Self { earlier_releases: subscription.releases(), subscription, connection };
-        listener.ensure_owner();
+        listener.ensure_worker();
         listener
     }
 
     /// Restarts the worker of the subscriptions if its runtime has ended. This runs before each attempt of a waiter.
-    fn ensure_owner(&self) {
+    fn ensure_worker(&self) {
         if let Some(subscriber) = self.connection.subscriber() {
-            subscriber.ensure_owner();
+            subscriber.ensure_worker();
         }
     }
 }
 
 impl WakeSource for Listener {
     fn woken(&self) -> impl Future<Output = ()> + Send {
-        self.ensure_owner();
+        self.ensure_worker();
         self.subscription.woken()
     }
 

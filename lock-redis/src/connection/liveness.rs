@@ -22,7 +22,6 @@ impl Liveness {
         self.answers.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many replies have been counted.
     pub(crate) fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }

@@ -58,13 +58,13 @@ pub struct ConnectionOptions {
 }
 
 impl ConnectionOptions {
-    pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(1);
+    pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
     /// Returns the default options.
     #[must_use]
     pub fn new() -> Self {
         Self {
-            request_limit: Self::REQUEST_LIMIT,
+            request_limit: Self::REQUEST_TIMEOUT,
             is_request_limit_set: false,
             connect_limit: Duration::from_secs(10),
             poll_interval: Duration::from_millis(100),
@@ -233,7 +233,7 @@ impl ConnectionOptions {
     }
 
     /// How long a login may take.
-    pub(crate) fn login_limit(&self) -> Duration {
+    pub(crate) fn login_timeout(&self) -> Duration {
         self.connect_limit.max(self.request_limit)
     }
 
@@ -262,7 +262,7 @@ impl ConnectionOptions {
     }
 
     pub(crate) fn has_default_request_limit(&self) -> bool {
-        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
+        !self.is_request_limit_set && self.request_limit == Self::REQUEST_TIMEOUT
     }
 
     pub(crate) const fn for_urls(mut self) -> Self {

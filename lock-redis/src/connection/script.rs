@@ -18,7 +18,7 @@ pub(crate) use self::calls::Calls;
 pub use self::shortcut::Shortcut;
 use crate::connection::Connection;
 use crate::connection::sharding::Sharding;
-use crate::connection::transport::pinned::Pinned;
+use crate::connection::transport::dedicated::DedicatedConnection;
 use crate::error::{Failure, is_about_key, is_in_script};
 use crate::wire::request::{Request, typed};
 
@@ -134,8 +134,9 @@ impl Script {
     /// Finds out which command of the script, or which key, the server has refused, and adds that to the failure.
     async fn forbidden(&self, connection: &Connection, call: &Call<'_>, failure: Failure) -> Failure {
         let Some(message) = failure.refusal().map(ToOwned::to_owned) else { return failure };
-        if let Some(step) =
-            (is_in_script(&message) || message.contains("user_script:")).then(|| self.step(call, &message)).flatten()
+        if let Some(step) = (is_in_script(&message) || message.contains("user_script:"))
+            .then(|| self.refused_command(call, &message))
+            .flatten()
         {
             return failure.forbidden(step);
         }
@@ -167,18 +168,19 @@ impl Script {
     pub(crate) async fn run_all_on(
         &self,
         connection: &Connection,
-        pinned: &mut Pinned,
+        dedicated: &mut DedicatedConnection,
         calls: &[Call<'_>],
     ) -> Vec<Result<i64, Failure>> {
-        self.run_pipelined(connection, &mut Target::Pinned(pinned), calls).await.into_iter().map(typed).collect()
+        self.run_pipelined(connection, &mut Target::Dedicated(dedicated), calls).await.into_iter().map(typed).collect()
     }
 
     async fn run_each(&self, connection: &Connection, calls: &[Call<'_>]) -> Vec<Result<i64, Failure>> {
         // A batch takes four round trips at a new master, which is too long if the server is slow.
-        let batched = match self.batches(connection).filter(|_| calls.len() > 1 && !are_urgent(connection, calls)) {
-            Some(batches) => batches.run(calls).await,
-            None => vec![None; calls.len()],
-        };
+        let batched =
+            match self.batches(connection).filter(|_| calls.len() > 1 && !should_save_round_trips(connection, calls)) {
+                Some(batches) => batches.run(calls).await,
+                None => vec![None; calls.len()],
+            };
         let left = calls.iter().zip(&batched).filter(|(_, answer)| answer.is_none()).map(|(call, _)| *call);
         let mut alone = self.run_pipelined(connection, &mut Target::Any, &Vec::from_iter(left)).await.into_iter();
         let answers = batched
@@ -196,7 +198,7 @@ impl Script {
     ) -> Vec<Result<Value, Failure>> {
         let mut answers = Vec::with_capacity(calls.len());
         let mut rest = calls;
-        let first = if are_urgent(connection, calls) { Self::eval } else { Self::evalsha };
+        let first = if should_save_round_trips(connection, calls) { Self::eval } else { Self::evalsha };
         while !rest.is_empty() {
             let calls;
             (calls, rest) = rest.split_at(fitting(rest, PIPELINE));
@@ -213,7 +215,7 @@ impl Script {
             for (answer, call) in chunk.iter_mut().zip(calls) {
                 if let Err(failure) = answer
                     && failure.is_command_missing()
-                    && let Some(step) = failure.refusal().and_then(|message| self.step(call, message))
+                    && let Some(step) = failure.refusal().and_then(|message| self.refused_command(call, message))
                 {
                     *answer = Err(failure.clone().forbidden(step));
                 }
@@ -223,7 +225,6 @@ impl Script {
         answers
     }
 
-    /// The command that runs the script by its digest.
     fn evalsha(&self, call: &Call<'_>) -> Cmd {
         call.command("EVALSHA", &self.digest)
     }
@@ -236,7 +237,7 @@ impl Script {
 
     /// Names the command that was refused inside the script, and its key. Servers before 7.2 report only the line
     /// number. If `message` has no line number, the script has returned the error of its first `redis.pcall` on a key.
-    pub(crate) fn step(&self, call: &Call<'_>, message: &str) -> Option<String> {
+    pub(crate) fn refused_command(&self, call: &Call<'_>, message: &str) -> Option<String> {
         // The text before `unpack(KEYS)` only defines functions, which do not return such an error.
         let (names, body) = self.source.split_once(" = unpack(KEYS)").map_or(("", &*self.source), |(before, body)| {
             (before.rsplit('\n').next().unwrap_or_default().trim_start_matches("local "), body)
@@ -273,7 +274,6 @@ pub struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// The bytes of the keys and arguments.
     fn len(&self) -> usize {
         self.keys.iter().chain(self.args).map(|arg| arg.len()).sum()
     }
@@ -292,7 +292,7 @@ impl Call<'_> {
 
 /// Whether the server is so slow that these calls should avoid round trips, at the price of larger requests. This
 /// applies only to a few calls, because many large requests could overload the server.
-fn are_urgent(connection: &Connection, calls: &[Call<'_>]) -> bool {
+fn should_save_round_trips(connection: &Connection, calls: &[Call<'_>]) -> bool {
     calls.len() <= CALLS && connection.grown_request_limit().is_some()
 }
 
@@ -305,10 +305,9 @@ fn fitting(calls: &[Call<'_>], most: usize) -> usize {
     bytes.take(most).take_while(|&bytes| bytes <= PIPELINE_BYTES).count().max(1)
 }
 
-/// The connection that a pipeline is sent on.
 enum Target<'a> {
     Any,
-    Pinned(&'a mut Pinned),
+    Dedicated(&'a mut DedicatedConnection),
 }
 
 impl Target<'_> {
@@ -329,11 +328,14 @@ impl Target<'_> {
         let pipeline: &Pipeline = pipeline.ignore_errors();
         let answers = match self {
             Self::Any => connection.transport().pipeline::<Vec<RedisResult<Value>>>(pipeline).await,
-            Self::Pinned(pinned) => pinned.send(Request::Many(pipeline), connection.options().request_limit).await,
+            Self::Dedicated(dedicated) => {
+                dedicated.send(Request::Many(pipeline), connection.options().request_limit).await
+            }
         };
         match answers {
             Ok(answers) => {
-                let server = || if let Self::Pinned(pinned) = &self { pinned.server() } else { connection.server() };
+                let server =
+                    || if let Self::Dedicated(dedicated) = &self { dedicated.server() } else { connection.server() };
                 let failed = |error| Failure::from(error).at(&server());
                 answers.into_iter().map(|answer| answer.map_err(failed)).collect()
             }
@@ -363,7 +365,7 @@ mod tests {
             (&named, &["a", "c"], "user_script:5", "ZREM on the key `c`"),
             (&numbered, &["a", "b"], "no line", "DEL on the key `b`"),
         ] {
-            assert_eq!(script.step(&Call { keys, args: &[] }, message).as_deref(), Some(expected));
+            assert_eq!(script.refused_command(&Call { keys, args: &[] }, message).as_deref(), Some(expected));
         }
     }
 

@@ -20,8 +20,8 @@ use std::time::Duration;
 use lock_core::{Moment, Owner};
 use redis::{Cmd, Pipeline, RedisResult, Value};
 
-use crate::connection::transport::link::Link;
 use crate::connection::transport::multiplexed::Multiplexed;
+use crate::connection::transport::shared_socket::SharedSocket;
 use crate::error::Failure;
 use crate::wire::request::{Request, typed};
 
@@ -45,7 +45,7 @@ pub(super) struct Sharding {
 }
 
 struct Outcome {
-    link: Weak<Link>,
+    socket: Weak<SharedSocket>,
     ends_at: Moment,
     is_one_server: bool,
     is_temporary: bool,
@@ -57,22 +57,23 @@ impl Sharding {
     }
 
     /// The current connection, if it leads to one server. It is tested unless the latest result still counts.
-    pub(super) async fn link_to_one_server(&self) -> Result<Option<Arc<Link>>, Failure> {
-        let (link, _) = self.multiplexed.current(self.multiplexed.options().request_limit).await?;
-        let counts = |latest: &&Outcome| latest.link.as_ptr() == Arc::as_ptr(&link) && Moment::now() < latest.ends_at;
+    pub(super) async fn socket_to_one_server(&self) -> Result<Option<Arc<SharedSocket>>, Failure> {
+        let (socket, _) = self.multiplexed.current(self.multiplexed.options().request_limit).await?;
+        let counts =
+            |latest: &&Outcome| latest.socket.as_ptr() == Arc::as_ptr(&socket) && Moment::now() < latest.ends_at;
         let known = self.latest().as_ref().filter(counts).map(|latest| latest.is_one_server);
         let is_one_server = match known {
             Some(known) => known,
             // Tasks do not wait for each other's test, because the runtime of another task may have stopped.
-            None => Box::pin(self.test(&link)).await?,
+            None => Box::pin(self.test(&socket)).await?,
         };
-        Ok(is_one_server.then_some(link))
+        Ok(is_one_server.then_some(socket))
     }
 
-    /// Tests whether `link` leads to one server. An error is an outage, which has changed no lock.
-    pub(super) async fn test(&self, link: &Arc<Link>) -> Result<bool, Failure> {
+    /// Tests whether `socket` leads to one server. An error is an outage, which has changed no lock.
+    pub(super) async fn test(&self, socket: &Arc<SharedSocket>) -> Result<bool, Failure> {
         let sent_at = Moment::now();
-        let answers = self.send(link, &self.request()).await.map_err(Failure::before_sending)?;
+        let answers = self.send(socket, &self.request()).await.map_err(Failure::before_sending)?;
         let answers = answers.into_iter().collect::<RedisResult<Vec<_>>>().map_err(Failure::from);
         let is_temporary = answers.as_ref().is_err_and(Failure::is_temporary);
         let ends_at = sent_at.saturating_add(if is_temporary { RETRY_AFTER } else { LIFETIME });
@@ -83,9 +84,9 @@ impl Sharding {
         };
         let is_one_server = problem.is_none();
         let before =
-            self.latest().replace(Outcome { link: Arc::downgrade(link), ends_at, is_one_server, is_temporary });
+            self.latest().replace(Outcome { socket: Arc::downgrade(socket), ends_at, is_one_server, is_temporary });
         if let Some(reason) = problem.filter(|_| before.is_none_or(|before| before.is_one_server)) {
-            log_no_batches(&link.server, &reason);
+            log_no_batches(&socket.server, &reason);
         }
         Ok(is_one_server)
     }
@@ -95,18 +96,22 @@ impl Sharding {
         self.latest().as_ref().is_some_and(|latest| latest.is_one_server || latest.is_temporary)
     }
 
-    /// Sends the pipeline on `link`, and never on a connection that has replaced it.
-    pub(super) async fn send(&self, link: &Arc<Link>, pipeline: &Pipeline) -> Result<Vec<RedisResult<Value>>, Failure> {
-        typed(self.multiplexed.send_on(link, Request::Many(pipeline)).await)
+    /// Sends the pipeline on `socket`, and never on a connection that has replaced it.
+    pub(super) async fn send(
+        &self,
+        socket: &Arc<SharedSocket>,
+        pipeline: &Pipeline,
+    ) -> Result<Vec<RedisResult<Value>>, Failure> {
+        typed(self.multiplexed.send_on(socket, Request::Many(pipeline)).await)
     }
 
     /// Like [`send`](Self::send), for one command.
     pub(super) fn send_one(
         &self,
-        link: &Arc<Link>,
+        socket: &Arc<SharedSocket>,
         command: &Cmd,
     ) -> impl Future<Output = Result<Value, Failure>> + Send {
-        self.multiplexed.send_on(link, Request::One(command))
+        self.multiplexed.send_on(socket, Request::One(command))
     }
 
     /// One script writes random keys, and a separate command must find each of them.

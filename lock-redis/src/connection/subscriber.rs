@@ -25,12 +25,12 @@ impl Subscriber<'_> {
     /// After a timeout the waiter is subscribed later, and until then it retries after each idle interval.
     pub(crate) async fn join(self, channel: &str) -> Subscription {
         let (subscription, confirmed) = self.subscriptions.register(channel);
-        self.ensure_owner();
+        self.ensure_worker();
         if let Some(mut confirmed) = confirmed {
             let confirmed = async {
                 // The runtime of the worker may end before the confirmation arrives.
                 while timeout(MAX_DELAY, &mut confirmed).await.is_err() {
-                    self.ensure_owner();
+                    self.ensure_worker();
                 }
             };
             let _confirmed_or_late = timeout(self.transport.limit(), confirmed).await;
@@ -39,14 +39,14 @@ impl Subscriber<'_> {
     }
 
     /// Starts a worker for the subscriptions if there is none, or if the last one has ended or is late.
-    pub(crate) fn ensure_owner(self) {
+    pub(crate) fn ensure_worker(self) {
         let Self { subscriptions, transport } = self;
-        subscriptions.ensure_owner(|| tokio::spawn(run_owner(Arc::clone(subscriptions), Arc::downgrade(transport))));
+        subscriptions.ensure_worker(|| tokio::spawn(run_worker(Arc::clone(subscriptions), Arc::downgrade(transport))));
     }
 }
 
 /// The worker: the only task that subscribes and unsubscribes. It has one such request under way for each node.
-async fn run_owner(subscriptions: Arc<Subscriptions>, transport: Weak<Transport>) {
+async fn run_worker(subscriptions: Arc<Subscriptions>, transport: Weak<Transport>) {
     let mut replies = FuturesUnordered::new();
     let mut busy = HashSet::new();
     // Checks the connections at once, because this worker may replace one that was late.

@@ -1,7 +1,7 @@
 //! Subscriptions, one per channel, managed by one task, the worker. The worker also checks that the connections are
 //! alive, with one request per connection. A failure on one node or channel does not delay the others.
 //!
-//! A subscription outlives its last waiter by [`KEPT`], because a client that waits for a lock often does so again soon.
+//! A subscription outlives its last waiter by [`LINGER`], because a client often waits for the same lock again soon.
 
 mod state;
 
@@ -27,7 +27,7 @@ use crate::wire::pubsub_command::PubSubCommand;
 pub(super) const MAX_DELAY: Duration = Duration::from_secs(1);
 
 /// How long a subscription is kept after its last waiter has left.
-const KEPT: Duration = Duration::from_secs(1);
+const LINGER: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(crate) struct Subscriptions {
@@ -173,15 +173,15 @@ impl Subscriptions {
     }
 
     /// Spawns a worker if there is none, or if the last one has ended or is late.
-    pub(super) fn ensure_owner(&self, spawn: impl FnOnce() -> JoinHandle<()>) {
+    pub(super) fn ensure_worker(&self, spawn: impl FnOnce() -> JoinHandle<()>) {
         let mut state = self.state();
-        if !state.channels.is_empty() && !state.is_owned() {
-            if let Some(late_owner) = state.owner.take() {
-                late_owner.abort();
+        if !state.channels.is_empty() && !state.has_worker() {
+            if let Some(late_worker) = state.worker.take() {
+                late_worker.abort();
             }
             state.check_at = None;
             state.reset_unconfirmed();
-            state.owner = Some(spawn());
+            state.worker = Some(spawn());
         }
     }
 
@@ -195,7 +195,7 @@ impl Subscriptions {
         let batches = state.batches(busy, node_of);
         if state.channels.is_empty() && busy.is_empty() {
             // Cleared while `state` is locked, so that the next waiter starts a new worker.
-            state.owner = None;
+            state.worker = None;
             return None;
         }
         Some(batches)
@@ -279,7 +279,7 @@ impl Subscriptions {
     /// no reply, either the request still arrives, or the subscription ends with its connection.
     fn left(&self, batch: &Batch, reply: Option<&PubSubReply>) {
         // A full server refuses each command inside a transaction.
-        const PASSING: [&str; 5] = ["OOM", "BUSY", "LOADING", "TRYAGAIN", "CLUSTERDOWN"];
+        const TEMPORARY: [&str; 5] = ["OOM", "BUSY", "LOADING", "TRYAGAIN", "CLUSTERDOWN"];
 
         let state = &mut *self.state();
         for (at, name) in batch.channels.iter().enumerate() {
@@ -287,7 +287,7 @@ impl Subscriptions {
             let Some(channel) = state.channels.get_mut(name) else { continue };
             channel.pause = Duration::ZERO;
             let failure = reply.and_then(|reply| reply.outcomes.get(at)?.as_ref().err());
-            if !failure.is_some_and(|failure| PASSING.iter().any(|code| failure.is_server_code(code))) {
+            if !failure.is_some_and(|failure| TEMPORARY.iter().any(|code| failure.is_server_code(code))) {
                 channel.nodes.retain(|node| *node != batch.node);
             } else if channel.waiters == 0 {
                 state.changed.remove(name);
@@ -334,7 +334,7 @@ impl Drop for Subscription {
         }
         let now = Moment::now();
         if channel.idle_since.replace(now).is_none() {
-            let end = now.saturating_add(KEPT);
+            let end = now.saturating_add(LINGER);
             state.deferred.insert((end, Arc::clone(&self.channel)));
             if state.check_at.is_none_or(|check_at| end < check_at) {
                 // The worker would sleep past `end`.

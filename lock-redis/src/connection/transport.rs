@@ -1,28 +1,44 @@
-//! Sends requests to the server, each within a limit.
+//! Sends requests to the server, each with a timeout.
+//!
+//! A [`Transport`] uses the program's manager or pool, a [`Multiplexed`], or a [`Cluster`], which has two `Multiplexed`
+//! for each master. A *socket* is one network connection, and never reconnects.
+//!
+//! | type | what it is | usually created by |
+//! | --- | --- | --- |
+//! | `Multiplexed` | a connection to one server, which decides when to replace its socket | `Connection`, `Cluster` |
+//! | `Reconnector` | finds that server, opens the next socket, and keeps the current one | `Multiplexed` |
+//! | `SharedSocket` | the socket that all requests share, with its health | `Reconnector` |
+//! | `DedicatedSocket` | a further socket to that server for one caller, because `WAIT` blocks it | `Transport` |
+//! | `DedicatedConnection` | a `DedicatedSocket`, or a connection of the program's pool | `Connection::dedicated` |
+//! | `AuthenticatedSocket` | the socket inside both kinds, which follows changing credentials | `Reconnector` |
+//! | `SocketOpener` | does TCP, TLS and the handshake for one login | `AuthenticatedSocket` |
+//!
+//! A request goes from [`Transport::send`] to [`Multiplexed::send`], which a cluster chooses by the key. That method
+//! writes it to the current `SharedSocket`, and first waits for the `Reconnector` if there is none. Then
+//! [`Multiplexed::observe`] awaits the reply, and replaces the socket if the server is silent or has become a replica.
 
 mod attempts;
+mod authenticated_socket;
 pub(crate) mod cluster;
-pub(crate) mod connector;
+mod current_socket;
 pub(crate) mod dedicated;
-pub(crate) mod dialer;
 pub(crate) mod failovers;
-mod greeting;
-pub(crate) mod link;
+mod first_error;
 pub(crate) mod manager;
 mod marker;
 pub(crate) mod multiplexed;
 pub(crate) mod permit;
-pub(crate) mod pinned;
 #[cfg(feature = "deadpool")]
 pub(crate) mod pool;
 #[cfg(not(feature = "deadpool"))]
 #[path = "transport/no_pool.rs"]
 pub(crate) mod pool;
 pub(crate) mod pubsub;
+pub(crate) mod reconnector;
 mod refusals;
 pub(crate) mod sentinel;
-mod session;
-mod shared;
+pub(crate) mod shared_socket;
+pub(crate) mod socket_opener;
 #[cfg(feature = "tls-no-provider")]
 mod tls;
 
@@ -40,15 +56,14 @@ use crate::connection::background::Background;
 use crate::connection::identity::Identity;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply};
 use crate::connection::transport::cluster::Cluster;
-use crate::connection::transport::connector::Server;
-use crate::connection::transport::dedicated::{Dedicated, Purpose};
+use crate::connection::transport::dedicated::{DedicatedConnection, DedicatedSocket, Purpose};
 use crate::connection::transport::failovers::Failovers;
 use crate::connection::transport::manager::Managed;
 use crate::connection::transport::multiplexed::Multiplexed;
 use crate::connection::transport::permit::WaiterPermit;
-use crate::connection::transport::pinned::Pinned;
 use crate::connection::transport::pool::NamedPool;
 use crate::connection::transport::pubsub::PubSub;
+use crate::connection::transport::reconnector::Server;
 use crate::error::{CONNECT, Cause, Failure, explain};
 use crate::wire::info;
 use crate::wire::pubsub_command::PubSubCommand;
@@ -186,7 +201,7 @@ impl Transport {
                 } else if let ConnectionKind::Own(multiplexed) = &*connection
                     && let Server::Under(sentinels) = multiplexed.server()
                 {
-                    sentinel::watch::run(&multiplexed.connector, sentinels).await;
+                    sentinel::watch::run(&multiplexed.reconnector, sentinels).await;
                 }
             })
         });
@@ -231,9 +246,9 @@ impl Transport {
 
     /// Waits until a waiter may try to acquire. Over a pool, waiters leave one connection free. `is_dedicated` says
     /// that the attempt needs a dedicated connection.
-    pub(crate) async fn attempt_permit(&self, is_pinned: bool) -> WaiterPermit {
+    pub(crate) async fn attempt_permit(&self, is_dedicated: bool) -> WaiterPermit {
         let ConnectionKind::Pool(pool) = &*self.connection else { return WaiterPermit::default() };
-        pool.waiter_permit(is_pinned).await
+        pool.waiter_permit(is_dedicated).await
     }
 
     /// The pool, if all requests use one.
@@ -268,7 +283,6 @@ impl Transport {
         self.cluster().is_some_and(Cluster::is_sharded)
     }
 
-    /// What distinguishes the server from others.
     pub(crate) async fn identity(&self) -> Result<Arc<Identity>, Failure> {
         if let ConnectionKind::Own(multiplexed) = &*self.connection {
             return multiplexed.identity().await;
@@ -304,28 +318,30 @@ impl Transport {
     }
 
     /// A dedicated connection to the server that has `key`, or `None` over a connection manager.
-    pub(crate) async fn pin(&self, key: &str, purpose: Purpose) -> Result<Option<Pinned>, Failure> {
+    pub(crate) async fn dedicated(&self, key: &str, purpose: Purpose) -> Result<Option<DedicatedConnection>, Failure> {
         match &*self.connection {
-            ConnectionKind::Own(multiplexed) => {
-                Dedicated::take(multiplexed, purpose, self.limit).await.map(|own| Some(Pinned::Own(own)))
-            }
-            ConnectionKind::Pool(pool) => Pinned::from_pool(pool, self.limit).await.map(Some),
+            ConnectionKind::Own(multiplexed) => DedicatedSocket::take(multiplexed, purpose, self.limit)
+                .await
+                .map(|own| Some(DedicatedConnection::Own(own))),
+            ConnectionKind::Pool(pool) => DedicatedConnection::from_pool(pool, self.limit).await.map(Some),
             ConnectionKind::Manager(_) => Ok(None),
-            ConnectionKind::Cluster(cluster) => cluster.pin(key, purpose).await.map(|own| Some(Pinned::Own(own))),
+            ConnectionKind::Cluster(cluster) => {
+                cluster.dedicated(key, purpose).await.map(|own| Some(DedicatedConnection::Own(own)))
+            }
         }
     }
 
     /// The current request timeout.
     pub(crate) fn limit(&self) -> Duration {
-        self.grown_limit().unwrap_or(self.limit)
+        self.grown_timeout().unwrap_or(self.limit)
     }
 
-    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+    pub(crate) fn grown_timeout(&self) -> Option<Duration> {
         match &*self.connection {
             ConnectionKind::Own(multiplexed) => multiplexed.limit().grown(),
             ConnectionKind::Manager(managed) => managed.limit.grown(),
             ConnectionKind::Pool(pool) => pool.limit().grown(),
-            ConnectionKind::Cluster(cluster) => cluster.grown_limit(),
+            ConnectionKind::Cluster(cluster) => cluster.grown_timeout(),
         }
     }
 
@@ -339,7 +355,6 @@ impl Transport {
         }
     }
 
-    /// Finds the node that sends the messages of `channel`.
     pub(crate) async fn find_pubsub_node(&self, channel: &str) -> Result<(), Failure> {
         match &*self.connection {
             ConnectionKind::Cluster(cluster) => cluster.find_pubsub_node(channel).await,

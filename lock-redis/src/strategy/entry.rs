@@ -47,7 +47,6 @@ impl Entries {
         Self { fence_outlives: self.fence_outlives.map(|_| Duration::ZERO), ..self.clone() }
     }
 
-    /// Whether grants have fencing tokens.
     pub(crate) fn has_fence(&self) -> bool {
         self.fence_outlives.is_some()
     }

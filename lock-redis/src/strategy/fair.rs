@@ -13,8 +13,8 @@ use lock_core::{LockKey, Mode, Owner, Release, Result};
 use crate::connection::{Call, Connection, Script, guarantees};
 use crate::strategy::entry::{Found, is_group};
 use crate::strategy::ledger::Ledger;
+use crate::strategy::queue::input::ScriptInput;
 use crate::strategy::queue::options::FairOptions;
-use crate::strategy::queue::texts::Texts;
 use crate::strategy::queue::{Queue, holds};
 use crate::strategy::{keys, probe};
 
@@ -141,8 +141,8 @@ impl Fair {
             let entries = fair.queue.entries.clone();
             let is_prefixed = !entries.prefix.is_empty();
             fair.queue.entries = entries.of_test_lock();
-            probe::rehearse(&fair, probe::claim(&connection, &entries.prefix), is_prefixed).await?;
-            fair.rehearse_waiting().await.or_else(|error| probe::passed(error, is_prefixed))?;
+            probe::run(&fair, probe::claim(&connection, &entries.prefix), is_prefixed).await?;
+            fair.probe_waiting().await.or_else(|error| probe::tolerate(error, is_prefixed))?;
             connection.enable_batches(&entries.prefix, &mut fair.queue.batched_scripts()).await;
             fair.queue.entries = entries;
         }
@@ -157,14 +157,14 @@ impl Fair {
 
     /// Lets a claim wait for a test lock and acquire it. So a missing permission or command is reported now, and not
     /// when a real lock is busy.
-    async fn rehearse_waiting(&self) -> Result<()> {
+    async fn probe_waiting(&self) -> Result<()> {
         let holder = probe::claim(&self.queue.connection, &self.queue.entries.prefix);
         let next = Claim::new(holder.key.clone(), Owner::random(), holder.lease);
-        let (texts, ticket) = (Texts::new(&self.queue, &next, "acquire")?, AtomicU64::new(0));
+        let (input, ticket) = (ScriptInput::new(&self.queue, &next, "acquire")?, AtomicU64::new(0));
         self.queue.try_acquire(&holder).await?;
-        self.queue.ask(&next, &texts, Some(&ticket)).await?;
+        self.queue.send_acquire(&next, &input, Some(&ticket)).await?;
         self.queue.release(&holder, None, "release").await?;
-        self.queue.ask(&next, &texts, Some(&ticket)).await?;
+        self.queue.send_acquire(&next, &input, Some(&ticket)).await?;
         self.queue.release(&next, None, "release").await.map(drop)
     }
 }

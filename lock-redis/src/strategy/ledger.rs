@@ -7,7 +7,7 @@
 //!   lease. If the new master lacks the lock, or stays unreachable, the lock is reported as lost.
 //! - **A release is repeated.** It names its grant, so it cannot end another grant.
 
-mod book;
+mod records;
 
 use std::error::Error as _;
 use std::fmt;
@@ -20,7 +20,7 @@ use lock_core::{ErrorKind, Moment, Release, Result};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use self::book::{Book, Entry};
+use self::records::{Entry, Records};
 use crate::connection::Connection;
 use crate::connection::background::Background;
 use crate::error::server_code;
@@ -39,7 +39,7 @@ pub(crate) struct Ledger(Option<Active>);
 struct Active {
     connection: Connection,
     prefix: String,
-    book: Arc<Book>,
+    records: Arc<Records>,
     plain: Arc<dyn Backend>,
     task: Background,
 }
@@ -50,7 +50,7 @@ impl Ledger {
         Self(connection.transport().failovers().map(|failovers| Active {
             connection: connection.clone(),
             prefix: prefix.to_owned(),
-            book: Arc::new(Book::new(failovers.clone())),
+            records: Arc::new(Records::new(failovers.clone())),
             plain: plain(),
             task: Background::default(),
         }))
@@ -62,7 +62,7 @@ impl Ledger {
         let grant = grant?;
         active.ensure_running(grant.claim.keeper_runtime().as_ref());
         let slot = keys::slot(&keys::joined(&[&active.prefix, grant.claim.key.as_str()]));
-        Some(active.book.add(grant, slot))
+        Some(active.records.add(grant, slot))
     }
 
     /// Records the renewals that `send` makes.
@@ -72,12 +72,12 @@ impl Ledger {
     {
         let Some(active) = &self.0 else { return send().await };
         active.ensure_running(None);
-        batch.iter().filter(|renew| renew.last).for_each(|renew| active.book.begin_release(renew.grant));
+        batch.iter().filter(|renew| renew.last).for_each(|renew| active.records.begin_release(renew.grant));
         let answers = send().await;
         for (renew, answer) in batch.iter().zip(&answers) {
             match answer {
-                Ok(last) if renew.last => active.book.released(renew.grant, last.sent_at, last.ttl),
-                Ok(renewal) => active.book.renewed(renew.grant, renewal),
+                Ok(last) if renew.last => active.records.released(renew.grant, last.sent_at, last.ttl),
+                Ok(renewal) => active.records.renewed(renew.grant, renewal),
                 Err(_) => {}
             }
         }
@@ -91,9 +91,9 @@ impl Ledger {
     {
         let Some(active) = &self.0 else { return send().await };
         active.ensure_running(None);
-        active.book.begin_release(grant);
+        active.records.begin_release(grant);
         let sent_at = Moment::now();
-        send().await.inspect(|_| active.book.released(grant, sent_at, Duration::ZERO))
+        send().await.inspect(|_| active.records.released(grant, sent_at, Duration::ZERO))
     }
 }
 
@@ -107,30 +107,30 @@ impl Active {
     fn ensure_running(&self, runtime: Option<&Handle>) {
         self.connection.transport().watch_masters(runtime);
         self.task.ensure(runtime, || {
-            let (book, plain) = (Arc::clone(&self.book), Arc::clone(&self.plain));
+            let (records, plain) = (Arc::clone(&self.records), Arc::clone(&self.plain));
             // One connect timeout for a slow login, and one for slow replies.
-            let limit = self.connection.options().login_limit().saturating_mul(2);
+            let limit = self.connection.options().login_timeout().saturating_mul(2);
             Box::pin(async move {
-                join(confirm_grants(&book, &*plain, limit), repeat_releases(&book, &*plain)).await;
+                join(confirm_grants(&records, &*plain, limit), repeat_releases(&records, &*plain)).await;
             })
         });
     }
 }
 
 /// A lock is lost if the new master cannot be asked about it within `limit` of the failover.
-async fn confirm_grants(book: &Book, plain: &dyn Backend, limit: Duration) {
+async fn confirm_grants(records: &Records, plain: &dyn Backend, limit: Duration) {
     let shortest = plain.guarantees().min_ttl;
     loop {
-        for entries in book.until_some(Book::grants_in_doubt).await.chunks(BATCH) {
+        for entries in records.until_some(Records::grants_in_doubt).await.chunks(BATCH) {
             let rest = |entry: &Entry| entry.ends_at.remaining().max(shortest);
             let batch: Vec<_> = entries.iter().map(|entry| Renew::new(&entry.grant, rest(entry))).collect();
             join_all(entries.iter().zip(plain.renew(&batch).await).map(async |(entry, answer)| {
                 match answer {
-                    Ok(renewal) => book.confirmed(entry, renewal.sent_at),
-                    Err(error) if error.kind() == ErrorKind::Lost => book.lose(entry),
-                    Err(_) if book.is_in_doubt_for(entry, limit) && !may_be_kept(plain, entry).await => {
+                    Ok(renewal) => records.confirmed(entry, renewal.sent_at),
+                    Err(error) if error.kind() == ErrorKind::Lost => records.lose(entry),
+                    Err(_) if records.is_in_doubt_for(entry, limit) && !may_be_kept(plain, entry).await => {
                         tracing::warn!(?limit, "the new master has not confirmed a lock in time; it counts as lost");
-                        book.lose(entry);
+                        records.lose(entry);
                     }
                     // Only the kind is logged, because the message contains the key.
                     Err(error) => tracing::debug!(error = ?error.kind(), "the new master has not confirmed a lock yet"),
@@ -154,14 +154,14 @@ async fn may_be_kept(plain: &dyn Backend, entry: &Entry) -> bool {
     }
 }
 
-async fn repeat_releases(book: &Book, plain: &dyn Backend) {
+async fn repeat_releases(records: &Records, plain: &dyn Backend) {
     loop {
-        for entries in book.until_some(Book::releases_in_doubt).await.chunks(BATCH) {
+        for entries in records.until_some(Records::releases_in_doubt).await.chunks(BATCH) {
             let sent_at = Moment::now();
             let answers = join_all(entries.iter().map(|entry| repeat(plain, entry))).await;
             let is_done = |answer: &Result<()>| !answer.as_ref().is_err_and(lock_core::Error::is_temporary);
             let done = entries.iter().zip(&answers).filter(|(_, answer)| is_done(answer));
-            book.repeated(&done.map(|(entry, _)| entry.grant.claim.id).collect(), sent_at);
+            records.repeated(&done.map(|(entry, _)| entry.grant.claim.id).collect(), sent_at);
             if !answers.iter().any(is_done) {
                 sleep(PAUSE).await;
             }

@@ -17,27 +17,27 @@ const TTL: Duration = Duration::from_secs(10);
 /// is held. Afterwards the server has the scripts.
 ///
 /// `is_prefixed`: the keys of all locks have the same prefix as the key of the test lock.
-pub(crate) fn rehearse(backend: &dyn Backend, claim: Claim, is_prefixed: bool) -> BoxFuture<'_, Result<()>> {
+pub(crate) fn run(backend: &dyn Backend, claim: Claim, is_prefixed: bool) -> BoxFuture<'_, Result<()>> {
     Box::pin(async move {
-        let passed = |error| passed(error, is_prefixed);
+        let tolerate = |error| tolerate(error, is_prefixed);
         let grant = match backend.try_acquire(&claim).await {
             Ok(grant) => grant,
             Err(error) => {
-                passed(error)?;
+                tolerate(error)?;
                 None
             }
         };
         let grant = grant.unwrap_or_else(|| Grant::new(claim, Moment::now(), TTL));
         for renewed in backend.renew(&[Renew::new(&grant, TTL)]).await {
-            renewed.map(drop).or_else(passed)?;
+            renewed.map(drop).or_else(tolerate)?;
         }
-        backend.release(&grant).await.map(drop).or_else(passed)
+        backend.release(&grant).await.map(drop).or_else(tolerate)
     })
 }
 
 /// A claim for a new test lock, whose key begins with `prefix`.
 pub(crate) fn claim(connection: &Connection, prefix: &str) -> Claim {
-    connection.testable(|_| random_claim(), |claim| keys::joined(&[prefix, claim.key.as_str()]))
+    connection.choose_for_test(|_| random_claim(), |claim| keys::joined(&[prefix, claim.key.as_str()]))
 }
 
 fn random_claim() -> Claim {
@@ -49,6 +49,6 @@ fn random_claim() -> Claim {
 }
 
 /// Ignores the error of a test lock if real locks may still work.
-pub(crate) fn passed(error: Error, is_prefixed: bool) -> Result<()> {
+pub(crate) fn tolerate(error: Error, is_prefixed: bool) -> Result<()> {
     if is_acceptable(&error, is_prefixed) { Ok(()) } else { Err(error.with_effect(Effect::None)) }
 }

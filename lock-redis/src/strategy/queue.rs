@@ -16,23 +16,23 @@
 //! Readers and permits wait in the same way, also the permits of `Token`. Their scripts are in [`holds`].
 
 pub(crate) mod holds;
+pub(crate) mod input;
 pub(crate) mod options;
 pub(crate) mod place;
-pub(crate) mod texts;
 pub(crate) mod tickets;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures_util::future::OptionFuture;
+use futures_util::future::{BoxFuture, OptionFuture, join};
 use lock_core::backend::wait::{Attempt, WakeSource};
 use lock_core::backend::{Claim, Grant, Inspection, Renew, Renewal, Stop};
 use lock_core::{Effect, FencingToken, Lease, LockKey, Moment, Owner, Release, Result};
 use redis::RedisError;
 
 use self::holds::HoldScripts;
+use self::input::ScriptInput;
 use self::options::FairOptions;
 use self::place::Place;
-use self::texts::Texts;
 use self::tickets::Tickets;
 use crate::connection::subscriber::Subscriber;
 use crate::connection::{Call, Channel, Connection, Script};
@@ -59,7 +59,7 @@ pub(crate) struct Queue {
     client: String,
     tickets: Tickets,
     /// Whether waiters also subscribe to the channel of `Token`, whose releases ignore the queue.
-    pub(crate) hears_token: bool,
+    pub(crate) is_woken_by_token: bool,
 }
 
 /// The answer to an acquire request.
@@ -83,18 +83,18 @@ impl Queue {
 
     /// Asks for the lock without waiting.
     pub(crate) async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
-        let texts = Texts::new(self, claim, "acquire")?;
-        Ok(answer::granted(self.attempt(claim, &texts, None).await?))
+        let input = ScriptInput::new(self, claim, "acquire")?;
+        Ok(answer::granted(self.attempt(claim, &input, None).await?))
     }
 
     /// Waits in the queue. Returns `None` after `stop`, and has left the queue by then.
     pub(crate) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
-        let texts = Texts::new(self, claim, "acquire")?;
+        let input = ScriptInput::new(self, claim, "acquire")?;
         // Zero until the server has given a ticket.
         let ticket = AtomicU64::new(self.tickets.take(claim.id.bits()));
         let waited = match self.connection.subscriber().filter(|_| self.channel.pushes()) {
-            Some(subscriber) => self.listen(claim, &texts, stop, subscriber, &ticket).await,
-            None => self.poll(claim, &texts, stop, &ticket).await,
+            Some(subscriber) => self.listen(claim, &input, stop, subscriber, &ticket).await,
+            None => self.poll(claim, &input, stop, &ticket).await,
         };
         match waited {
             Ok(None) => self.release(claim, None, "acquire").await.map(|_| None),
@@ -115,18 +115,18 @@ impl Queue {
     async fn listen(
         &self,
         claim: &Claim,
-        texts: &Texts,
+        input: &ScriptInput,
         stop: &Stop,
         subscriber: Subscriber<'_>,
         ticket: &AtomicU64,
     ) -> Result<Option<Grant>> {
-        let channel = texts.channel_of(&self.client);
+        let channel = input.channel_of(&self.client);
         let subscription = match subscriber.subscriptions.rejoin(|| channel.clone()) {
             Some(subscription) => subscription,
             None => {
                 // A waiter must subscribe before it joins the queue, or a release would skip it. So the first request
                 // has no ticket.
-                match self.ask_in_turn(claim, texts, stop, None).await? {
+                match self.send_in_turn(claim, input, stop, None).await? {
                     None => return Ok(None),
                     Some(Answer::Granted(grant)) => return Ok(Some(grant)),
                     Some(Answer::Waiting(_)) => {}
@@ -137,13 +137,13 @@ impl Queue {
         let hand_overs = subscriber.subscriptions.hand_overs.expect(claim.id.bits());
         // Boxed, like its future below, because most waiters do not have this subscription.
         let of_token =
-            self.hears_token.then(|| Box::new(subscriber.subscriptions.add(&keys::channel_of(&texts.keys[0]))));
+            self.is_woken_by_token.then(|| Box::new(subscriber.subscriptions.add(&keys::channel_of(&input.keys[0]))));
         loop {
-            subscriber.ensure_owner();
+            subscriber.ensure_worker();
             // Before the request, so that a message that overtakes its reply is not missed.
             let (woken, handed_over) = (subscription.woken(), hand_overs.next());
             let released = OptionFuture::from(of_token.as_deref().map(|of_token| Box::pin(of_token.woken())));
-            let place = match self.ask_in_turn(claim, texts, stop, Some(ticket)).await? {
+            let place = match self.send_in_turn(claim, input, stop, Some(ticket)).await? {
                 None => return Ok(None),
                 Some(Answer::Granted(grant)) => return Ok(Some(grant)),
                 Some(Answer::Waiting(place)) => place,
@@ -162,15 +162,15 @@ impl Queue {
     }
 
     /// Polls, because no message can reach this client. A release still reserves the lock for it when its turn comes.
-    async fn poll(&self, claim: &Claim, texts: &Texts, stop: &Stop, ticket: &AtomicU64) -> Result<Option<Grant>> {
-        let attempt = || self.attempt(claim, texts, Some(ticket));
+    async fn poll(&self, claim: &Claim, input: &ScriptInput, stop: &Stop, ticket: &AtomicU64) -> Result<Option<Grant>> {
+        let attempt = || self.attempt(claim, input, Some(ticket));
         self.channel.wait(&self.connection, String::new, stop, false, &attempt).await
     }
 
     /// Makes one attempt. That may take several requests, because a script removes a limited number of dead waiters.
-    async fn attempt(&self, claim: &Claim, texts: &Texts, ticket: Option<&AtomicU64>) -> Result<Attempt> {
+    async fn attempt(&self, claim: &Claim, input: &ScriptInput, ticket: Option<&AtomicU64>) -> Result<Attempt> {
         loop {
-            match self.ask(claim, texts, ticket).await? {
+            match self.send_acquire(claim, input, ticket).await? {
                 Answer::Granted(grant) => return Ok(Attempt::Granted(grant)),
                 Answer::Waiting(place) if place.is_unfinished => {}
                 Answer::Waiting(place) => return Ok(Attempt::Busy { remaining: place.remaining }),
@@ -179,10 +179,10 @@ impl Queue {
     }
 
     /// Sends an acquire request, over a pool only when it is this waiter's turn. Returns `None` if `stop` fires first.
-    async fn ask_in_turn(
+    async fn send_in_turn(
         &self,
         claim: &Claim,
-        texts: &Texts,
+        input: &ScriptInput,
         stop: &Stop,
         ticket: Option<&AtomicU64>,
     ) -> Result<Option<Answer>> {
@@ -191,19 +191,24 @@ impl Queue {
             () = stop.fired() => return Ok(None),
             permit = self.connection.transport().attempt_permit(false) => permit,
         };
-        permit.run(self.ask(claim, texts, ticket)).await.map(Some)
+        permit.run(self.send_acquire(claim, input, ticket)).await.map(Some)
     }
 
     /// Sends an acquire request. With a ticket the claim joins the queue, or stays in it.
-    pub(crate) async fn ask(&self, claim: &Claim, texts: &Texts, ticket: Option<&AtomicU64>) -> Result<Answer> {
+    pub(crate) async fn send_acquire(
+        &self,
+        claim: &Claim,
+        input: &ScriptInput,
+        ticket: Option<&AtomicU64>,
+    ) -> Result<Answer> {
         let ticket_text = ticket.map(|ticket| ticket.load(Ordering::Relaxed).to_string()).unwrap_or_default();
-        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
-        let (ttl, life) = (&*texts.ttl.millis, &*self.life);
+        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.args.each_ref().map(|arg| &**arg);
+        let (ttl, life) = (&*input.ttl.millis, &*self.life);
         let args = [value, entry, fence_ttl, publish, channels, pickup_ttl, ttl, life, &ticket_text];
-        let [lock, fence, order, alive] = texts.keys.each_ref().map(|key| &**key);
-        let keys = [lock, fence, order, alive, texts.holds.as_deref().unwrap_or_default()];
+        let [lock, fence, order, alive] = input.keys.each_ref().map(|key| &**key);
+        let keys = [lock, fence, order, alive, input.holds.as_deref().unwrap_or_default()];
         let (script, keys) =
-            if texts.holds.is_some() { (&self.holds.acquire, &keys[..]) } else { (&self.scripts.acquire, &keys[..4]) };
+            if input.holds.is_some() { (&self.holds.acquire, &keys[..]) } else { (&self.scripts.acquire, &keys[..4]) };
         let call = Call { keys, args: &args };
         let sent_at = Moment::now();
         let answer: Result<Vec<i64>, _> = script.run_idempotent(&self.connection, &call).await;
@@ -211,7 +216,7 @@ impl Queue {
         let number = |number: i64| u64::try_from(number).unwrap_or_default();
         match *answer {
             [token] if token > 0 => {
-                let grant = Grant::new(claim.clone(), sent_at, texts.ttl.given);
+                let grant = Grant::new(claim.clone(), sent_at, input.ttl.given);
                 Ok(Answer::Granted(grant.with_fencing_token(FencingToken::new(number(token)))))
             }
             [0, pttl, ahead, .., given_ticket, left] => {
@@ -228,7 +233,6 @@ impl Queue {
         }
     }
 
-    /// Renews all leases that are due.
     pub(crate) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         if batch.iter().all(|renew| renew.grant.claim.mode.is_exclusive()) {
             self.renew_locks(batch).await
@@ -254,15 +258,15 @@ impl Queue {
         if !claim.mode.is_exclusive() {
             return self.release_hold(claim, token, operation).await;
         }
-        let texts = Texts::new(self, claim, operation)?;
-        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
+        let input = ScriptInput::new(self, claim, operation)?;
+        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.args.each_ref().map(|arg| &**arg);
         let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &fence::argument(token)];
-        let call = Call { keys: &texts.keys.each_ref().map(|key| &**key), args };
-        let freed = match self.free(&self.scripts.release, &call, &texts).await {
+        let call = Call { keys: &input.keys.each_ref().map(|key| &**key), args };
+        let freed = match self.free(&self.scripts.release, &call, &input).await {
             // While a cluster moves the keys of a lock to another node, it may refuse requests with several of them. The
             // waiters then find the free lock by themselves.
             Err(failure) if failure.is_server_code("TRYAGAIN") => {
-                fence::release(&self.release_alone, &self.connection, &texts.keys[0], &[value, "", "", args[6]]).await
+                fence::release(&self.release_alone, &self.connection, &input.keys[0], &[value, "", "", args[6]]).await
             }
             freed => freed,
         };
@@ -273,11 +277,11 @@ impl Queue {
     pub(crate) async fn force(&self, key: &LockKey, seen: Option<&Inspection>) -> Result<Release> {
         // The scripts of the queue always take a claim, so this passes one that holds nothing.
         let nobody = Claim::new(key.clone(), Owner::random(), Lease::default());
-        let texts = Texts::new(self, &nobody, "force_release")?;
+        let input = ScriptInput::new(self, &nobody, "force_release")?;
         let target = Target::read(&self.connection, &self.entries, key, seen).await?;
-        let keys: Vec<_> = texts.keys.iter().chain(&target.holds).map(String::as_str).collect();
-        let args: Vec<_> = texts.args.iter().chain(&target.args).map(String::as_str).collect();
-        let freed = self.free(&self.scripts.force_release, &Call { keys: &keys, args: &args }, &texts).await;
+        let keys: Vec<_> = input.keys.iter().chain(&target.holds).map(String::as_str).collect();
+        let args: Vec<_> = input.args.iter().chain(&target.args).map(String::as_str).collect();
+        let freed = self.free(&self.scripts.force_release, &Call { keys: &keys, args: &args }, &input).await;
         self.released(freed, "force_release", key)
     }
 
@@ -288,7 +292,7 @@ impl Queue {
 
     /// Runs a script that releases the lock, and completes the hand-over. Returns 0 if the lock was not released, 1 if
     /// it was, and 2 if it was released but the server refused the message to the next waiter.
-    async fn free(&self, script: &Script, call: &Call<'_>, texts: &Texts) -> Result<i64, Failure> {
+    async fn free(&self, script: &Script, call: &Call<'_>, input: &ScriptInput) -> Result<i64, Failure> {
         let (released, mut left): (i64, i64) = script.run(&self.connection, call).await?;
         while left == MORE {
             // The claim holds nothing now, so this only hands the lock over.
@@ -296,9 +300,61 @@ impl Queue {
             left = answer.map_or_else(|failure| hand_over_failed(&failure), |(_, left)| left);
         }
         if left == ADMIT {
-            left = Box::pin(self.leave_group(texts, None))
+            left = Box::pin(self.leave_group(input, None))
                 .await
                 .map_or_else(|failure| hand_over_failed(&failure), |_| DONE);
+        }
+        Ok(if released == 1 && left == REFUSED { 2 } else { released })
+    }
+}
+
+// Readers and permits, whose steps `queue/holds.rs` describes.
+impl Queue {
+    /// Renews readers and permits in batches.
+    async fn renew_holds(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+        let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
+        renewal::run(&self.connection, None, &self.holds.renew, self.entries.strategy, batch, &add).await
+    }
+
+    /// Renews a batch that contains holds.
+    fn renew_with_holds<'a>(&'a self, batch: &'a [Renew<'a>]) -> BoxFuture<'a, Vec<Result<Renewal>>> {
+        Box::pin(async move {
+            let (locks, holds) = holds::by_mode(batch);
+            holds::in_order(batch, join(self.renew_locks(&locks), self.renew_holds(&holds)).await)
+        })
+    }
+
+    /// Releases a reader or a permit, or removes its claim from the queue.
+    fn release_hold<'a>(
+        &'a self,
+        claim: &'a Claim,
+        token: Option<FencingToken>,
+        operation: &'static str,
+    ) -> BoxFuture<'a, Result<Release>> {
+        Box::pin(async move {
+            let input = ScriptInput::new(self, claim, operation)?;
+            self.released(self.leave_group(&input, token).await, operation, &claim.key)
+        })
+    }
+
+    /// Removes the claim from the group and from the queue, and admits the waiters that fit. The result is that of
+    /// [`free`](Queue::free).
+    async fn leave_group(&self, input: &ScriptInput, token: Option<FencingToken>) -> Result<i64, Failure> {
+        let [lock, fence, order, alive] = input.keys.each_ref().map(|key| &**key);
+        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = input.args.each_ref().map(|arg| &**arg);
+        let (holds, of_token) = (keys::sibling(keys::HOLDS, lock), keys::channel_of(lock));
+        let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &of_token, &fence::argument(token)];
+        let call = Call { keys: &[lock, fence, order, alive, &holds], args };
+        let (released, mut left): (i64, i64) = match self.holds.release.run(&self.connection, &call).await {
+            // While a cluster moves a slot, it refuses a request if one of its keys does not exist.
+            Err(failure) if failure.is_server_code("TRYAGAIN") => {
+                self.holds.release.run(&self.connection, &Call { keys: &[lock, &holds], args: &args[..7] }).await?
+            }
+            answer => answer?,
+        };
+        while left == MORE {
+            let answer = self.holds.release.run::<(i64, i64)>(&self.connection, &call).await;
+            left = answer.map_or_else(|failure| hand_over_failed(&failure), |(_, left)| left);
         }
         Ok(if released == 1 && left == REFUSED { 2 } else { released })
     }
@@ -309,7 +365,7 @@ impl Queue {
     pub(crate) async fn new(connection: Connection, options: FairOptions, name: &'static str) -> Result<Self> {
         options.check(name)?;
         let entries = Entries::new(name, &options.prefix, Some(options.fence_outlives))?;
-        let sample = |name: &str| texts::channels(&connection, &format!("{}{name}", entries.prefix)) + "probe";
+        let sample = |name: &str| input::channels(&connection, &format!("{}{name}", entries.prefix)) + "probe";
         let channel = Channel::probe(&connection, &sample, name).await?;
         // A reservation lasts only for the pickup ttl, so a waiter must poll more often than that.
         let channel = channel.with_longest_poll_interval(options.pickup_ttl() / 2);
@@ -341,7 +397,7 @@ impl Queue {
             options,
             client,
             tickets: Tickets::default(),
-            hears_token: false,
+            is_woken_by_token: false,
         }
     }
 }

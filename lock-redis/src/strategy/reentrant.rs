@@ -67,7 +67,7 @@ impl Reentrant {
     }
 
     /// Step 2, for all leases that are due. They are sent in batches.
-    async fn prolong(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+    async fn renew_locks(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let add = |renew: &Renew<'_>, calls: &mut Calls| {
             let claim = &renew.grant.claim;
             let ttl = self.ttl(renew.ttl, "renew", &claim.key)?;
@@ -146,13 +146,13 @@ impl Backend for Reentrant {
     async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let ttl = self.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let names = Names::new(&claim.key, "acquire")?;
-        let (channel, is_pinned) = (|| names.channel.clone(), self.options.min_replicas.is_some());
+        let (channel, is_dedicated) = (|| names.channel.clone(), self.options.min_replicas.is_some());
         let attempt = || self.attempt(claim, &ttl, &names);
-        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_pinned, &attempt).await?))
+        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_dedicated, &attempt).await?))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        self.ledger.renew(batch, || self.prolong(batch)).await
+        self.ledger.renew(batch, || self.renew_locks(batch)).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
@@ -193,7 +193,6 @@ impl Reentrant {
     /// differ in `wake_up` and `request_limit`.
     pub const GUARANTEES: Guarantees = Guarantees { reentrant: true, ..guarantees::ONE_SERVER };
 
-    /// The texts of the scripts.
     pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
         acquire: concat!(
             include_str!("mint.lua"),

@@ -27,7 +27,6 @@ pub(crate) fn add_entry(entries: &Entries, renew: &Renew<'_>, calls: &mut Calls)
     Ok(ttl.given)
 }
 
-/// The argument that marks the last renewal.
 pub(crate) const fn is_last(renew: &Renew<'_>) -> &'static str {
     if renew.last { "1" } else { "0" }
 }

@@ -6,8 +6,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use lock_core::{Effect, Error, ErrorKind, Lease, Release, Result};
 
-use crate::connection::transport::dedicated::Purpose;
-use crate::connection::transport::pinned::Pinned;
+use crate::connection::transport::dedicated::{DedicatedConnection, Purpose};
 use crate::connection::{Call, Connection, Script};
 use crate::error::{CONNECT, Cause, Failure, explain};
 use crate::wire::request::Request;
@@ -36,9 +35,9 @@ impl MinReplicas {
                     "`min_replicas` needs a count of at least 1, and a timeout from 1 ms to 365 days; correct them";
                 return refused(ErrorKind::InvalidInput, message);
             }
-            let key = connection.testable(|number| number.to_string(), String::clone);
-            let pinned = match connection.pin(&key, Purpose::Test).await {
-                Ok(Some(pinned)) => pinned,
+            let key = connection.choose_for_test(|number| number.to_string(), String::clone);
+            let dedicated = match connection.dedicated(&key, Purpose::Test).await {
+                Ok(Some(dedicated)) => dedicated,
                 Ok(None) => {
                     let message = "`min_replicas` needs a dedicated connection; add a pool (`Connection::with_pool`)";
                     return refused(ErrorKind::Unsupported, message);
@@ -46,7 +45,7 @@ impl MinReplicas {
                 Err(failure) => return Err(explain(&failure, backend, CONNECT)),
             };
             // `WAIT 0` returns at once. So a missing permission is reported now, and not after each grant.
-            self.wait(pinned, connection, "0").await.map(drop).map_err(|failure| explain(&failure, backend, CONNECT))
+            self.wait(dedicated, connection, "0").await.map(drop).map_err(|failure| explain(&failure, backend, CONNECT))
         })
     }
 
@@ -110,18 +109,18 @@ impl MinReplicas {
         calls: &[Call<'_>],
     ) -> Vec<std::result::Result<i64, Failure>> {
         let Some(first) = calls.first() else { return Vec::new() };
-        let mut pinned = match connection.pin(first.keys.first().copied().unwrap_or_default(), purpose).await {
-            Ok(Some(pinned)) => pinned,
+        let mut dedicated = match connection.dedicated(first.keys.first().copied().unwrap_or_default(), purpose).await {
+            Ok(Some(dedicated)) => dedicated,
             Ok(None) => return vec![Err(Cause::Pool("the connection has no pool".to_owned()).into()); calls.len()],
             Err(failure) => return vec![Err(failure); calls.len()],
         };
-        let server = pinned.server();
-        let mut answers = script.run_all_on(connection, &mut pinned, calls).await;
+        let server = dedicated.server();
+        let mut answers = script.run_all_on(connection, &mut dedicated, calls).await;
         if !answers.iter().any(|answer| matches!(answer, Ok(1..))) {
-            pinned.end(answers.iter().all(Result::is_ok));
+            dedicated.end(answers.iter().all(Result::is_ok));
             return answers;
         }
-        let message = match self.wait(pinned, connection, &self.count.to_string()).await {
+        let message = match self.wait(dedicated, connection, &self.count.to_string()).await {
             Ok(replicas) if replicas >= self.count => return answers,
             Ok(replicas) => format!("{replicas} of {} had the lock within {:?}", self.count, self.limit),
             Err(failure) => format!("WAIT failed: {}", failure.problem()),
@@ -134,7 +133,7 @@ impl MinReplicas {
 
     async fn wait(
         &self,
-        mut pinned: Pinned,
+        mut dedicated: DedicatedConnection,
         connection: &Connection,
         count: &str,
     ) -> std::result::Result<u32, Failure> {
@@ -142,8 +141,8 @@ impl MinReplicas {
         let mut wait = redis::cmd("WAIT");
         wait.arg(count).arg(u64::try_from(millis).unwrap_or(u64::MAX));
         let limit = self.limit.saturating_add(connection.options().request_limit);
-        let answer = pinned.send(Request::One(&wait), limit).await;
-        pinned.end(answer.is_ok());
+        let answer = dedicated.send(Request::One(&wait), limit).await;
+        dedicated.end(answer.is_ok());
         answer
     }
 }

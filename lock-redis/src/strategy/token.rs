@@ -24,6 +24,7 @@ pub(crate) mod shortcut;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, join};
 use lock_core::backend::wait::Attempt;
 use lock_core::backend::{
     Backend, Claim, Fencing, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait,
@@ -36,6 +37,7 @@ use crate::error::Failure;
 use crate::strategy::entry::{self, Entries, is_group};
 use crate::strategy::force::Target;
 use crate::strategy::ledger::Ledger;
+use crate::strategy::queue::holds;
 use crate::strategy::{Scripts, answer, fence, keys, renewal};
 #[cfg(feature = "deadpool")]
 use crate::{
@@ -109,7 +111,7 @@ impl Token {
     }
 
     /// Step 2, for all leases that are due. They are sent in batches.
-    async fn prolong(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
+    async fn renew_locks(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
         let min_replicas = self.options.min_replicas.as_ref();
         renewal::run(&self.connection, min_replicas, &self.scripts.renew, self.name(), batch, &add).await
@@ -187,6 +189,48 @@ impl Token {
     }
 }
 
+// Semaphores, which `token/permits.rs` describes.
+impl Token {
+    /// Acquires a permit, or refuses an unsupported mode. Without `stop`, it tries only once.
+    fn acquire_permit<'a>(&'a self, claim: &'a Claim, stop: Option<&'a Stop>) -> BoxFuture<'a, Result<Option<Grant>>> {
+        Box::pin(async move {
+            claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
+            // Checks the input before `permits` is created, because creating it sends requests.
+            self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
+            self.entries.key(&claim.key, "acquire")?;
+            let mut granted = match stop {
+                Some(stop) => self.permits.acquire(claim, stop).await?,
+                None => self.permits.try_acquire(claim).await?,
+            };
+            if let Some(grant) = granted.as_mut().filter(|_| !self.options.fencing) {
+                grant.fencing_token = None;
+            }
+            Ok(self.ledger.granted(granted))
+        })
+    }
+
+    /// Whether `claim` belongs to the backend `permits`.
+    fn is_permit(&self, claim: &Claim) -> bool {
+        !claim.mode.is_exclusive() && self.supports(claim.mode)
+    }
+
+    /// Renews a batch that contains permits.
+    fn renew_with_permits<'a>(&'a self, batch: &'a [Renew<'a>]) -> BoxFuture<'a, Vec<Result<Renewal>>> {
+        Box::pin(async move {
+            let (locks, permits) = holds::by_mode(batch);
+            holds::in_order(batch, join(self.renew_locks(&locks), self.permits.renew(&permits)).await)
+        })
+    }
+
+    /// Counts the holds of a group. `subscribed` is the number of clients on the channel of its releases.
+    async fn inspect_group(&self, key: &LockKey, subscribed: Option<u64>) -> Result<Inspection> {
+        let mut inspection = holds::inspect(&self.connection, &self.entries, key).await?;
+        // Writers only subscribe. Waiters for permits queue, and most also subscribe, so a sum would count them twice.
+        inspection.waiters = inspection.waiters.max(subscribed);
+        Ok(inspection)
+    }
+}
+
 #[async_trait]
 impl Backend for Token {
     fn name(&self) -> &str {
@@ -224,16 +268,16 @@ impl Backend for Token {
         let ttl = self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
         let key = self.entries.key(&claim.key, "acquire")?;
         let channel = || keys::channel_of(&key);
-        let is_pinned = self.options.min_replicas.is_some();
+        let is_dedicated = self.options.min_replicas.is_some();
         let attempt = || self.attempt(claim, &ttl, &key);
-        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_pinned, &attempt).await?))
+        Ok(self.ledger.granted(self.channel.wait(&self.connection, channel, stop, is_dedicated, &attempt).await?))
     }
 
     async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         if batch.iter().any(|renew| self.is_permit(&renew.grant.claim)) {
             return self.ledger.renew(batch, || self.renew_with_permits(batch)).await;
         }
-        self.ledger.renew(batch, || self.prolong(batch)).await
+        self.ledger.renew(batch, || self.renew_locks(batch)).await
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
@@ -279,7 +323,6 @@ impl Token {
     /// differ in `fencing`, `wake_up` and `request_limit`.
     pub const GUARANTEES: Guarantees = guarantees::ONE_SERVER;
 
-    /// The texts of the scripts.
     pub(crate) const SCRIPTS: Scripts<&'static str> = Scripts {
         acquire: concat!(include_str!("mint.lua"), include_str!("token/acquire.lua")),
         renew: entry::RENEW,

@@ -10,7 +10,7 @@ use redis::{RedisResult, Value};
 use crate::connection::transport::pool::NamedPool;
 use crate::error::{Cause, Failure};
 use crate::strategy::keys;
-use crate::wire::request::bounded;
+use crate::wire::request::with_timeout;
 
 /// How often the key may change between WATCH and EXEC before the release fails. A late renewal of the same claim
 /// changes it too.
@@ -41,7 +41,9 @@ pub(crate) async fn unlock(
     }
     // The lock is released, even if the message fails.
     let mut publish = redis::cmd("PUBLISH");
-    match bounded(pool.limit(), limit, publish.arg(channel).arg("0").query_async::<u32>(&mut pooled.connection)).await {
+    match with_timeout(pool.limit(), limit, publish.arg(channel).arg("0").query_async::<u32>(&mut pooled.connection))
+        .await
+    {
         Err(failure) if failure.is_refusal() => Ok(2),
         Err(_unanswered) => {
             pooled.end(false);
@@ -69,18 +71,18 @@ async fn unlock_on(
     let mut delete = redis::pipe();
     delete.cmd("DEL").arg(key).cmd("EXEC").ignore_errors();
     for _ in 0..TRIES {
-        let found: Vec<Option<Vec<u8>>> = bounded(growing, limit, watch.query_async(connection)).await?;
+        let found: Vec<Option<Vec<u8>>> = with_timeout(growing, limit, watch.query_async(connection)).await?;
         let text = |at: usize| std::str::from_utf8(found.get(at)?.as_deref()?).ok();
         let last = text(1).and_then(|last| last.parse().ok()).map(FencingToken::new);
         if text(0) != Some(value) || last.or(token) != token {
-            bounded(growing, limit, redis::cmd("UNWATCH").exec_async(connection)).await?;
+            with_timeout(growing, limit, redis::cmd("UNWATCH").exec_async(connection)).await?;
             return Ok(0);
         }
         // The next commands wait for the reply to MULTI. If MULTI were refused, a DEL sent with it would run on its
         // own, on a key that another client may have acquired.
-        bounded(growing, limit, redis::cmd("MULTI").exec_async(connection)).await?;
+        with_timeout(growing, limit, redis::cmd("MULTI").exec_async(connection)).await?;
         let (queued, done): (RedisResult<Value>, RedisResult<Option<(i64,)>>) =
-            bounded(growing, limit, delete.query_async(connection)).await?;
+            with_timeout(growing, limit, delete.query_async(connection)).await?;
         queued?;
         if let Some((deleted,)) = done? {
             return Ok(deleted);

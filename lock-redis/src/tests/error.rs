@@ -21,7 +21,7 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
 
     let in_script_of_6_2 = "ERR Error running script (call to f_ab12): @user_script:7: ";
     let table = [
-        (Failure::from(Cause::Limit(Duration::from_secs(1))), K::Unavailable, E::Unknown, "not answer within 1s"),
+        (Failure::from(Cause::Timeout(Duration::from_secs(1))), K::Unavailable, E::Unknown, "not answer within 1s"),
         (Cause::Pool("Pool has been closed".into()).into(), K::Unavailable, E::None, "the pool gave no connection"),
         (
             Cause::Master("the sentinels know no master named `a`".into()).into(),
@@ -36,7 +36,7 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
             E::None,
             "see maxclients",
         ),
-        (Failure::from(Cause::Limit(Duration::from_secs(1))).before_sending(), K::Unavailable, E::None, "not answer"),
+        (Failure::from(Cause::Timeout(Duration::from_secs(1))).before_sending(), K::Unavailable, E::None, "not answer"),
         (Failure::from(reply("NOPROTO sorry")).in_handshake(), K::Unsupported, E::None, "from_pool"),
         (Failure::from(reply("ERR invalid command HELLO")).in_handshake(), K::Unsupported, E::None, "from_pool"),
         (reply("ERR unknown command 'EVALSHA'").into(), K::Unsupported, E::None, "lacks this command"),
@@ -128,7 +128,7 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
             E::None,
             "`Connection::connect`",
         ),
-        (Cause::Login(Duration::from_secs(10)).into(), K::Unavailable, E::None, "raise the connect timeout"),
+        (Cause::ConnectTimeout(Duration::from_secs(10)).into(), K::Unavailable, E::None, "raise the connect timeout"),
         (reply("DENIED Running in protected mode because it is").into(), K::Rejected, E::None, "protected mode; it"),
         (reply("REDIRECT 10.0.0.8:6379").into(), K::Unavailable, E::None, "connect to the master"),
         (reply("UNBLOCKED force unblock from blocking").into(), K::Unavailable, E::None, "connect to the master"),
@@ -168,7 +168,7 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
 fn a_combined_failure_names_each_problem_and_prefers_a_lasting_kind() {
     let at = |server: &str, failure: Failure| failure.at(&server.into());
     let refused = at("a:1", io_error(io::ErrorKind::ConnectionRefused).into());
-    let silent = at("b:2", Cause::Limit(Duration::from_secs(1)).into());
+    let silent = at("b:2", Cause::Timeout(Duration::from_secs(1)).into());
     let wrong = at("c:3", reply("WRONGPASS invalid username-password pair").into());
     let error = explain(&Failure::combined(vec![refused, silent, wrong]).unwrap(), "redis", CONNECT);
     assert_eq!(error.kind(), ErrorKind::Rejected);

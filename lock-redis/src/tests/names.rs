@@ -10,7 +10,7 @@ use super::{made_of, seeded};
 use crate::connection::listing::beginning_with;
 use crate::strategy::entry::Entries;
 use crate::strategy::keys::{self, ALIVE, FENCE, QUEUE, RELEASED, slot};
-use crate::strategy::queue::texts::GRANTED;
+use crate::strategy::queue::input::GRANTED;
 use crate::strategy::reentrant::layout::Names;
 
 const NAMESPACES: [&str; 5] = [FENCE, RELEASED, QUEUE, ALIVE, GRANTED];

@@ -18,7 +18,7 @@ use crate::connection::hand_overs::HandOvers;
 use crate::error::{Failure, explain, server_code};
 use crate::strategy::entry::Found;
 use crate::strategy::keys;
-use crate::strategy::queue::texts;
+use crate::strategy::queue::input;
 use crate::strategy::queue::tickets::Tickets;
 use crate::wire::address::{self, Address};
 use crate::wire::{info, role, url};
@@ -142,7 +142,7 @@ proptest! {
     fn a_damaged_refusal_is_explained(line in damaged(one_of(REFUSALS)), from in addresses()) {
         let error = reply(&line);
         from.redirected(&error);
-        Script::new(Token::SCRIPTS.acquire).step(&Call { keys: &["a"], args: &[] }, &line);
+        Script::new(Token::SCRIPTS.acquire).refused_command(&Call { keys: &["a"], args: &[] }, &line);
         let failure = Failure::from(error);
         let error = explain(&failure, "redis", "acquire");
         prop_assert!(!failure.is_refusal() || error.effect() == Effect::None, "{}", error);
@@ -217,7 +217,7 @@ proptest! {
     ) {
         let value = keys::of_claim(&claim);
         let ttl = Ttl::new(Duration::from_millis(millis), "test", "acquire").unwrap();
-        let entry = texts::entry(pushes, &value, "00ff", &ttl);
+        let entry = input::entry(pushes, &value, "00ff", &ttl);
         let parts: Vec<_> = entry.splitn(5, ':').collect();
         let (ttl, label) = parts[4].split_at(parts[4].bytes().take_while(u8::is_ascii_digit).count());
         prop_assert_eq!([parts[0], parts[1], parts[3]], ["1", if pushes { "push" } else { "poll" }, "00ff"]);

@@ -5,7 +5,7 @@ use crate::wire::address::Address;
 
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// The requests that the owner would send now, if none is under way.
+/// The requests that the worker would send now, if none is under way.
 fn requests(subscriptions: &Subscriptions) -> Vec<Batch> {
     // The first letter of a channel names its node.
     let node = |name: &str| PubSubNode::At(Address { host: name[..1].to_owned(), port: 1 });
@@ -18,7 +18,7 @@ fn names(batches: &[Batch]) -> Vec<(PubSubCommand, Vec<&str>)> {
     batches.iter().map(|batch| (batch.command, batch.channels.iter().map(AsRef::as_ref).collect())).collect()
 }
 
-/// Confirms the only request that the owner would send now.
+/// Confirms the only request that the worker would send now.
 fn confirm(subscriptions: &Subscriptions, liveness: &Arc<Liveness>) {
     let batch = requests(subscriptions).pop().expect("there is a request");
     subscriptions.answered(&batch, confirmed(&batch, liveness), Moment::now(), LIMIT);
@@ -60,9 +60,9 @@ fn a_subscription_proves_the_connection_until_it_ends() {
     assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Subscribe, vec!["a"])]);
 }
 
-/// The runtime of an owner may end while a request is under way.
+/// The runtime of a worker may end while a request is under way.
 #[test]
-fn a_new_owner_repeats_the_requests_that_the_last_one_had_under_way() {
+fn a_new_worker_repeats_the_requests_that_the_last_one_had_under_way() {
     let subscriptions = Arc::new(Subscriptions::default());
     let (_subscribed, _confirmed) = subscriptions.register("a");
     confirm(&subscriptions, &Arc::default());
@@ -127,7 +127,7 @@ async fn a_channel_without_waiters_is_unsubscribed_once_even_if_that_fails() {
     let (subscription, _confirmed) = subscriptions.register("a");
     confirm(&subscriptions, &liveness);
     drop(subscription);
-    tokio::time::advance(KEPT).await;
+    tokio::time::advance(LINGER).await;
     let batch = requests(&subscriptions).pop().unwrap();
     assert_eq!(batch.command, PubSubCommand::Unsubscribe);
     subscriptions.answered(&batch, Err(refused()), Moment::now(), LIMIT);
@@ -152,13 +152,13 @@ async fn a_subscription_is_kept_for_a_second_after_its_last_waiter() {
     confirm(&subscriptions, &Arc::default());
     drop(first);
     for _ in 0..5 {
-        tokio::time::advance(KEPT * 3 / 4).await;
+        tokio::time::advance(LINGER * 3 / 4).await;
         assert!(requests(&subscriptions).is_empty());
         let next = subscriptions.rejoin(|| "a".to_owned()).expect("the subscription still exists");
         drop(next);
         assert_eq!(subscriptions.state().deferred.len(), 1, "one entry, however often waiters come and go");
     }
-    tokio::time::advance(KEPT).await;
+    tokio::time::advance(LINGER).await;
     assert_eq!(names(&requests(&subscriptions)), [(PubSubCommand::Unsubscribe, vec!["a"])]);
     assert!(subscriptions.rejoin(|| "a".to_owned()).is_none(), "it is ending");
 }
@@ -177,7 +177,7 @@ async fn a_channel_whose_slot_has_moved_is_unsubscribed_on_both_nodes() {
     subscriptions.ended(|_| true);
     assert_eq!(next(&new), Some((PubSubCommand::Subscribe, new.clone())), "the old node does not delay the waiter");
     drop(waiter);
-    tokio::time::advance(KEPT).await;
+    tokio::time::advance(LINGER).await;
     assert_eq!(next(&new), Some((PubSubCommand::Unsubscribe, new.clone())));
     assert_eq!(next(&new), Some((PubSubCommand::Unsubscribe, old)));
     assert!(next(&new).is_none() && subscriptions.state().channels.is_empty());

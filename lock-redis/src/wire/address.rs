@@ -3,7 +3,6 @@ use std::sync::Arc;
 
 use redis::{Client, ConnectionAddr, ConnectionInfo, RedisError, RedisResult};
 
-/// A server on the network.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Address {
     pub(crate) host: String,

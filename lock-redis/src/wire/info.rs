@@ -13,7 +13,6 @@ pub(crate) const GROUPS: (u32, u32) = (6, 2);
 /// The first Redis version with sharded channels, which belong to cluster slots.
 pub(crate) const SHARDED: (u32, u32) = (7, 0);
 
-/// The value of the field `name`.
 pub(crate) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
 }

@@ -25,16 +25,16 @@ impl Request<'_> {
 }
 
 /// Runs `request` with the timeout `limit`, which `growing` extends while the server is slow.
-pub(crate) async fn bounded<T>(
+pub(crate) async fn with_timeout<T>(
     growing: &RequestLimit,
     limit: Duration,
     request: impl Future<Output = RedisResult<T>> + Send,
 ) -> Result<T, Failure> {
-    bounded_by(growing, limit, limit, request).await
+    with_time_left(growing, limit, limit, request).await
 }
 
 /// Like [`with_timeout`], when only `left` remains of `limit`. The error names the whole timeout.
-pub(crate) async fn bounded_by<T>(
+pub(crate) async fn with_time_left<T>(
     growing: &RequestLimit,
     left: Duration,
     limit: Duration,
@@ -42,7 +42,7 @@ pub(crate) async fn bounded_by<T>(
 ) -> Result<T, Failure> {
     match growing.timeout(left, request).await {
         Ok(answer) => Ok(answer?),
-        Err(waited) => Err(Cause::Limit(limit.max(waited)).into()),
+        Err(waited) => Err(Cause::Timeout(limit.max(waited)).into()),
     }
 }
 

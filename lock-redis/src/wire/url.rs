@@ -9,7 +9,6 @@ const FORM: &str = "write it as redis://user:password@host:port/db";
 const FRAGMENT: &str = "the URL has a part after a `#`, which has no meaning; remove it, or write `%23` if the `#` \
                         belongs to the password";
 
-/// A client for the server at `url`.
 pub(crate) fn client(url: &str) -> Result<Client, Failure> {
     if let Some(message) = problem_with(url) {
         return Err(Cause::Url(message).into());
@@ -96,7 +95,6 @@ fn options_for(url: &str, honoured: &[&str]) -> Option<String> {
     Some(format!("pass the URL to `lock_any::connect`, or replace {options}"))
 }
 
-/// Explains the client's own error.
 fn explain_client_error(message: &str) -> String {
     if message.contains("feature is not enabled") {
         "the URL asks for TLS, which this build does not include; enable the feature `tls` of lock-redis".to_owned()

@@ -307,7 +307,7 @@ fn credentials_change_while_the_runtime_of_the_first_connection_is_stopped() {
     set_user(&server, "old", "secret");
     let credentials = Credentials::new("old", "secret");
     let stopped = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    // The connection of the stopped runtime does not answer, and is replaced after this limit.
+    // The connection of the stopped runtime does not answer, and is replaced after this timeout.
     let options = with_provider(&credentials).with_request_limit(SHORT_LIMIT);
     let backend =
         stopped.block_on(async { token(Connection::connect_with(&server.url(), options).await.unwrap()).await });

@@ -13,7 +13,7 @@ use lock_testkit::support::{TEST_LIMIT, eventually};
 use lock_testkit::{RedisCluster, RedisSentinel, RedisServer};
 use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 
-/// The limit for a test in which some requests must time out, and others must succeed on a machine that stalls.
+/// The timeout for a test in which some requests must time out, and others must succeed on a machine that stalls.
 pub(crate) const SHORT_LIMIT: Duration = Duration::from_secs(3);
 
 /// The ttl for a test that waits for a renewal or an expiry. A renewal may be late by [`SHORT_LIMIT`].
@@ -136,7 +136,7 @@ pub(crate) async fn open(url: &str, limit: Duration) -> Connection {
     in_time(|| Connection::connect_with(url, ConnectionOptions::new().with_request_limit(limit))).await
 }
 
-/// Calls a constructor until it meets the short request timeout that its test needs later. Any other error fails the test.
+/// Calls a constructor until it meets the short request timeout that its test needs later. Any other error panics.
 pub(crate) async fn in_time<T, F: Future<Output = Result<T>>>(connect: impl Fn() -> F) -> T {
     let end = Moment::now().saturating_add(TEST_LIMIT);
     loop {

@@ -1,5 +1,5 @@
-//! Missing permissions and unknown commands. They are reported at connect if possible, are named in the error, and never
-//! cost a lock.
+//! Missing permissions and unknown commands. They are reported at connect if possible, are named in the error, and
+//! never cost a lock.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ async fn both(url: &str) -> [Arc<dyn Backend>; 2] {
     [Arc::new(token_at(url).await.unwrap()), Arc::new(reentrant_at(url).await.unwrap())]
 }
 
-/// The message to the waiters is only a hint. The lock must be released even if the user has lost the permission to publish.
+/// The message to the waiters is only a hint. The lock must be released even if the user may no longer publish.
 #[tokio::test]
 async fn a_refused_notification_does_not_prevent_the_release() {
     for refusal in ["-publish", "resetchannels"] {
@@ -71,8 +71,8 @@ async fn each_missing_command_is_named_at_connect() {
 
 #[tokio::test]
 async fn a_reentrant_lock_needs_only_the_documented_permissions() {
-    let permissions = "+hello +select +info +client +evalsha +eval +get +set +del +time +pttl +pexpire +hset +hmget +hdel \
-                  +ping +publish +subscribe +unsubscribe";
+    let permissions = "+hello +select +info +client +evalsha +eval +get +set +del +time +pttl +pexpire +hset +hmget \
+                       +hdel +ping +publish +subscribe +unsubscribe";
     let keys = "~jobs:* ~hasp-fence:* ~hasp-probe-* resetchannels &redisson_lock__channel:*";
     let (_server, url) = server_for(&format!("{keys} {permissions}"));
     let backend: Arc<dyn Backend> = Arc::new(reentrant_at(&url).await.unwrap());

@@ -336,7 +336,7 @@ async fn invalid_settings_are_refused_at_connect() {
         let options = TokenOptions::new().with_min_replicas(count, millis(limit));
         let error = Token::from_connection(connection.clone(), options).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None));
-        assert!(error.to_string().contains("needs a count of at least 1, and a limit"), "{error}");
+        assert!(error.to_string().contains("needs a count of at least 1, and a timeout"), "{error}");
         let options = ReentrantOptions::new().with_min_replicas(count, millis(limit));
         let error = Reentrant::from_connection(connection.clone(), options).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::InvalidInput, Effect::None));

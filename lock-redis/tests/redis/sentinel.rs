@@ -233,7 +233,7 @@ async fn silent_sentinels_and_one_with_a_wrong_answer_do_not_matter() {
     let [_, second] = redis.servers() else { panic!("there are two") };
     let assert_lock_works = async || {
         let master = format!("redis://{}", RedisSentinel::NAME);
-        // Without a majority, the client waits half of this limit for silent sentinels.
+        // Without a majority, the client waits half of this timeout for silent sentinels.
         let options = ConnectionOptions::new().with_request_limit(SHORT_LIMIT * 2);
         let connection = Connection::connect_sentinel(&redis.urls(), &master, options).await.unwrap();
         let backend = Token::from_connection(connection, TokenOptions::new()).await.unwrap();

@@ -33,11 +33,7 @@ async fn cut_everywhere(relay: &Relay, servers: &[&RedisServer], connect: impl A
     let wake_up = Token::from_connection(connection.clone(), TokenOptions::new()).await.unwrap().guarantees().wake_up;
     let cut_life = async |bytes| {
         let token = after_outages(async || Token::from_connection(connect().await?, TokenOptions::new()).await).await;
-        assert_eq!(
-            token.guarantees().wake_up,
-            wake_up,
-            "the cut after {bytes} bytes was taken for a missing permission"
-        );
+        assert_eq!(token.guarantees().wake_up, wake_up, "a cut at byte {bytes} looked like a missing permission");
         let (name, stop) = (format!("<{bytes}>"), Stop::new());
         let [first, second] = [(); 2].map(|()| fixed_claim(&name, LONG));
         let held = after_outages(async || token.try_acquire(&first).await).await.unwrap();

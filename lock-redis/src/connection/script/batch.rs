@@ -32,7 +32,7 @@ use redis::{Cmd, Pipeline, RedisError, Value};
 use super::{Call, Calls, PIPELINE, fitting};
 use crate::connection::Connection;
 use crate::connection::sharding::Sharding;
-use crate::connection::transport::link::Link;
+use crate::connection::transport::shared_socket::SharedSocket;
 use crate::error::Failure;
 
 /// The result of one call of a batch; `None` if the call has to be sent alone.
@@ -64,7 +64,6 @@ impl Batches {
         std::ptr::eq(self.connection.transport(), connection.transport()) && !self.are_refused.load(Ordering::Relaxed)
     }
 
-    /// Counts a call as running.
     pub(super) fn enter(&self) -> Running<'_, Calls, Answer> {
         self.collected.enter()
     }
@@ -84,8 +83,8 @@ impl Batches {
 
     /// Step 2: sends the calls in as few batches and round trips as possible. The answers are in their order.
     pub(super) async fn run(&self, mut calls: &[Call<'_>]) -> Vec<Answer> {
-        let link = match self.sharding.link_to_one_server().await {
-            Ok(Some(link)) => link,
+        let socket = match self.sharding.socket_to_one_server().await {
+            Ok(Some(socket)) => socket,
             Ok(None) => return vec![None; calls.len()],
             Err(failure) => return vec![Some(Err(failure.into())); calls.len()],
         };
@@ -95,9 +94,9 @@ impl Batches {
             (some, calls) = calls.split_at(fitting(calls, PIPELINE * CALLS));
             let alike = some.chunk_by(|one, next| one.shape() == next.shape());
             let batches: Vec<_> = alike.flat_map(|alike| alike.chunks(CALLS)).collect();
-            let mut replies = self.send(&link, "EVALSHA", &self.digest, &batches).await;
+            let mut replies = self.send(&socket, "EVALSHA", &self.digest, &batches).await;
             if replies.iter().any(lacks_script) {
-                Box::pin(self.send_text(&link, &batches, &mut replies)).await;
+                Box::pin(self.send_text(&socket, &batches, &mut replies)).await;
             }
             for (batch, reply) in batches.iter().zip(replies) {
                 self.divide(reply, batch.len(), &mut answers);
@@ -107,27 +106,27 @@ impl Batches {
     }
 
     /// Sends the batches in one round trip, and returns the reply to each.
-    async fn send(&self, link: &Arc<Link>, name: &str, script: &str, batches: &[&[Call<'_>]]) -> Vec<Reply> {
+    async fn send(&self, socket: &Arc<SharedSocket>, name: &str, script: &str, batches: &[&[Call<'_>]]) -> Vec<Reply> {
         if let [batch] = batches {
-            return vec![self.sharding.send_one(link, &command(name, script, batch)).await];
+            return vec![self.sharding.send_one(socket, &command(name, script, batch)).await];
         }
         let mut pipeline = Pipeline::with_capacity(batches.len());
         for batch in batches {
             pipeline.add_command(command(name, script, batch));
         }
-        let failed = |error| Failure::from(error).at(&link.server);
-        match Box::pin(self.sharding.send(link, pipeline.ignore_errors())).await {
+        let failed = |error| Failure::from(error).at(&socket.server);
+        match Box::pin(self.sharding.send(socket, pipeline.ignore_errors())).await {
             Ok(replies) => replies.into_iter().map(|reply| reply.map_err(failed)).collect(),
             Err(failure) => vec![Err(failure); batches.len()],
         }
     }
 
     /// Repeats the batches whose script the server lacks. That server may be a new shard, so it is tested first.
-    async fn send_text(&self, link: &Arc<Link>, batches: &[&[Call<'_>]], replies: &mut [Reply]) {
+    async fn send_text(&self, socket: &Arc<SharedSocket>, batches: &[&[Call<'_>]], replies: &mut [Reply]) {
         let (batches, replies): (Vec<_>, Vec<_>) =
             batches.iter().copied().zip(replies).filter(|(_, reply)| lacks_script(reply)).unzip();
-        let again = match self.sharding.test(link).await {
-            Ok(true) => self.send(link, "EVAL", &self.source, &batches).await,
+        let again = match self.sharding.test(socket).await {
+            Ok(true) => self.send(socket, "EVAL", &self.source, &batches).await,
             Ok(false) => return,
             Err(failure) => vec![Err(failure); batches.len()],
         };

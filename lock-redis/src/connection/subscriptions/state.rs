@@ -9,7 +9,7 @@ use lock_core::backend::wait::{PROOF_INTERVAL, Signal};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::{Batch, KEPT, MAX_DELAY, PubSubNode};
+use super::{Batch, LINGER, MAX_DELAY, PubSubNode};
 use crate::connection::liveness::Liveness;
 use crate::error::Failure;
 use crate::wire::pubsub_command::PubSubCommand;
@@ -30,7 +30,7 @@ pub(super) struct State {
     pub(super) deferred: BTreeSet<(Moment, Arc<str>)>,
     /// The number of the last request.
     requests: u64,
-    pub(super) owner: Option<JoinHandle<()>>,
+    pub(super) worker: Option<JoinHandle<()>>,
     /// When the worker must do its next work.
     pub(super) check_at: Option<Moment>,
     /// Whether the task that receives the pushes has ended. The server may still send them.
@@ -38,16 +38,15 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Notes that there is work now.
     pub(super) fn set_due(&mut self) {
         let now = Moment::now();
         self.check_at = Some(self.check_at.map_or(now, |at| at.min(now)));
     }
 
     /// Whether there is a worker, and it is not late.
-    pub(super) fn is_owned(&self) -> bool {
+    pub(super) fn has_worker(&self) -> bool {
         let is_late = self.check_at.is_some_and(|at| Moment::now() > at.saturating_add(MAX_DELAY));
-        self.owner.as_ref().is_some_and(|owner| !owner.is_finished()) && !is_late
+        self.worker.as_ref().is_some_and(|worker| !worker.is_finished()) && !is_late
     }
 
     /// Marks each channel without a confirmed subscription as changed, for a new worker. The last worker may have ended
@@ -180,7 +179,7 @@ impl Channel {
     /// Until when the subscription is kept, although it has no waiters.
     fn kept_until(&mut self) -> Option<Moment> {
         let idle_since = self.idle_since.take()?;
-        let until = idle_since.saturating_add(KEPT);
+        let until = idle_since.saturating_add(LINGER);
         let is_kept = self.waiters == 0 && self.subscribed.is_confirmed() && !until.remaining().is_zero();
         is_kept.then(|| {
             self.idle_since = Some(idle_since);

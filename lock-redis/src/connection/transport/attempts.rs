@@ -25,8 +25,8 @@ pub(crate) type Connect<'a> = &'a (dyn Fn(Duration) -> BoxFuture<'static, Result
 /// to the request timeout. Therefore only a few run at once.
 pub(crate) struct Attempts {
     running: Arc<Mutex<Vec<Attempt>>>,
-    request_limit: Duration,
-    connect_limit: Duration,
+    request_timeout: Duration,
+    connect_timeout: Duration,
 }
 
 struct Attempt {
@@ -47,7 +47,11 @@ struct Progress {
 
 impl Attempts {
     pub(crate) fn new(options: &ConnectionOptions) -> Self {
-        Self { running: Arc::default(), request_limit: options.request_limit, connect_limit: options.login_limit() }
+        Self {
+            running: Arc::default(),
+            request_timeout: options.request_limit,
+            connect_timeout: options.login_timeout(),
+        }
     }
 
     /// Returns what `opened` finds once there is a connection, or the error of the newest attempt. The caller waits
@@ -58,7 +62,7 @@ impl Attempts {
         opened: impl Fn() -> Option<T>,
         connect: Connect<'_>,
     ) -> Result<T, Failure> {
-        let patience = limit.max(self.request_limit) / 2;
+        let head_start = limit.max(self.request_timeout) / 2;
         loop {
             let (Progress { since, mut failure }, is_own) = {
                 // An attempt that succeeds stores its connection before it takes this lock.
@@ -66,37 +70,37 @@ impl Attempts {
                 if let Some(opened) = opened() {
                     return Ok(opened);
                 }
-                self.newest(&mut running, patience, connect)
+                self.newest(&mut running, head_start, connect)
             };
-            let wait = if is_own { limit } else { since.saturating_add(patience).remaining() };
+            let wait = if is_own { limit } else { since.saturating_add(head_start).remaining() };
             if let Ok(Ok(failure)) = timeout(wait, failure.wait_for(Option::is_some)).await {
                 return Err(failure.clone().expect("it was waited for"));
             }
         }
     }
 
-    /// Starts an attempt, unless one that is younger than `patience` is running.
-    pub(crate) fn start(&self, patience: Duration, connect: Connect<'_>) {
-        self.newest(&mut self.running(), patience, connect);
+    /// Starts an attempt, unless one that is younger than `head_start` is running.
+    pub(crate) fn start(&self, head_start: Duration, connect: Connect<'_>) {
+        self.newest(&mut self.running(), head_start, connect);
     }
 
     /// Continues a login in the background after its request has timed out, unless another login is running.
     pub(crate) fn finish(&self, login: BoxFuture<'static, Result<(), Failure>>) {
         let login = Mutex::new(Some(login));
         let take = || login.lock().unwrap_or_else(PoisonError::into_inner).take().expect("one attempt is started");
-        self.start(self.connect_limit, &|_limit| take());
+        self.start(self.connect_timeout, &|_limit| take());
     }
 
     /// The newest attempt, and whether this call has started it.
-    fn newest(&self, running: &mut Vec<Attempt>, patience: Duration, connect: Connect<'_>) -> (Progress, bool) {
+    fn newest(&self, running: &mut Vec<Attempt>, head_start: Duration, connect: Connect<'_>) -> (Progress, bool) {
         let now = Moment::now();
-        running.retain(|attempt| attempt.is_running(now, self.request_limit));
-        if let Some(newest) = running.last().filter(|newest| now < newest.progress.since.saturating_add(patience)) {
+        running.retain(|attempt| attempt.is_running(now, self.request_timeout));
+        if let Some(newest) = running.last().filter(|newest| now < newest.progress.since.saturating_add(head_start)) {
             return (newest.progress.clone(), false);
         }
         let is_free = |level: &u32| running.iter().all(|attempt| attempt.level != *level);
         let level = (0..u32::MAX).find(is_free).expect("few attempts run at once");
-        let limit = (self.connect_limit / 2_u32.saturating_pow(level)).max(self.request_limit);
+        let limit = (self.connect_timeout / 2_u32.saturating_pow(level)).max(self.request_timeout);
         let (failed, failure) = watch::channel(None);
         let (connecting, all) = (connect(limit), Arc::downgrade(&self.running));
         let mut task = JoinSet::new();
@@ -108,7 +112,7 @@ impl Attempts {
                     }
                 }
                 Ok(Err(failure)) => drop(failed.send_replace(Some(failure))),
-                Err(_elapsed) => drop(failed.send_replace(Some(Cause::Login(limit).into()))),
+                Err(_elapsed) => drop(failed.send_replace(Some(Cause::ConnectTimeout(limit).into()))),
             }
         });
         let progress = Progress { since: now, failure };

@@ -32,10 +32,10 @@ use redis::{Client, Cmd, ConnectionInfo, FromRedisValue, Pipeline, RedisResult, 
 use self::slots::{Slots, master_in, masters_in, slot_of, slots};
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubNode, PubSubReply, Subscriptions};
-use crate::connection::transport::connector::Server;
-use crate::connection::transport::dedicated::{Dedicated, Purpose};
+use crate::connection::transport::dedicated::{DedicatedSocket, Purpose};
 use crate::connection::transport::failovers::{self, Failovers};
 use crate::connection::transport::multiplexed::Multiplexed;
+use crate::connection::transport::reconnector::Server;
 use crate::error::{Cause, Failure, server_code};
 use crate::wire::address::{Address, client_at};
 use crate::wire::pubsub_command::PubSubCommand;
@@ -63,7 +63,7 @@ pub(crate) struct Cluster {
     sharded: AtomicBool,
     topology: Mutex<Topology>,
     /// Held by the request that reads the slots; the others wait for it.
-    learning: Turn,
+    reading_slots: Turn,
     /// Notified when a slow master has confirmed the slots.
     confirmed: Notify,
     pub(super) failovers: Failovers,
@@ -79,7 +79,7 @@ struct Topology {
     former: HashSet<Address>,
     /// The master that has last reported the slots. It gets the requests that any master can answer.
     answering: Option<Address>,
-    learnt_at: Option<Moment>,
+    read_at: Option<Moment>,
 }
 
 struct Node {
@@ -103,7 +103,7 @@ impl Cluster {
             subscriptions,
             sharded: AtomicBool::new(false),
             topology: Mutex::default(),
-            learning: Turn::default(),
+            reading_slots: Turn::default(),
             confirmed: Notify::new(),
             failovers: Failovers::default(),
         })
@@ -113,7 +113,7 @@ impl Cluster {
     /// constructor's tests have only the request timeout, which would be too short for a login.
     pub(crate) async fn open(&self) -> Result<(), Failure> {
         let slow_after = Moment::now().saturating_add(self.options.request_limit / 4);
-        self.learn(self.options.login_limit()).await?;
+        self.read_slots(self.options.login_timeout()).await?;
         if Moment::now() > slow_after {
             let nodes = self.known_masters().iter().map(|master| self.node(master)).collect::<Result<Vec<_>, _>>()?;
             let connections = nodes.iter().flat_map(|node| [&*node.requests, &node.pushes]);
@@ -144,7 +144,7 @@ impl Cluster {
     }
 
     /// The request timeout of the slowest node, if it has grown.
-    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+    pub(crate) fn grown_timeout(&self) -> Option<Duration> {
         self.topology().nodes.values().filter_map(|node| node.requests.limit().grown()).max()
     }
 
@@ -202,20 +202,20 @@ impl Cluster {
                     address = redirected.ok_or_else(|| Failure::from(error).at(&address.to_string().into()))?;
                 }
                 Err(failure) => {
-                    let is_limit = matches!(failure.cause, Cause::Limit(_));
+                    let is_timeout = matches!(failure.cause, Cause::Timeout(_));
                     // A timeout in a slow cluster does not make the node suspect, because reading the slots would delay
                     // the next request. `watch::run` still detects a failover.
-                    if failure.suggests_failover() && !(is_limit && self.grown_limit().is_some()) {
+                    if failure.suggests_failover() && !(is_timeout && self.grown_timeout().is_some()) {
                         self.suspect(&address);
                     }
                     // The node had only the rest of the request timeout, but the error names the whole timeout.
-                    return Err(if is_limit {
-                        failure.with_cause(Cause::Limit(self.options.request_limit))
+                    return Err(if is_timeout {
+                        failure.with_cause(Cause::Timeout(self.options.request_limit))
                     } else {
                         failure
                     });
                 }
-                Ok(_) if slot.is_some_and(|slot| self.has_left(&address, slot, sent_at)) => {
+                Ok(_) if slot.is_some_and(|slot| self.is_replaced(&address, slot, sent_at)) => {
                     return Err(failovers::replaced().at(&address.to_string().into()));
                 }
                 answer => return answer,
@@ -226,14 +226,14 @@ impl Cluster {
     }
 
     /// Whether the node at `address` has been replaced as the master of `slot` since a request was sent to it.
-    fn has_left(&self, address: &Address, slot: u16, sent_at: Moment) -> bool {
+    fn is_replaced(&self, address: &Address, slot: u16, sent_at: Moment) -> bool {
         self.failovers.since(sent_at, slot).is_some() && self.topology().former.contains(address)
     }
 
     /// A dedicated connection to the node that has `key`.
-    pub(crate) async fn pin(&self, key: &str, purpose: Purpose) -> Result<Dedicated, Failure> {
+    pub(crate) async fn dedicated(&self, key: &str, purpose: Purpose) -> Result<DedicatedSocket, Failure> {
         let address = self.master_of(Some(slot(key))).await?;
-        Dedicated::take(&self.node(&address)?.requests, purpose, self.options.request_limit).await.inspect_err(
+        DedicatedSocket::take(&self.node(&address)?.requests, purpose, self.options.request_limit).await.inspect_err(
             |failure| {
                 if failure.suggests_failover() {
                     self.suspect(&address);
@@ -253,7 +253,7 @@ impl Cluster {
 
     /// Reads the slots and returns all masters, for a command that every master must get.
     pub(crate) async fn masters(&self) -> Result<Vec<Address>, Failure> {
-        self.learn(self.options.request_limit / 2).await?;
+        self.read_slots(self.options.request_limit / 2).await?;
         Ok(self.known_masters().into_iter().collect())
     }
 
@@ -270,7 +270,6 @@ impl Cluster {
         self.known_master(Some(slot(channel)))
     }
 
-    /// Finds the node that sends the messages of `channel`.
     pub(crate) async fn find_pubsub_node(&self, channel: &str) -> Result<(), Failure> {
         self.master_of(Some(slot(channel))).await.map(drop)
     }
@@ -310,14 +309,14 @@ impl Cluster {
         // Half of the request timeout, so that time is left for the request itself.
         let limit = self.options.request_limit / 2;
         let late_at = Moment::now().saturating_add(limit / 4);
-        let Ok(_turn) = timeout(limit, self.learning.take(limit / 2)).await else {
+        let Ok(_turn) = timeout(limit, self.reading_slots.take(limit / 2)).await else {
             let message = format!("none of {} reported the slots within {limit:?}", self.names());
             return Err(Cause::Master(message).into());
         };
         // Another request may have read the slots meanwhile.
-        if self.known_master(slot).is_none() && !self.has_just_learnt() {
+        if self.known_master(slot).is_none() && !self.has_fresh_slots() {
             tokio::select! {
-                learnt = self.learn(if Moment::now() < late_at { limit } else { limit / 2 }) => learnt?,
+                read = self.read_slots(if Moment::now() < late_at { limit } else { limit / 2 }) => read?,
                 () = self.confirmed.notified() => {}
             }
         }
@@ -327,9 +326,9 @@ impl Cluster {
 
     /// Whether the slots have just been read. If so, this clears the suspected masters, so that they are tried again.
     /// Otherwise each of many requests for a master that is down would ask all nodes for the slots.
-    fn has_just_learnt(&self) -> bool {
+    fn has_fresh_slots(&self) -> bool {
         let mut topology = self.topology();
-        let is_new = topology.learnt_at.is_some_and(|at| Moment::now() < at.saturating_add(SLOTS_LIFETIME));
+        let is_new = topology.read_at.is_some_and(|at| Moment::now() < at.saturating_add(SLOTS_LIFETIME));
         if is_new {
             topology.suspected.clear();
         }
@@ -354,7 +353,7 @@ impl Cluster {
 
     /// Asks all nodes for the slots at once, so that a silent node delays nothing. Uses the first answer from a node
     /// that is neither suspected nor outdated.
-    fn learn(&self, limit: Duration) -> BoxFuture<'_, Result<(), Failure>> {
+    fn read_slots(&self, limit: Duration) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(self.ask_all(limit))
     }
 
@@ -375,7 +374,7 @@ impl Cluster {
                 Ok(masters) if suspected.contains(address) => from_suspect = Some(masters),
                 Ok(masters) if self.may_be_outdated(address, &masters) => from_suspect = from_suspect.or(Some(masters)),
                 Ok(masters) => {
-                    self.learnt(&masters);
+                    self.set_slots(&masters);
                     return Ok(());
                 }
                 Err(failure) => failed.push(failure.before_sending().at(&address.to_string().into())),
@@ -383,7 +382,7 @@ impl Cluster {
         }
         match (from_suspect, Failure::combined(failed)) {
             (Some(masters), _) => {
-                self.learnt(&masters);
+                self.set_slots(&masters);
                 Ok(())
             }
             (None, Some(failure)) => Err(failure),
@@ -421,12 +420,12 @@ impl Cluster {
         names.join(", ")
     }
 
-    fn learnt(&self, masters: &[Slots]) {
+    fn set_slots(&self, masters: &[Slots]) {
         tracing::debug!(?masters, "the slots of the Redis Cluster");
         let (before, gone): (_, Vec<_>) = {
             let topology = &mut *self.topology();
             topology.suspected.clear();
-            topology.learnt_at = Some(Moment::now());
+            topology.read_at = Some(Moment::now());
             let before = std::mem::replace(&mut topology.masters, masters.to_vec());
             // A former master would keep our subscriptions for as long as its connections are open.
             let kept: HashSet<_> = masters.iter().map(|slots| &slots.master).collect();

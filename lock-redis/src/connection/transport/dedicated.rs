@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::timeout;
-use redis::{AsyncConnectionConfig, Value};
+use redis::{AsyncConnectionConfig, FromRedisValue, Value};
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::connection::transport::authenticated_socket::AuthenticatedSocket;
 use crate::connection::transport::failovers;
-use crate::connection::transport::link::Link;
 use crate::connection::transport::multiplexed::Multiplexed;
-use crate::connection::transport::session::Session;
+use crate::connection::transport::pool::{NamedPool, Pooled};
+use crate::connection::transport::shared_socket::SharedSocket;
 use crate::error::{Cause, Failure};
-use crate::wire::request::{Request, bounded};
+use crate::wire::request::{Request, typed, with_timeout};
 
-/// The purpose of a dedicated connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// The test of a constructor, which waits for a slow login.
@@ -24,16 +24,58 @@ pub(crate) enum Purpose {
     Renewal,
 }
 
-pub(crate) struct Dedicated {
+pub(crate) enum DedicatedConnection {
+    /// A connection that this crate opened, to the same server as the multiplexed one.
+    Own(DedicatedSocket),
+    /// A connection of the program's pool.
+    Pool(Pooled),
+}
+
+impl DedicatedConnection {
+    pub(crate) async fn from_pool(pool: &NamedPool, limit: Duration) -> Result<Self, Failure> {
+        pool.take(limit).await.map(Self::Pool)
+    }
+
+    pub(crate) async fn send<T: FromRedisValue>(
+        &mut self,
+        request: Request<'_>,
+        limit: Duration,
+    ) -> Result<T, Failure> {
+        typed(match self {
+            Self::Own(own) => own.send(request, limit).await,
+            Self::Pool(pooled) => pooled.send(request, limit).await,
+        })
+    }
+
+    /// The name of the server in errors.
+    pub(crate) fn server(&self) -> Arc<str> {
+        match self {
+            Self::Own(own) => own.server(),
+            Self::Pool(pooled) => pooled.server(),
+        }
+    }
+
+    /// Keeps the connection for the next use if every request has been answered. Otherwise it is closed, because a
+    /// reply may still arrive.
+    pub(crate) fn end(self, answered: bool) {
+        match self {
+            Self::Own(own) => own.end(answered),
+            Self::Pool(pooled) => pooled.end(answered),
+        }
+    }
+}
+
+/// A further socket to the server of `shared`, which one caller has to itself.
+pub(crate) struct DedicatedSocket {
     multiplexed: Arc<Multiplexed>,
-    link: Arc<Link>,
+    shared: Arc<SharedSocket>,
     /// `None` for a renewal that could not log in. Its `WAIT` then runs on the shared socket, and delays other
     /// requests.
-    session: Option<Session>,
+    socket: Option<AuthenticatedSocket>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Dedicated {
+impl DedicatedSocket {
     pub(crate) async fn take(
         multiplexed: &Arc<Multiplexed>,
         purpose: Purpose,
@@ -45,66 +87,73 @@ impl Dedicated {
             return Err(Failure::from(Cause::Pool(message)).at(&multiplexed.server().name()));
         };
         let permit = permit.expect("the semaphore is never closed");
-        let (link, left) = multiplexed.current(limit).await?;
-        let idle = link.idle().pop();
-        let session = match (idle, purpose) {
-            (Some(session), _) => Some(session),
-            (None, Purpose::Test) => Some(log_in(multiplexed, &link, multiplexed.options().login_limit()).await?),
-            (None, Purpose::Grant) => Some(log_in(multiplexed, &link, left).await?),
+        let (shared, left) = multiplexed.current(limit).await?;
+        let idle = shared.idle().pop();
+        let socket = match (idle, purpose) {
+            (Some(socket), _) => Some(socket),
+            (None, Purpose::Test) => Some(log_in(multiplexed, &shared, multiplexed.options().login_timeout()).await?),
+            (None, Purpose::Grant) => Some(log_in(multiplexed, &shared, left).await?),
             (None, Purpose::Renewal) => {
-                let opened = log_in(multiplexed, &link, left / 2).await;
+                let opened = log_in(multiplexed, &shared, left / 2).await;
                 opened.inspect_err(|error| tracing::debug!(?error, "renewing over the shared connection")).ok()
             }
         };
-        Ok(Self { multiplexed: Arc::clone(multiplexed), link, session, _permit: permit })
+        Ok(Self { multiplexed: Arc::clone(multiplexed), shared, socket, _permit: permit })
     }
 
     pub(crate) fn server(&self) -> Arc<str> {
-        Arc::clone(&self.link.server)
+        Arc::clone(&self.shared.server)
     }
 
     pub(crate) async fn send(&mut self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
         let growing = self.multiplexed.limit();
-        if self.multiplexed.connector.has_left(&self.link) {
-            return Err(failovers::replaced().before_sending().at(&self.link.server));
+        if self.multiplexed.reconnector.is_replaced(&self.shared) {
+            return Err(failovers::replaced().before_sending().at(&self.shared.server));
         }
-        let Some(session) = &mut self.session else {
+        let Some(socket) = &mut self.socket else {
             // Never a newer socket, because WAIT covers only the writes of its own connection.
-            let (mut connection, _in_flight) = self.link.session.for_request();
-            return self.multiplexed.observe(&self.link, bounded(growing, limit, request.on(&mut connection))).await;
+            let (mut connection, _in_flight) = self.shared.authenticated.for_request();
+            return self
+                .multiplexed
+                .observe(&self.shared, with_timeout(growing, limit, request.on(&mut connection)))
+                .await;
         };
         // `observe` is not used, because this reply says nothing about the health of the shared socket.
-        self.multiplexed.check(&self.link, bounded(growing, limit, request.on(&mut session.connection)).await)
+        self.multiplexed.check(&self.shared, with_timeout(growing, limit, request.on(&mut socket.connection)).await)
     }
 
     /// Keeps the connection for the next use if every request has been answered. Otherwise it is closed, together with
     /// the idle ones, which may be dead as well.
     pub(crate) fn end(self, answered: bool) {
-        let mut idle = self.link.idle();
+        let mut idle = self.shared.idle();
         if answered {
-            idle.extend(self.session);
+            idle.extend(self.socket);
         } else {
             idle.clear();
         }
     }
 }
 
-/// Opens a connection to the server of `link`. A login that takes longer than `limit` continues for a later caller.
-async fn log_in(multiplexed: &Multiplexed, link: &Arc<Link>, limit: Duration) -> Result<Session, Failure> {
-    let (connector, client) = (Arc::clone(&multiplexed.connector), link.client.clone());
+/// Opens a connection to the server of `shared`. A login that takes longer than `limit` continues for a later caller.
+async fn log_in(
+    multiplexed: &Multiplexed,
+    shared: &Arc<SharedSocket>,
+    limit: Duration,
+) -> Result<AuthenticatedSocket, Failure> {
+    let (reconnector, client) = (Arc::clone(&multiplexed.reconnector), shared.client.clone());
     let mut login = Box::pin(async move {
-        connector.log_in(&client, AsyncConnectionConfig::new(), connector.options.login_limit()).await
+        reconnector.log_in(&client, AsyncConnectionConfig::new(), reconnector.options.login_timeout()).await
     });
-    if let Ok(session) = timeout(limit, &mut login).await {
-        return session;
+    if let Ok(socket) = timeout(limit, &mut login).await {
+        return socket;
     }
-    let (owner, most) = (Arc::downgrade(link), multiplexed.options().pinned_connections);
-    link.dedicating.finish(Box::pin(async move {
-        let session = login.await?;
-        if let Some(link) = owner.upgrade().filter(|link| link.idle().len() < most) {
-            link.idle().push(session);
+    let (weak, most) = (Arc::downgrade(shared), multiplexed.options().pinned_connections);
+    shared.slow_logins.finish(Box::pin(async move {
+        let socket = login.await?;
+        if let Some(shared) = weak.upgrade().filter(|shared| shared.idle().len() < most) {
+            shared.idle().push(socket);
         }
         Ok(())
     }));
-    Err(Failure::from(Cause::Limit(limit)).before_sending().at(&link.server))
+    Err(Failure::from(Cause::Timeout(limit)).before_sending().at(&shared.server))
 }

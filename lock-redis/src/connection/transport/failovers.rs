@@ -36,7 +36,6 @@ impl Failovers {
         self.0.borrow().is_empty()
     }
 
-    /// A receiver that is notified of each failover.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Log> {
         self.0.subscribe()
     }

@@ -18,7 +18,7 @@ use crate::connection::transport::marker::Marked;
 use crate::error::{Cause, Failure};
 use crate::wire::address;
 use crate::wire::pubsub_command::PubSubCommand;
-use crate::wire::request::{Request, answers_ping, bounded};
+use crate::wire::request::{Request, answers_ping, with_timeout};
 
 /// A multiplexed connection that belongs to the program.
 pub(crate) struct Managed {
@@ -56,7 +56,7 @@ impl Managed {
         let Some(uses_script) = &self.marker_uses_script else { return Ok(()) };
         let (mut manager, mut ping) = (self.manager.clone(), redis::pipe());
         ping.ignore_errors().cmd("PING").arg("hasp");
-        let answer = bounded(&self.limit, limit, retry_if_refused(&mut manager, Request::Many(&ping))).await;
+        let answer = with_timeout(&self.limit, limit, retry_if_refused(&mut manager, Request::Many(&ping))).await;
         let answer = answer.map_err(|failure| failure.at(&self.server))?;
         uses_script.store(answer != Value::Array(vec![Value::BulkString("hasp".into())]), Ordering::Relaxed);
         Ok(())
@@ -71,8 +71,8 @@ impl Managed {
                 None => retry_if_refused(&mut manager, request).await,
             }
         });
-        let answer = bounded(&self.limit, limit, request).await;
-        if let Err(Failure { cause: Cause::Limit(waited), .. }) = &answer {
+        let answer = with_timeout(&self.limit, limit, request).await;
+        if let Err(Failure { cause: Cause::Timeout(waited), .. }) = &answer {
             self.limit.await_late_reply(*waited, answers_ping(self.manager.clone()));
         }
         answer.map_err(|failure| failure.at(&self.server))

@@ -22,7 +22,7 @@ use crate::connection::transport::permit::WaiterPermit;
 use crate::connection::transport::refusals::Refusals;
 use crate::error::{Cause, Failure, blames_server, server_code};
 use crate::wire::address;
-use crate::wire::request::{Request, answers_ping, bounded, from_replica, is_refused, typed};
+use crate::wire::request::{Request, answers_ping, from_replica, is_refused, typed, with_timeout};
 
 /// A pool, and the name of its server.
 #[derive(Clone)]
@@ -37,7 +37,7 @@ pub(crate) struct NamedPool {
     of_waiters: Arc<Pipelines>,
     of_others: Arc<Pipelines>,
     /// Logins that continue after their request has timed out.
-    growing: Arc<Attempts>,
+    slow_logins: Arc<Attempts>,
     refusals: Arc<Refusals>,
     limit: RequestLimit,
 }
@@ -73,7 +73,7 @@ impl NamedPool {
             waiters: Arc::new(Semaphore::new(all_but_one * CALLS)),
             of_waiters: Pipelines::new(all_but_one),
             of_others: Pipelines::new(size),
-            growing: Arc::new(Attempts::new(options)),
+            slow_logins: Arc::new(Attempts::new(options)),
             refusals: Arc::default(),
             limit: RequestLimit::new(options.request_limit, options.has_default_request_limit()),
         }
@@ -89,8 +89,8 @@ impl NamedPool {
 
     /// Waits until a waiter may try once. This wait has no timeout, so that many waiters queue here instead of timing
     /// out at the pool.
-    pub(crate) async fn waiter_permit(&self, is_pinned: bool) -> WaiterPermit {
-        if self.has_pipelines && !is_pinned {
+    pub(crate) async fn waiter_permit(&self, is_dedicated: bool) -> WaiterPermit {
+        if self.has_pipelines && !is_dedicated {
             return WaiterPermit { _places: Some(acquire(&self.waiters, 1).await), turn: None };
         }
         let places = acquire(&self.waiters, CALLS as u32).await;
@@ -111,7 +111,7 @@ impl NamedPool {
             // A login that hangs occupies a place in the pool, so it must not continue in a pool with only one place.
             if self.pool.status().max_size > 1 {
                 let (limit, since) = (self.limit.clone(), Instant::now());
-                self.growing.finish(Box::pin(async move {
+                self.slow_logins.finish(Box::pin(async move {
                     taking.await.map(|_| limit.note_delay(waited.saturating_add(since.elapsed())))
                 }));
             }
@@ -167,10 +167,10 @@ impl NamedPool {
     /// Waits for a connection for at most `left`, and for the reply for at most `limit`.
     async fn send_within(&self, request: Request<'_>, left: Duration, limit: Duration) -> Result<Value, Failure> {
         let mut pooled = self.take_within(left, limit).await?;
-        let answer = bounded(&self.limit, limit, request.on(&mut pooled.connection)).await;
+        let answer = with_timeout(&self.limit, limit, request.on(&mut pooled.connection)).await;
         match &answer {
             // A connection that does not answer does not go back to the pool.
-            Err(Failure { cause: Cause::Limit(waited), .. }) => {
+            Err(Failure { cause: Cause::Timeout(waited), .. }) => {
                 self.limit.await_late_reply(*waited, answers_ping(Connection::take(pooled.connection)));
             }
             _ => drop(pooled),
@@ -207,7 +207,7 @@ impl Pooled {
     }
 
     pub(crate) async fn send(&mut self, request: Request<'_>, limit: Duration) -> Result<Value, Failure> {
-        self.pool.check(bounded(&self.pool.limit, limit, request.on(&mut self.connection)).await)
+        self.pool.check(with_timeout(&self.pool.limit, limit, request.on(&mut self.connection)).await)
     }
 
     /// Returns the connection to the pool if every request has been answered, and closes it otherwise.

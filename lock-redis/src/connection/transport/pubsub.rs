@@ -18,10 +18,10 @@ use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::subscriptions::{PubSubReply, Subscriptions};
 use crate::connection::transport::attempts::Attempts;
-use crate::connection::transport::dialer::Dialer;
+use crate::connection::transport::authenticated_socket::AuthenticatedSocket;
+use crate::connection::transport::current_socket::{CurrentSocket, Pushes};
 use crate::connection::transport::multiplexed::RECONNECT_AFTER;
-use crate::connection::transport::session::Session;
-use crate::connection::transport::shared::{Pushes, Shared};
+use crate::connection::transport::socket_opener::SocketOpener;
 use crate::error::{Cause, Failure};
 use crate::wire::address;
 use crate::wire::pubsub_command::PubSubCommand;
@@ -33,14 +33,14 @@ pub(crate) struct PubSub {
     options: ConnectionOptions,
     /// The name of the server in errors.
     server: Arc<str>,
-    shared: Arc<Shared<Link>>,
+    current_socket: Arc<CurrentSocket<PubSubSocket>>,
     attempts: Attempts,
 }
 
-struct Link {
+struct PubSubSocket {
     sink: PubSubSink,
     /// A second connection, which asks the server for its role. With RESP2 a subscriber cannot.
-    for_role: Session,
+    for_role: AuthenticatedSocket,
     since: Moment,
     liveness: Arc<Liveness>,
     /// The task that receives the messages.
@@ -54,14 +54,15 @@ impl PubSub {
         subscriptions: Arc<Subscriptions>,
     ) -> Self {
         let server = address::name(settings.addr());
-        let (shared, attempts) = (Arc::new(Shared::new(subscriptions)), Attempts::new(options));
-        Self { settings, options: options.clone(), server, shared, attempts }
+        let (current_socket, attempts) = (Arc::new(CurrentSocket::new(subscriptions)), Attempts::new(options));
+        Self { settings, options: options.clone(), server, current_socket, attempts }
     }
 
     /// Connects within the connect timeout.
     pub(crate) async fn ensure_open(&self) -> Result<(), Failure> {
-        let limit = self.options.login_limit();
-        let opened = timeout(limit, self.connect(limit)).await.unwrap_or_else(|_| Err(Cause::Login(limit).into()));
+        let limit = self.options.login_timeout();
+        let opened =
+            timeout(limit, self.connect(limit)).await.unwrap_or_else(|_| Err(Cause::ConnectTimeout(limit).into()));
         opened.map(drop).map_err(|failure| failure.at(&self.server))
     }
 
@@ -72,30 +73,30 @@ impl PubSub {
         channels: &[Arc<str>],
         limit: Duration,
     ) -> Result<Option<PubSubReply>, Failure> {
-        let reply = match (command, self.shared.alive()) {
-            (_, Some(link)) => {
-                let answers = link.liveness.answers();
+        let reply = match (command, self.current_socket.alive()) {
+            (_, Some(socket)) => {
+                let answers = socket.liveness.answers();
                 let reply = timeout(limit, async {
                     if command == PubSubCommand::Ping {
-                        link.expect_master().await.inspect_err(|_| self.shared.discard(&link))?;
+                        socket.expect_master().await.inspect_err(|_| self.current_socket.discard(&socket))?;
                     }
-                    Ok(link.ask(command, channels).await)
+                    Ok(socket.ask(command, channels).await)
                 })
                 .await;
-                if reply.is_err() && link.liveness.answers() == answers {
+                if reply.is_err() && socket.liveness.answers() == answers {
                     tracing::warn!(
                         name: NO_DANGER,
                         ?limit,
                         "the pub/sub connection to Redis does not answer; replacing it"
                     );
-                    self.shared.discard(&link);
+                    self.current_socket.discard(&socket);
                 }
-                reply.unwrap_or_else(|_elapsed| Err(Cause::Limit(limit).into()))
+                reply.unwrap_or_else(|_elapsed| Err(Cause::Timeout(limit).into()))
             }
             (PubSubCommand::Subscribe, None) => {
                 // A timeout does not discard the connection here, because connecting has used part of the time.
                 let asking = async { Ok(self.connect(limit).await?.ask(command, channels).await) };
-                timeout(limit, asking).await.unwrap_or_else(|_elapsed| Err(Cause::Limit(limit).into()))
+                timeout(limit, asking).await.unwrap_or_else(|_elapsed| Err(Cause::Timeout(limit).into()))
             }
             (PubSubCommand::Unsubscribe | PubSubCommand::Ping, None) => return Ok(None),
         };
@@ -105,36 +106,35 @@ impl PubSub {
     /// Drops the connection unless it is new, so that the worker subscribes again. The address may lead to another
     /// server by now.
     pub(crate) fn reconnect_later(&self) {
-        if let Some(link) = self.shared.alive()
-            && Moment::now().saturating_duration_since(link.since) > RECONNECT_AFTER
+        if let Some(socket) = self.current_socket.alive()
+            && Moment::now().saturating_duration_since(socket.since) > RECONNECT_AFTER
         {
-            self.shared.discard(&link);
+            self.current_socket.discard(&socket);
         }
     }
 
-    async fn connect(&self, limit: Duration) -> Result<Arc<Link>, Failure> {
+    async fn connect(&self, limit: Duration) -> Result<Arc<PubSubSocket>, Failure> {
         let connect = |limit| -> BoxFuture<'static, _> {
-            Box::pin(open(self.settings.clone(), self.options.clone(), Arc::clone(&self.shared), limit))
+            Box::pin(open(self.settings.clone(), self.options.clone(), Arc::clone(&self.current_socket), limit))
         };
-        self.attempts.until_open(limit, || self.shared.alive(), &connect).await
+        self.attempts.until_open(limit, || self.current_socket.alive(), &connect).await
     }
 }
 
-/// One attempt to connect.
 async fn open(
     settings: ConnectionInfo,
     options: ConnectionOptions,
-    shared: Arc<Shared<Link>>,
+    current_socket: Arc<CurrentSocket<PubSubSocket>>,
     limit: Duration,
 ) -> Result<(), Failure> {
     let client = Client::open(settings)?;
     // `for_role` connects first. If the address moves to a new master before the subscriber connects, `for_role` then
     // finds a replica, and both connections are replaced.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
-    let for_role = Session::open(&client, config, &options, limit).await?;
+    let for_role = AuthenticatedSocket::open(&client, config, &options, limit).await?;
     let login = options.login().await;
     let connect = async |client: &Client| {
-        let connected = async { Dialer::new(client, &options, &login)?.connect_pubsub().await }.await;
+        let connected = async { SocketOpener::new(client, &options, &login)?.connect_pubsub().await }.await;
         connected.map_err(|error| Failure::from(error).before_sending().with_login(&login))
     };
     let connected = match &options.credentials {
@@ -143,18 +143,18 @@ async fn open(
     };
     let (sink, messages) = connected.split();
     let liveness = Arc::new(Liveness::default());
-    let receiving = tokio::spawn(receive(messages, shared.pushes(&liveness))).abort_handle();
-    shared.put(Link { sink, for_role, since: Moment::now(), liveness, receiving }, &Weak::new());
+    let receiving = tokio::spawn(receive(messages, current_socket.pushes(&liveness))).abort_handle();
+    current_socket.put(PubSubSocket { sink, for_role, since: Moment::now(), liveness, receiving }, &Weak::new());
     Ok(())
 }
 
-impl AsRef<Arc<Liveness>> for Link {
+impl AsRef<Arc<Liveness>> for PubSubSocket {
     fn as_ref(&self) -> &Arc<Liveness> {
         &self.liveness
     }
 }
 
-impl Link {
+impl PubSubSocket {
     async fn expect_master(&self) -> Result<(), Failure> {
         let (mut connection, _in_flight) = self.for_role.for_request();
         role::expect_master(role::request(2).query_async(&mut connection).await.map_err(Failure::from))
@@ -183,7 +183,7 @@ impl Link {
     }
 }
 
-impl Drop for Link {
+impl Drop for PubSubSocket {
     fn drop(&mut self) {
         self.receiving.abort();
     }

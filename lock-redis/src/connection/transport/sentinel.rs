@@ -16,8 +16,8 @@ use redis::{AsyncConnectionConfig, Client, ConnectionInfo, RedisError, RedisResu
 use tokio::task::JoinSet;
 
 use crate::connection::options::ConnectionOptions;
-use crate::connection::transport::dialer::Dialer;
 use crate::connection::transport::failovers::Failovers;
+use crate::connection::transport::socket_opener::SocketOpener;
 use crate::error::{Cause, Failure};
 use crate::wire::address::{self, Address, client_at};
 
@@ -64,14 +64,14 @@ impl Sentinels {
         let mut votes = Vec::<Vote>::new();
         let mut unknown = false;
         let mut failed = Vec::new();
-        let (patience, mut decide_at) = (options.request_limit / 2, None::<Moment>);
-        let usual_end = Moment::now().saturating_add(patience);
+        let (vote_timeout, mut decide_at) = (options.request_limit / 2, None::<Moment>);
+        let usual_end = Moment::now().saturating_add(vote_timeout);
         loop {
             match timeout(decide_at.map_or(Duration::MAX, Moment::remaining), answers.next()).await {
                 Ok(Some(Ok(Some(vote)))) => {
                     // A late first answer means that logins are slow, so the wait for a majority starts only now.
                     let now = Moment::now();
-                    let end = if now < usual_end { usual_end } else { now.saturating_add(patience) };
+                    let end = if now < usual_end { usual_end } else { now.saturating_add(vote_timeout) };
                     decide_at.get_or_insert(end);
                     let agreeing = 1 + votes.iter().filter(|other| other.master == vote.master).count();
                     if agreeing > self.sentinels.len() / 2 {
@@ -96,7 +96,7 @@ impl Sentinels {
     }
 
     /// The message for a search that has timed out.
-    pub(crate) fn not_within(&self, limit: Duration) -> String {
+    pub(crate) fn timed_out(&self, limit: Duration) -> String {
         format!("the sentinels {} named no reachable master within {limit:?}", self.names())
     }
 
@@ -144,7 +144,8 @@ async fn ask(
 ) -> Result<Option<Vote>, Failure> {
     let asking = async {
         let (config, mut tasks) = (AsyncConnectionConfig::new().set_response_timeout(Some(limit)), JoinSet::new());
-        let mut connection = Dialer::new(sentinel, options, login)?.connect_within(limit, config, &mut tasks).await?;
+        let mut connection =
+            SocketOpener::new(sentinel, options, login)?.connect_within(limit, config, &mut tasks).await?;
         let answer = master_address(&mut connection, master).await?;
         Ok(answer.map(|master| Vote { master, sentinel: connection, _tasks: tasks }))
     };

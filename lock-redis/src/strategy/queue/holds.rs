@@ -21,16 +21,12 @@
 //! ends, so that the hold stays lost even if a late request adds it again. A user of `Token` without permission for the
 //! set ends the whole group whose token it has read.
 
-use futures_util::future::{BoxFuture, join};
-use lock_core::backend::{Claim, Inspection, Renew, Renewal};
-use lock_core::{FencingToken, LockKey, Release, Result};
+use lock_core::backend::{Inspection, Renew};
+use lock_core::{LockKey, Result};
 
-use super::texts::Texts;
-use super::{MORE, Queue, REFUSED, hand_over_failed};
 use crate::connection::{Call, Connection, Script};
-use crate::error::Failure;
 use crate::strategy::entry::{Entries, Found, is_group};
-use crate::strategy::{fence, keys, renewal};
+use crate::strategy::keys;
 
 /// The scripts for holds, or their texts. A forced release uses the same script as for an exclusive lock.
 #[doc(hidden)]
@@ -74,57 +70,6 @@ pub(crate) const SCRIPTS: HoldScripts<&str> = HoldScripts {
         include_str!("holds/release.lua")
     ),
 };
-
-impl Queue {
-    /// Renews readers and permits in batches.
-    async fn renew_holds(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
-        let add = |renew: &Renew<'_>, calls: &mut _| renewal::add_entry(&self.entries, renew, calls);
-        renewal::run(&self.connection, None, &self.holds.renew, self.entries.strategy, batch, &add).await
-    }
-
-    /// Renews a batch that contains holds.
-    pub(super) fn renew_with_holds<'a>(&'a self, batch: &'a [Renew<'a>]) -> BoxFuture<'a, Vec<Result<Renewal>>> {
-        Box::pin(async move {
-            let (locks, holds) = by_mode(batch);
-            in_order(batch, join(self.renew_locks(&locks), self.renew_holds(&holds)).await)
-        })
-    }
-
-    /// Releases a reader or a permit, or removes its claim from the queue.
-    pub(super) fn release_hold<'a>(
-        &'a self,
-        claim: &'a Claim,
-        token: Option<FencingToken>,
-        operation: &'static str,
-    ) -> BoxFuture<'a, Result<Release>> {
-        Box::pin(async move {
-            let texts = Texts::new(self, claim, operation)?;
-            self.released(self.leave_group(&texts, token).await, operation, &claim.key)
-        })
-    }
-
-    /// Removes the claim from the group and from the queue, and admits the waiters that fit. The result is that of
-    /// [`free`](Queue::free).
-    pub(super) async fn leave_group(&self, texts: &Texts, token: Option<FencingToken>) -> Result<i64, Failure> {
-        let [lock, fence, order, alive] = texts.keys.each_ref().map(|key| &**key);
-        let [value, entry, fence_ttl, publish, channels, pickup_ttl] = texts.args.each_ref().map(|arg| &**arg);
-        let (holds, of_token) = (keys::sibling(keys::HOLDS, lock), keys::channel_of(lock));
-        let args = &[value, entry, fence_ttl, publish, channels, pickup_ttl, &of_token, &fence::argument(token)];
-        let call = Call { keys: &[lock, fence, order, alive, &holds], args };
-        let (released, mut left): (i64, i64) = match self.holds.release.run(&self.connection, &call).await {
-            // While a cluster moves a slot, it refuses a request if one of its keys does not exist.
-            Err(failure) if failure.is_server_code("TRYAGAIN") => {
-                self.holds.release.run(&self.connection, &Call { keys: &[lock, &holds], args: &args[..7] }).await?
-            }
-            answer => answer?,
-        };
-        while left == MORE {
-            let answer = self.holds.release.run::<(i64, i64)>(&self.connection, &call).await;
-            left = answer.map_or_else(|failure| hand_over_failed(&failure), |(_, left)| left);
-        }
-        Ok(if released == 1 && left == REFUSED { 2 } else { released })
-    }
-}
 
 /// Inspects a lock that a first request has shown to be held by a group, and counts the holds. This is a separate
 /// request, so that inspecting an exclusive lock needs no permission for the set of the holds.

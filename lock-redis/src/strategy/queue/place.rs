@@ -14,7 +14,7 @@ pub(crate) struct Place {
 }
 
 /// When a lock expires without a release, each waiter asks this much later than the waiter ahead of it.
-const TURN: Duration = Duration::from_millis(500);
+const STAGGER: Duration = Duration::from_millis(500);
 
 impl Place {
     /// The longest pause until the next request. `jitter` is a random number from 0 to 1.
@@ -24,7 +24,7 @@ impl Place {
         }
         let heartbeat = heartbeat.mul_f64(1.0 - jitter / 10.0);
         // One millisecond more, because the lock still exists during its last millisecond.
-        let ended = self.remaining.map(|left| left + Duration::from_millis(1) + TURN.saturating_mul(self.ahead));
+        let ended = self.remaining.map(|left| left + Duration::from_millis(1) + STAGGER.saturating_mul(self.ahead));
         ended.map_or(heartbeat, |ended| ended.min(heartbeat))
     }
 }

@@ -64,7 +64,7 @@ impl ReentrantOptions {
         // The fence of the test lock expires at once, and the test lock does not wait for replicas.
         let options = Self { min_replicas: None, fence_outlives: Duration::ZERO };
         let mut reentrant = Reentrant::plain(connection, options, channel);
-        probe::rehearse(&reentrant, probe::claim(&reentrant.connection, ""), false).await?;
+        probe::run(&reentrant, probe::claim(&reentrant.connection, ""), false).await?;
         let Scripts { acquire, renew, release, .. } = &mut reentrant.scripts;
         reentrant.connection.enable_batches("", &mut [acquire, renew, release]).await;
         Ok(Reentrant { options: self, ..reentrant })

@@ -146,7 +146,7 @@ impl TokenOptions {
         let min_replicas = self.min_replicas.take();
         let mut token =
             Token { connection, options: self, entries: entries.of_test_lock(), channel, scripts, permits, ledger };
-        probe::rehearse(&token, probe::claim(&token.connection, &entries.prefix), !entries.prefix.is_empty()).await?;
+        probe::run(&token, probe::claim(&token.connection, &entries.prefix), !entries.prefix.is_empty()).await?;
         token.options.min_replicas = min_replicas;
         let Scripts { acquire, renew, release, .. } = &mut token.scripts;
         let has_batches = token.connection.enable_batches(&entries.prefix, &mut [acquire, renew, release]).await;

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join};
 use lock_core::backend::{Backend, Claim, Grant, Guarantees, Inspection, Renew, Renewal, Stop, Undone, async_trait};
 use lock_core::{Lazy, LockKey, Mode, Release, Result};
 
@@ -21,58 +20,13 @@ pub(super) fn backend(connection: &Connection, options: &TokenOptions, channel: 
         let (connection, options) = (connection.clone(), of_fair.clone());
         async move {
             let mut queue = Queue::new(connection.clone(), options.clone(), name).await?;
-            queue.hears_token = pushes;
+            queue.is_woken_by_token = pushes;
             if has_batches {
                 connection.enable_batches_lazily(&options.prefix, &mut queue.batched_scripts());
             }
             Ok(Permits(queue))
         }
     })
-}
-
-impl Token {
-    /// Acquires a permit, or refuses an unsupported mode. Without `stop`, it tries only once.
-    pub(super) fn acquire_permit<'a>(
-        &'a self,
-        claim: &'a Claim,
-        stop: Option<&'a Stop>,
-    ) -> BoxFuture<'a, Result<Option<Grant>>> {
-        Box::pin(async move {
-            claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
-            // Checks the input before `permits` is created, because creating it sends requests.
-            self.entries.ttl(claim.lease.ttl(), "acquire", &claim.key)?;
-            self.entries.key(&claim.key, "acquire")?;
-            let mut granted = match stop {
-                Some(stop) => self.permits.acquire(claim, stop).await?,
-                None => self.permits.try_acquire(claim).await?,
-            };
-            if let Some(grant) = granted.as_mut().filter(|_| !self.options.fencing) {
-                grant.fencing_token = None;
-            }
-            Ok(self.ledger.granted(granted))
-        })
-    }
-
-    /// Whether `claim` belongs to the backend `permits`.
-    pub(super) fn is_permit(&self, claim: &Claim) -> bool {
-        !claim.mode.is_exclusive() && self.supports(claim.mode)
-    }
-
-    /// Renews a batch that contains permits.
-    pub(super) fn renew_with_permits<'a>(&'a self, batch: &'a [Renew<'a>]) -> BoxFuture<'a, Vec<Result<Renewal>>> {
-        Box::pin(async move {
-            let (locks, permits) = holds::by_mode(batch);
-            holds::in_order(batch, join(self.prolong(&locks), self.permits.renew(&permits)).await)
-        })
-    }
-
-    /// Counts the holds of a group. `subscribed` is the number of clients on the channel of its releases.
-    pub(super) async fn inspect_group(&self, key: &LockKey, subscribed: Option<u64>) -> Result<Inspection> {
-        let mut inspection = holds::inspect(&self.connection, &self.entries, key).await?;
-        // Writers only subscribe. Waiters for permits queue, and most also subscribe, so a sum would count them twice.
-        inspection.waiters = inspection.waiters.max(subscribed);
-        Ok(inspection)
-    }
 }
 
 /// The queue as a backend, which [`Lazy`] needs.

@@ -50,7 +50,7 @@ pub(crate) async fn run(cluster: &Cluster) {
 
 /// Asks one master for the slots. If it names another set of masters, they all vote. A node that fails has no vote.
 async fn check(cluster: &Cluster, master: &Address) {
-    let (ours, limit) = (cluster.known_masters(), cluster.options.login_limit());
+    let (ours, limit) = (cluster.known_masters(), cluster.options.login_timeout());
     if !ours.contains(master) {
         return;
     }
@@ -66,14 +66,14 @@ async fn check(cluster: &Cluster, master: &Address) {
     let mut missing = answers.len() / 2 + 1;
     // Votes arrive at about the same time, so the wait is shorter after the first agreeing one. Without a majority, the
     // next check asks again.
-    let mut patience = limit;
-    while let Ok(Some(answer)) = timeout(patience, answers.next()).await {
+    let mut vote_timeout = limit;
+    while let Ok(Some(answer)) = timeout(vote_timeout, answers.next()).await {
         let Some(slots) = answer.ok().filter(|slots| masters_in(slots) == theirs) else { continue };
-        (missing, patience) = (missing - 1, cluster.options.request_limit);
+        (missing, vote_timeout) = (missing - 1, cluster.options.request_limit);
         if missing == 0 {
             // A request may have read newer slots meanwhile.
             if cluster.known_masters() == ours {
-                cluster.learnt(&slots);
+                cluster.set_slots(&slots);
             }
             return;
         }

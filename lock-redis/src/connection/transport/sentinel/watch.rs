@@ -16,9 +16,9 @@ use tokio::time::{sleep, timeout};
 
 use super::{Sentinels, master_address, name};
 use crate::connection::client::with_settings;
-use crate::connection::transport::connector::Connector;
-use crate::connection::transport::dialer::Dialer;
-use crate::connection::transport::session::Session;
+use crate::connection::transport::authenticated_socket::AuthenticatedSocket;
+use crate::connection::transport::reconnector::Reconnector;
+use crate::connection::transport::socket_opener::SocketOpener;
 use crate::error::Failure;
 use crate::wire::address::Address;
 
@@ -28,16 +28,16 @@ const INTERVAL: Duration = Duration::from_millis(500);
 /// The additional pause after a sentinel has refused the login or the question.
 const AFTER_REFUSAL: Duration = Duration::from_secs(3);
 
-/// Makes `connector` follow the sentinels. It never returns.
-pub(crate) async fn run(connector: &Connector, sentinels: &Sentinels) {
+/// Makes `reconnector` follow the sentinels. It never returns.
+pub(crate) async fn run(reconnector: &Reconnector, sentinels: &Sentinels) {
     let answers = Mutex::new(vec![None; sentinels.sentinels.len()]);
-    let watch = Watch { connector, sentinels, answers, switched: Arc::default(), in_doubt: Notify::new() };
+    let watch = Watch { reconnector, sentinels, answers, switched: Arc::default(), in_doubt: Notify::new() };
     let each = sentinels.sentinels.iter().enumerate().map(|(number, sentinel)| watch.keep_asking(number, sentinel));
     join(join_all(each), watch.resolve_doubts()).await;
 }
 
 struct Watch<'a> {
-    connector: &'a Connector,
+    reconnector: &'a Reconnector,
     sentinels: &'a Sentinels,
     /// The last answer of each sentinel.
     answers: Mutex<Vec<Option<Answer>>>,
@@ -67,7 +67,7 @@ impl Watch<'_> {
                     ErrorKind::Unavailable => {}
                     ErrorKind::Unsupported => sentinel = given.clone(),
                     // Only a refusal reloads the secrets, because that may be expensive.
-                    _ => _ = join(self.connector.options.login(), sleep(AFTER_REFUSAL)).await,
+                    _ => _ = join(self.reconnector.options.login(), sleep(AFTER_REFUSAL)).await,
                 }
             }
             sleep(INTERVAL).await;
@@ -77,8 +77,8 @@ impl Watch<'_> {
     /// Keeps asking one sentinel. Returns when its answer has decided a failover, so that the caller reconnects. Behind
     /// a load balancer, the connection could otherwise stay with an outdated sentinel that decides again and again.
     async fn ask_on_one_connection(&self, number: usize, sentinel: &Client) -> RedisResult<()> {
-        let (options, mut tasks) = (&self.connector.options, JoinSet::new());
-        let limit = options.login_limit();
+        let (options, mut tasks) = (&self.reconnector.options, JoinSet::new());
+        let limit = options.login_timeout();
         let mut config = AsyncConnectionConfig::new().set_response_timeout(Some(limit));
         let has_pushes = sentinel.get_connection_info().redis_settings().protocol() != ProtocolVersion::RESP2;
         if has_pushes {
@@ -90,9 +90,9 @@ impl Watch<'_> {
                 Ok::<_, SendError>(())
             });
         }
-        let dialer =
-            Dialer::new(sentinel, options, &options.secrets.as_ref().map(Secrets::current).unwrap_or_default())?;
-        let mut connection = dialer.connect_within(limit, config, &mut tasks).await?;
+        let opener =
+            SocketOpener::new(sentinel, options, &options.secrets.as_ref().map(Secrets::current).unwrap_or_default())?;
+        let mut connection = opener.connect_within(limit, config, &mut tasks).await?;
         if has_pushes && let Err(error) = connection.subscribe("+switch-master").await {
             let Some(code) = error.code() else { return Err(error) };
             tracing::debug!(sentinel = &*name(sentinel), code, "the subscription is refused; asking at intervals");
@@ -113,7 +113,7 @@ impl Watch<'_> {
 
     /// Counts the answer of one sentinel. Returns whether it has completed a majority for another master.
     fn count(&self, number: usize, master: &Arc<str>, asked_at: Moment) -> bool {
-        let Some((ours, since)) = self.connector.master() else { return false };
+        let Some((ours, since)) = self.reconnector.master() else { return false };
         let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
         let agreed_before = answers[number].as_ref().and_then(|answer| answer.agreed_at);
         let agreed_at = if *master == ours { Some(Moment::now()) } else { agreed_before };
@@ -135,29 +135,29 @@ impl Watch<'_> {
     /// Switches to the `named` server, unless it is a replica of our master. Sentinels name a replica if they have
     /// restarted with a configuration from before the last failover.
     async fn follow(&self, named: &Client, asked_at: Moment) -> bool {
-        let options = &self.connector.options;
+        let options = &self.reconnector.options;
         // With the default options, this timeout plus `INTERVAL` is less than a second.
         let limit = options.request_limit / 5 * 2;
         let role = async {
-            let mut session = Session::open(named, AsyncConnectionConfig::new(), options, limit).await?;
-            Ok::<_, Failure>(redis::cmd("ROLE").query_async(&mut session.connection).await?)
+            let mut socket = AuthenticatedSocket::open(named, AsyncConnectionConfig::new(), options, limit).await?;
+            Ok::<_, Failure>(redis::cmd("ROLE").query_async(&mut socket.connection).await?)
         };
         if let Ok(Ok(Role::Replica { primary_ip, primary_port, .. })) = backend::timeout(limit, role).await
-            && let Some((ours, _)) = self.connector.master()
+            && let Some((ours, _)) = self.reconnector.master()
             && options.reachable(Address { host: primary_ip, port: primary_port }).to_string() == *ours
         {
             return false;
         }
-        self.connector.follow(&name(named), asked_at)
+        self.reconnector.follow(&name(named), asked_at)
     }
 
     /// Whenever a minority names another master, decides by the same rule as for a new connection.
     async fn resolve_doubts(&self) {
-        let options = &self.connector.options;
+        let options = &self.reconnector.options;
         loop {
             self.in_doubt.notified().await;
             let asked_at = Moment::now();
-            match self.sentinels.master(options, options.login_limit() / 2).await {
+            match self.sentinels.master(options, options.login_timeout() / 2).await {
                 Ok(master) => _ = self.follow(&master, asked_at).await,
                 Err(failure) => tracing::debug!(error = failure.problem(), "staying with the master"),
             }

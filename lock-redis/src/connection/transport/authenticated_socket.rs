@@ -11,8 +11,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::connection::credentials::{Latest, Source, settings_with, with_login};
 use crate::connection::options::ConnectionOptions;
-use crate::connection::transport::dialer::Dialer;
-use crate::error::{Cause, Failure, is_torn};
+use crate::connection::transport::socket_opener::SocketOpener;
+use crate::error::{Cause, Failure, is_truncated};
 
 /// The first pause before refused credentials are sent again on an open connection. It doubles with each refusal.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -20,7 +20,7 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// A socket that has logged in, and authenticates again whenever the program gives new credentials.
-pub(crate) struct Session {
+pub(crate) struct AuthenticatedSocket {
     pub(crate) connection: MultiplexedConnection,
     /// Counts the requests in flight, each of which holds a clone.
     requests: Arc<()>,
@@ -28,7 +28,7 @@ pub(crate) struct Session {
     _tasks: JoinSet<()>,
 }
 
-impl Session {
+impl AuthenticatedSocket {
     /// Connects, with the credentials of the provider if there is one. If it fails, no request for a lock has been
     /// sent.
     pub(crate) fn open<'a>(
@@ -51,10 +51,10 @@ impl Session {
         let login = options.login().await;
         let connect = async |client: &Client| {
             let connecting =
-                async { Dialer::new(client, options, &login)?.connect(config, &requests, &mut tasks).await };
+                async { SocketOpener::new(client, options, &login)?.connect(config, &requests, &mut tasks).await };
             let connected = match timeout(limit, connecting).await {
                 Ok(connected) => connected,
-                Err(_elapsed) => return Err(Cause::Login(limit).into()),
+                Err(_elapsed) => return Err(Cause::ConnectTimeout(limit).into()),
             };
             connected.map_err(|error| Failure::from(error).before_sending().in_handshake().with_login(&login))
         };
@@ -140,7 +140,7 @@ async fn follow_secrets(
 /// Sends AUTH. Returns false if it must be sent again.
 async fn authenticate(connection: &mut MultiplexedConnection, user: &str, password: &str) -> bool {
     match redis::cmd("AUTH").arg(user).arg(password).exec_async(connection).await {
-        Err(error) if !error.is_connection_dropped() && !is_torn(&error) => {
+        Err(error) if !error.is_connection_dropped() && !is_truncated(&error) => {
             let error = Failure::from(error).problem();
             tracing::warn!(error, "Redis refuses the new credentials; the connection keeps its user");
             false

@@ -15,9 +15,9 @@ const RELEASES: usize = 8_192;
 
 /// Releases of shorter holds have their own list, so that many of them cannot displace the release of a long hold. A
 /// release needs repeating only if replication stopped during its hold, which is more likely for a long hold.
-const BRIEF: Duration = Duration::from_millis(100);
+const SHORT_HOLD: Duration = Duration::from_millis(100);
 
-pub(super) struct Book {
+pub(super) struct Records {
     entries: Mutex<Entries>,
     failovers: Failovers,
     /// Notified when an entry is already in doubt as it is recorded.
@@ -46,7 +46,7 @@ pub(super) struct Entry {
     slot: u16,
 }
 
-impl Book {
+impl Records {
     pub(super) fn new(failovers: Failovers) -> Self {
         Self { entries: Mutex::default(), failovers, late: Notify::new() }
     }
@@ -90,7 +90,7 @@ impl Book {
         let free_at = sent_at.saturating_add(delay);
         let entry = Entry { ends_at: entry.ends_at.max(free_at), free_at: Some(free_at), sent_at, ..entry };
         self.notify_if_late(&entry);
-        let released = &mut entries.released[usize::from(free_at < grant.sent_at.saturating_add(BRIEF))];
+        let released = &mut entries.released[usize::from(free_at < grant.sent_at.saturating_add(SHORT_HOLD))];
         while released.len() >= RELEASES || released.front().is_some_and(|oldest| oldest.ends_at < sent_at) {
             released.pop_front();
         }

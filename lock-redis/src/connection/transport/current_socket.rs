@@ -8,27 +8,27 @@ use crate::connection::liveness::Liveness;
 use crate::connection::subscriptions::Subscriptions;
 
 /// The socket in use, if there is one.
-pub(crate) struct Shared<L> {
-    link: Mutex<Option<Arc<L>>>,
+pub(crate) struct CurrentSocket<S> {
+    socket: Mutex<Option<Arc<S>>>,
     /// The subscriptions on this connection. They are notified when it is lost.
     subscriptions: Arc<Subscriptions>,
 }
 
-impl<L: AsRef<Arc<Liveness>>> Shared<L> {
+impl<S: AsRef<Arc<Liveness>>> CurrentSocket<S> {
     pub(crate) fn new(subscriptions: Arc<Subscriptions>) -> Self {
-        Self { link: Mutex::new(None), subscriptions }
+        Self { socket: Mutex::new(None), subscriptions }
     }
 
-    pub(crate) fn alive(&self) -> Option<Arc<L>> {
+    pub(crate) fn alive(&self) -> Option<Arc<S>> {
         alive(&self.lock())
     }
 
     /// Replaces `old` with `socket`. If another live socket has replaced `old` first, that one stays, because it may
     /// already have subscriptions.
-    pub(crate) fn put(&self, link: L, old: &Weak<L>) {
+    pub(crate) fn put(&self, socket: S, old: &Weak<S>) {
         let mut current = self.lock();
         if alive(&current).is_none_or(|current| Arc::as_ptr(&current) == old.as_ptr()) {
-            let replaced = current.replace(Arc::new(link));
+            let replaced = current.replace(Arc::new(socket));
             drop(current);
             if let Some(replaced) = replaced {
                 self.discard(&replaced);
@@ -36,10 +36,10 @@ impl<L: AsRef<Arc<Liveness>>> Shared<L> {
         }
     }
 
-    /// Stops using `link`, and notifies its subscriptions.
-    pub(crate) fn discard(&self, link: &Arc<L>) {
-        self.lock().take_if(|current| Arc::ptr_eq(current, link));
-        let liveness = (**link).as_ref();
+    /// Stops using `socket`, and notifies its subscriptions.
+    pub(crate) fn discard(&self, socket: &Arc<S>) {
+        self.lock().take_if(|current| Arc::ptr_eq(current, socket));
+        let liveness = (**socket).as_ref();
         if liveness.end() {
             self.subscriptions.lost(liveness);
         }
@@ -50,13 +50,13 @@ impl<L: AsRef<Arc<Liveness>>> Shared<L> {
         Pushes { liveness: Arc::clone(liveness), subscriptions: Arc::clone(&self.subscriptions) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Arc<L>>> {
-        self.link.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Option<Arc<S>>> {
+        self.socket.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn alive<L: AsRef<Arc<Liveness>>>(current: &Option<Arc<L>>) -> Option<Arc<L>> {
-    current.as_ref().filter(|link| !(***link).as_ref().has_ended()).map(Arc::clone)
+fn alive<S: AsRef<Arc<Liveness>>>(current: &Option<Arc<S>>) -> Option<Arc<S>> {
+    current.as_ref().filter(|socket| !(***socket).as_ref().has_ended()).map(Arc::clone)
 }
 
 /// Receives the pushes of one connection. It is dropped when the connection or its runtime ends.

@@ -17,20 +17,20 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::connection::options::ConnectionOptions;
-use crate::connection::transport::greeting::Greeting;
+use crate::connection::transport::first_error::FirstError;
 #[cfg(feature = "tls-no-provider")]
 use crate::connection::transport::tls::{self, Tls};
-use crate::error::is_torn;
+use crate::error::is_truncated;
 
 /// A client with the certificates of one login.
-pub(crate) struct Dialer {
+pub(crate) struct SocketOpener {
     client: Client,
     /// `None` if there is no TLS, or if the redis crate handles it.
     #[cfg(feature = "tls-no-provider")]
     tls: Option<Tls>,
 }
 
-impl Dialer {
+impl SocketOpener {
     #[cfg(feature = "tls-no-provider")]
     pub(crate) fn new(client: &Client, options: &ConnectionOptions, login: &Login) -> RedisResult<Self> {
         tls::prepare(client, options, login).map(|(client, tls)| Self { client, tls })
@@ -112,10 +112,11 @@ async fn start(
     tasks: &mut JoinSet<()>,
 ) -> RedisResult<MultiplexedConnection> {
     let settings = client.get_connection_info().redis_settings();
-    let greeting = Greeting::default();
-    let opened = MultiplexedConnection::new_with_config(settings, greeting.of(stream), config).await;
-    let (connection, io) = opened
-        .map_err(|error| greeting.refusal().filter(|_| error.is_io_error() || is_torn(&error)).unwrap_or(error))?;
+    let first_error = FirstError::default();
+    let opened = MultiplexedConnection::new_with_config(settings, first_error.of(stream), config).await;
+    let (connection, io) = opened.map_err(|error| {
+        first_error.refusal().filter(|_| error.is_io_error() || is_truncated(&error)).unwrap_or(error)
+    })?;
     let requests = Arc::downgrade(requests);
     tasks.spawn(yielding(io, move || requests.strong_count() > 2));
     Ok(connection)

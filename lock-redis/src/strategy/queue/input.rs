@@ -9,7 +9,7 @@ use crate::strategy::keys;
 pub(crate) const GRANTED: &str = "hasp-granted";
 
 /// The keys and arguments in the requests of one claim. They stay the same for all its requests.
-pub(crate) struct Texts {
+pub(crate) struct ScriptInput {
     /// The lock, its fence, the queue, and the set of the waiters' expiry times.
     pub(super) keys: [String; 4],
     /// The value of the claim; its entry in the queue; the ttl of the fence; PUBLISH or SPUBLISH; the beginning of the
@@ -20,7 +20,7 @@ pub(crate) struct Texts {
     pub(super) holds: Option<Box<str>>,
 }
 
-impl Texts {
+impl ScriptInput {
     pub(crate) fn new(queue: &Queue, claim: &Claim, operation: &'static str) -> Result<Self> {
         let ttl = queue.entries.ttl(claim.lease.ttl(), operation, &claim.key)?;
         let key = queue.entries.key(&claim.key, operation)?;

@@ -15,13 +15,13 @@ use crate::connection::identity::Identity;
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
 use crate::connection::transport::attempts::Attempts;
-use crate::connection::transport::session::Session;
+use crate::connection::transport::authenticated_socket::AuthenticatedSocket;
 use crate::error::Failure;
-use crate::wire::request::{Request, bounded, typed};
+use crate::wire::request::{Request, typed, with_timeout};
 use crate::wire::{address, role};
 
-pub(crate) struct Link {
-    pub(crate) session: Session,
+pub(crate) struct SharedSocket {
+    pub(crate) authenticated: AuthenticatedSocket,
     pub(crate) liveness: Arc<Liveness>,
     /// A client for the same server.
     pub(crate) client: Client,
@@ -29,9 +29,9 @@ pub(crate) struct Link {
     pub(crate) server: Arc<str>,
     pub(crate) identity: OnceLock<Arc<Identity>>,
     /// Logins of dedicated sockets that continue after their request has timed out.
-    pub(crate) dedicating: Attempts,
+    pub(crate) slow_logins: Attempts,
     /// Dedicated connections to the same server that are not in use.
-    idle: Mutex<Vec<Session>>,
+    idle: Mutex<Vec<AuthenticatedSocket>>,
     health: watch::Sender<Health>,
     /// The task that waits for a silent connection to answer.
     probe: Mutex<JoinSet<()>>,
@@ -48,15 +48,20 @@ enum Health {
     Recovered,
 }
 
-impl Link {
-    pub(crate) fn new(session: Session, liveness: Arc<Liveness>, client: Client, options: &ConnectionOptions) -> Self {
+impl SharedSocket {
+    pub(crate) fn new(
+        authenticated: AuthenticatedSocket,
+        liveness: Arc<Liveness>,
+        client: Client,
+        options: &ConnectionOptions,
+    ) -> Self {
         Self {
-            session,
+            authenticated,
             liveness,
             server: address::name(client.get_connection_info().addr()),
             client,
             identity: OnceLock::new(),
-            dedicating: Attempts::new(options),
+            slow_logins: Attempts::new(options),
             idle: Mutex::default(),
             health: watch::Sender::new(Health::Trusted(Moment::now())),
             probe: Mutex::default(),
@@ -69,8 +74,9 @@ impl Link {
             return Ok(Arc::clone(identity));
         }
         // Tasks do not wait for each other's request, because the runtime of another task may have stopped.
-        let (mut connection, _in_flight) = self.session.for_request();
-        let info = bounded(growing, limit, Request::One(redis::cmd("INFO").arg("server")).on(&mut connection)).await;
+        let (mut connection, _in_flight) = self.authenticated.for_request();
+        let info =
+            with_timeout(growing, limit, Request::One(redis::cmd("INFO").arg("server")).on(&mut connection)).await;
         let identity =
             Identity::new(&self.server, typed(info), limit).await.map_err(|failure| failure.at(&self.server))?;
         Ok(Arc::clone(self.identity.get_or_init(|| Arc::new(identity))))
@@ -100,7 +106,7 @@ impl Link {
             server = &*self.server,
             "the connection to Redis does not answer; replacing it"
         );
-        let (mut connection, health) = (self.session.connection.clone(), self.health.clone());
+        let (mut connection, health) = (self.authenticated.connection.clone(), self.health.clone());
         let (limit, since) = (limit.clone(), Instant::now());
         *probe = JoinSet::new();
         probe.spawn(async move {
@@ -126,20 +132,20 @@ impl Link {
     /// Waits until the connection is no longer silent.
     pub(crate) async fn until_answering(&self) {
         let mut health = self.health.subscribe();
-        health.wait_for(|health| *health != Health::Silent).await.expect("this link has a sender");
+        health.wait_for(|health| *health != Health::Silent).await.expect("this socket has a sender");
     }
 
     pub(crate) async fn until_trusted(&self) {
         let mut health = self.health.subscribe();
-        health.wait_for(|health| matches!(health, Health::Trusted(_))).await.expect("this link has a sender");
+        health.wait_for(|health| matches!(health, Health::Trusted(_))).await.expect("this socket has a sender");
     }
 
-    pub(crate) fn idle(&self) -> MutexGuard<'_, Vec<Session>> {
+    pub(crate) fn idle(&self) -> MutexGuard<'_, Vec<AuthenticatedSocket>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl AsRef<Arc<Liveness>> for Link {
+impl AsRef<Arc<Liveness>> for SharedSocket {
     fn as_ref(&self) -> &Arc<Liveness> {
         &self.liveness
     }

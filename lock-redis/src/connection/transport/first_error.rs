@@ -13,17 +13,17 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The first reply on a connection, if it is an error.
 #[derive(Clone, Default)]
-pub(crate) struct Greeting(Arc<OnceLock<Option<RedisError>>>);
+pub(crate) struct FirstError(Arc<OnceLock<Option<RedisError>>>);
 
 /// A stream whose first bytes are examined.
-pub(crate) struct Greeted<S> {
+pub(crate) struct InspectedStream<S> {
     stream: S,
-    greeting: Greeting,
+    first_error: FirstError,
 }
 
-impl Greeting {
-    pub(crate) fn of<S>(&self, stream: S) -> Greeted<S> {
-        Greeted { stream, greeting: self.clone() }
+impl FirstError {
+    pub(crate) fn of<S>(&self, stream: S) -> InspectedStream<S> {
+        InspectedStream { stream, first_error: self.clone() }
     }
 
     pub(crate) fn refusal(&self) -> Option<RedisError> {
@@ -31,11 +31,11 @@ impl Greeting {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Greeted<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for InspectedStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buf))?;
-        self.greeting.0.get_or_init(|| refusal(&buf.filled()[before..]));
+        self.first_error.0.get_or_init(|| refusal(&buf.filled()[before..]));
         Poll::Ready(Ok(()))
     }
 }
@@ -53,7 +53,7 @@ fn refusal(bytes: &[u8]) -> Option<RedisError> {
     (!["setinfo", "'client'", "`client`"].iter().any(|command| words.contains(command))).then_some(error)
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Greeted<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for InspectedStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, buf)
     }

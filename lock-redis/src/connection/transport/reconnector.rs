@@ -13,10 +13,10 @@ use tokio::time::Instant;
 
 use crate::connection::liveness::Liveness;
 use crate::connection::options::ConnectionOptions;
-use crate::connection::transport::link::Link;
+use crate::connection::transport::authenticated_socket::AuthenticatedSocket;
+use crate::connection::transport::current_socket::CurrentSocket;
 use crate::connection::transport::sentinel::Sentinels;
-use crate::connection::transport::session::Session;
-use crate::connection::transport::shared::Shared;
+use crate::connection::transport::shared_socket::SharedSocket;
 use crate::error::{Cause, Failure, server_code};
 use crate::wire::address;
 
@@ -51,19 +51,23 @@ impl fmt::Debug for Server {
 }
 
 /// The part of a `Multiplexed` that its background tasks need to replace the socket.
-pub(crate) struct Connector {
+pub(crate) struct Reconnector {
     pub(crate) server: Server,
     pub(crate) options: ConnectionOptions,
-    pub(crate) shared: Shared<Link>,
+    pub(crate) current_socket: CurrentSocket<SharedSocket>,
     pub(crate) limit: RequestLimit,
     /// The master that the sentinels name, and when this client learned of it.
     master: Mutex<Option<(Arc<str>, Moment)>>,
 }
 
-impl Connector {
-    pub(crate) fn new(server: Server, options: &ConnectionOptions, shared: Shared<Link>) -> Self {
+impl Reconnector {
+    pub(crate) fn new(
+        server: Server,
+        options: &ConnectionOptions,
+        current_socket: CurrentSocket<SharedSocket>,
+    ) -> Self {
         let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
-        Self { server, options: options.clone(), shared, limit, master: Mutex::default() }
+        Self { server, options: options.clone(), current_socket, limit, master: Mutex::default() }
     }
 
     pub(crate) fn master(&self) -> Option<(Arc<str>, Moment)> {
@@ -82,8 +86,8 @@ impl Connector {
             && let Server::Under(sentinels) = &self.server
         {
             // A former master must get no request, even if it answers before the new one does.
-            if let Some(link) = self.shared.alive() {
-                self.shared.discard(&link);
+            if let Some(socket) = self.current_socket.alive() {
+                self.current_socket.discard(&socket);
             }
             sentinels.failovers.note(0..=u16::MAX);
             tracing::info!(old = &*old, new = &**named, "the sentinels name another master");
@@ -91,9 +95,9 @@ impl Connector {
         true
     }
 
-    /// Whether the sentinels have replaced the server of `link`.
-    pub(crate) fn has_left(&self, link: &Link) -> bool {
-        matches!(self.server, Server::Under(_)) && self.master().is_some_and(|(ours, _)| ours != link.server)
+    /// Whether the sentinels have replaced the server of `socket`.
+    pub(crate) fn is_replaced(&self, socket: &SharedSocket) -> bool {
+        matches!(self.server, Server::Under(_)) && self.master().is_some_and(|(ours, _)| ours != socket.server)
     }
 
     fn lock_master(&self) -> MutexGuard<'_, Option<(Arc<str>, Moment)>> {
@@ -103,31 +107,37 @@ impl Connector {
     /// One attempt to connect. The new connection replaces `old`.
     pub(crate) fn attempt(
         self: &Arc<Self>,
-        old: Option<&Arc<Link>>,
+        old: Option<&Arc<SharedSocket>>,
         limit: Duration,
     ) -> BoxFuture<'static, Result<(), Failure>> {
-        let (connector, old) = (Arc::clone(self), old.map(Arc::downgrade).unwrap_or_default());
+        let (reconnector, old) = (Arc::clone(self), old.map(Arc::downgrade).unwrap_or_default());
         Box::pin(async move {
-            let link = match &connector.server {
-                Server::At(client) => connector.open(client.clone(), limit).await?,
-                Server::Under(sentinels) => connector.open_master(sentinels, &old, limit).await?,
+            let socket = match &reconnector.server {
+                Server::At(client) => reconnector.open(client.clone(), limit).await?,
+                Server::Under(sentinels) => reconnector.open_master(sentinels, &old, limit).await?,
             };
-            if connector.limit.grown().is_some() && old.upgrade().is_some_and(|old| old.identity.get().is_some()) {
+            if reconnector.limit.grown().is_some() && old.upgrade().is_some_and(|old| old.identity.get().is_some()) {
                 // Redlock needs the identity before each request, so it is read before requests use the new socket.
                 // Meanwhile they use the old socket, if that has recovered.
-                let _read_again_after_failure = link.identity(&connector.limit, connector.options.request_limit).await;
+                let _read_again_after_failure =
+                    socket.identity(&reconnector.limit, reconnector.options.request_limit).await;
             }
             // Locked until the socket is stored, so that `follow` cannot miss it.
-            let master = connector.lock_master();
-            if master.as_ref().is_some_and(|(ours, _)| *ours != link.server) {
-                return Err(no_longer_named(&link.server));
+            let master = reconnector.lock_master();
+            if master.as_ref().is_some_and(|(ours, _)| *ours != socket.server) {
+                return Err(no_longer_named(&socket.server));
             }
-            connector.shared.put(link, &old);
+            reconnector.current_socket.put(socket, &old);
             Ok(())
         })
     }
 
-    async fn open_master(&self, sentinels: &Sentinels, old: &Weak<Link>, limit: Duration) -> Result<Link, Failure> {
+    async fn open_master(
+        &self,
+        sentinels: &Sentinels,
+        old: &Weak<SharedSocket>,
+        limit: Duration,
+    ) -> Result<SharedSocket, Failure> {
         // The sentinels get half of the timeout, so that time is left to connect to the master.
         let asked_at = Moment::now();
         let client = sentinels.master(&self.options, limit / 2).await?;
@@ -135,29 +145,31 @@ impl Connector {
         if !self.follow(&named, asked_at) {
             return Err(no_longer_named(&named));
         }
-        let is_at = |link: &Link, client: &Client| link.server == address::name(client.get_connection_info().addr());
+        let is_at = |socket: &SharedSocket, client: &Client| {
+            socket.server == address::name(client.get_connection_info().addr())
+        };
         if let Some(old) = old.upgrade().filter(|old| is_at(old, &client)) {
             old.trust_if_recovered();
         }
         let outdated_at = Moment::now().saturating_add(self.options.request_limit);
-        let mut link = self.open(client, limit).await?;
-        check_role(&mut link.session.connection, &link.server).await?;
+        let mut socket = self.open(client, limit).await?;
+        check_role(&mut socket.authenticated.connection, &socket.server).await?;
         // A master that was paused during the login may have been replaced, and not know it yet.
-        if Moment::now() > outdated_at && !is_at(&link, &sentinels.master(&self.options, limit / 2).await?) {
-            return Err(no_longer_named(&link.server));
+        if Moment::now() > outdated_at && !is_at(&socket, &sentinels.master(&self.options, limit / 2).await?) {
+            return Err(no_longer_named(&socket.server));
         }
-        Ok(link)
+        Ok(socket)
     }
 
-    async fn open(&self, client: Client, limit: Duration) -> Result<Link, Failure> {
+    async fn open(&self, client: Client, limit: Duration) -> Result<SharedSocket, Failure> {
         let liveness = Arc::new(Liveness::default());
-        let pushes = self.shared.pushes(&liveness);
+        let pushes = self.current_socket.pushes(&liveness);
         let config = AsyncConnectionConfig::new().set_pipeline_buffer_size(QUEUE).set_push_sender(move |push| {
             pushes.take(push);
             Ok::<_, SendError>(())
         });
-        let session = self.log_in(&client, config, limit).await?;
-        Ok(Link::new(session, liveness, client, &self.options))
+        let authenticated = self.log_in(&client, config, limit).await?;
+        Ok(SharedSocket::new(authenticated, liveness, client, &self.options))
     }
 
     /// Opens a socket and sets its client name. If this fails, no request for a lock has been sent.
@@ -166,30 +178,31 @@ impl Connector {
         client: &Client,
         config: AsyncConnectionConfig,
         limit: Duration,
-    ) -> Result<Session, Failure> {
+    ) -> Result<AuthenticatedSocket, Failure> {
         let logging_in = async {
             let began = Instant::now();
             // Each request has its own timeout.
-            let mut session = Session::open(client, config.set_response_timeout(None), &self.options, limit).await?;
+            let mut authenticated =
+                AuthenticatedSocket::open(client, config.set_response_timeout(None), &self.options, limit).await?;
             let mut name = redis::cmd("CLIENT");
             name.arg("SETNAME").arg(&self.options.client_name).set_no_response(true);
-            name.exec_async(&mut session.connection).await?;
+            name.exec_async(&mut authenticated.connection).await?;
             self.limit.note_login(began.elapsed());
-            Ok(session)
+            Ok(authenticated)
         };
         let at = |failure: Failure| failure.before_sending().at(&address::name(client.get_connection_info().addr()));
         logging_in.await.map_err(at)
     }
 
     /// The failure for a request that got no connection within `limit`.
-    pub(crate) fn not_within(&self, limit: Duration) -> Failure {
+    pub(crate) fn timed_out(&self, limit: Duration) -> Failure {
         let cause = match &self.server {
             _ if self.options.credentials.as_ref().is_some_and(|source| source.is_pending()) => {
                 Cause::Credentials(format!("the credentials provider returned none within {limit:?}"))
             }
-            Server::At(_) if limit > self.options.request_limit => Cause::Login(limit),
-            Server::At(_) => Cause::Limit(limit),
-            Server::Under(sentinels) => Cause::Master(sentinels.not_within(limit)),
+            Server::At(_) if limit > self.options.request_limit => Cause::ConnectTimeout(limit),
+            Server::At(_) => Cause::Timeout(limit),
+            Server::Under(sentinels) => Cause::Master(sentinels.timed_out(limit)),
         };
         Failure::from(cause).before_sending().at(&self.server.name())
     }
