@@ -18,7 +18,7 @@ if held then
   -- If a later round of this claim has already voted here, this request is late. Its release may be late as well, so
   -- refuse.
   if holder ~= claim or tonumber(voted) > tonumber(round) then
-    -- Without the right to PUBSUB, the reply is an error without a second item.
+    -- Without permission for PUBSUB, the reply is an error without a second item.
     local waiters = redis.pcall('PUBSUB', count, channel)
     return {{0, math.max(redis.call('PTTL', lock), 0), waiters[2] or 0}, held}
   end

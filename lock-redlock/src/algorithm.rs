@@ -7,11 +7,12 @@
 //!    (`SET key value NX PX ttl`). It waits for a node for much less than the ttl;
 //! 3. has the lock if a majority, N / 2 + 1, has set the key, and the lease is still valid;
 //! 4. may use the lock for the ttl, minus the time that has passed since step 1, minus an allowance for clock drift;
-//! 5. otherwise releases the lock on all nodes, including those that have not answered. (We leave out a node that has
-//!    refused, and wait until the call to a silent one has ended, so that the release does not overtake it.)
+//! 5. otherwise releases the lock on all nodes, including those that have not answered. (Hasp skips a node that has
+//!    refused. It also waits until the call to a silent node has ended, so that the release does not overtake the
+//!    vote.)
 //!
-//! To renew a lock, the client restarts the ttl on each node where the key still has its value. This needs a majority
-//! within the validity, too. To release a lock, it deletes the key on each such node.
+//! To renew a lock, the client restarts the ttl on each node where the key still has its value. A majority must do so
+//! while the lease is valid. To release a lock, the client deletes the key on each such node.
 //!
 //! One request to all nodes is a *round*, and [`Round`] counts its votes. These parts are elsewhere:
 //!
@@ -65,8 +66,9 @@ impl Algorithm {
 
         // Step 1: read the clock.
         let sent_at = Moment::now();
-        let (limit, valid_until) = (nodes.limit(&settings.options, ttl.given), valid_until(ttl, sent_at));
-        let round = Round::new(RoundKind::Acquire, nodes.len(), sent_at.saturating_add(limit), Some(valid_until));
+        let (node_timeout, valid_until) = (nodes.timeout_for(&settings.options, ttl.given), valid_until(ttl, sent_at));
+        let round =
+            Round::new(RoundKind::Acquire, nodes.len(), sent_at.saturating_add(node_timeout), Some(valid_until));
         let round = SharedRound::new(round);
 
         // Step 2: ask all nodes at the same time.
@@ -93,16 +95,16 @@ impl Algorithm {
                 grant.map(|grant| {
                     let (entry, token, ttl) = (Arc::clone(entry), grant.fencing_token, ttl.clone());
                     let lease = WonLease { won, entry, token, ttl, sent_at, is_last: false };
-                    restoration = Some(Restoration::new(nodes, limit, lease));
+                    restoration = Some(Restoration::new(nodes, node_timeout, lease));
                     Outcome::Granted(grant)
                 })
             }
             Verdict::Refused => Ok(Outcome::Refused(refusals.merge(nodes.len()))),
             Verdict::TooLate => Err(too_late(ttl.given, settings.name(), "acquire")),
-            Verdict::Failed => Err(explain(&tally, nodes, limit, settings.name(), "acquire")),
+            Verdict::Failed => Err(explain(&tally, nodes, node_timeout, settings.name(), "acquire")),
         };
 
-        // Step 5: undo the votes of a lost round, also those that arrive late.
+        // Step 5: undo the votes of a lost round, including those that arrive late.
         nodes.settle(round, calls, entry, number, move || {
             if let Some(restoration) = restoration {
                 restoration.after_acquisition();
@@ -118,8 +120,8 @@ impl Algorithm {
         let items: Vec<_> = renewals.iter().map(|renew| batch.add(settings, renew)).collect();
         let (batch, sent_at) = (Arc::new(batch), Moment::now());
         let round = |VoteRenewal { ttl, .. }: &VoteRenewal| {
-            let limit = sent_at.saturating_add(nodes.limit(&settings.options, ttl.given));
-            Round::new(RoundKind::Held, nodes.len(), limit, Some(valid_until(ttl, sent_at)))
+            let timeout_at = sent_at.saturating_add(nodes.timeout_for(&settings.options, ttl.given));
+            Round::new(RoundKind::Held, nodes.len(), timeout_at, Some(valid_until(ttl, sent_at)))
         };
         let mut sent = batch.send(nodes);
         let tallies = ask::ask_batch(batch.requests.iter().map(round).collect(), &mut sent.calls).await;
@@ -140,7 +142,7 @@ impl Algorithm {
             Verdict::Won => Ok(Renewal::new(sent_at, ttl)),
             Verdict::TooLate => Err(too_late(ttl, name, "renew")),
             Verdict::Failed => {
-                Err(explain(tally, &self.nodes, self.nodes.limit(&self.settings.options, ttl), name, "renew"))
+                Err(explain(tally, &self.nodes, self.nodes.timeout_for(&self.settings.options, ttl), name, "renew"))
             }
             Verdict::Refused => {
                 batch.mark_lost(item);
@@ -160,13 +162,13 @@ impl Algorithm {
             won.round.lock().mark_released();
             (won.round.clone(), GrantId { round: won.number, token: grant.fencing_token })
         });
-        let (tally, limit) = self.release_all(&grant.claim, grant.ttl, "release", won, |woken| woken).await?;
+        let (tally, node_timeout) = self.release_all(&grant.claim, grant.ttl, "release", won, |woken| woken).await?;
         grant.report_waiters(listeners::waiters(tally.yes.iter().copied()), 1);
         match tally.verdict {
             Verdict::Won if !is_lost => Ok(Release::Released),
             Verdict::Won | Verdict::Refused => Ok(Release::NotHeld),
             Verdict::Failed | Verdict::TooLate => {
-                let error = explain(&tally, &self.nodes, limit, self.settings.name(), "release");
+                let error = explain(&tally, &self.nodes, node_timeout, self.settings.name(), "release");
                 Err(error.with_key(&grant.claim.key))
             }
         }
@@ -176,12 +178,12 @@ impl Algorithm {
     pub(crate) async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         // A node's reply counts as a yes whether the key existed or not, because it does not exist now. A majority of
         // such nodes is enough: the votes that may remain on a minority are not a lock.
-        let (tally, limit) = self.release_all(claim, claim.lease.ttl(), "abandon", None, |_| Some(0)).await?;
+        let (tally, node_timeout) = self.release_all(claim, claim.lease.ttl(), "abandon", None, |_| Some(0)).await?;
         match tally.verdict {
             // An acquiring request that the network has delayed may still arrive.
             Verdict::Won => Ok(Undone::MayStillLand),
             Verdict::Failed | Verdict::Refused | Verdict::TooLate => {
-                Err(explain(&tally, &self.nodes, limit, self.settings.name(), "abandon").with_key(&claim.key))
+                Err(explain(&tally, &self.nodes, node_timeout, self.settings.name(), "abandon").with_key(&claim.key))
             }
         }
     }
@@ -197,7 +199,7 @@ impl Algorithm {
         vote: fn(Option<u64>) -> Option<u64>,
     ) -> Result<(Tally<u64>, Duration)> {
         let entry = self.settings.entry(claim, operation)?;
-        let limit = self.nodes.limit(&self.settings.options, ttl);
+        let node_timeout = self.nodes.timeout_for(&self.settings.options, ttl);
         let calls = self.nodes.calls(|nodes, at| {
             let (entry, (won, grant)) = (Arc::clone(&entry), won.clone().unzip());
             async move {
@@ -211,12 +213,12 @@ impl Algorithm {
                 released.map(vote)
             }
         });
-        Ok((self.nodes.ask(limit, None, calls).await, limit))
+        Ok((self.nodes.ask(node_timeout, None, calls).await, node_timeout))
     }
 }
 
-/// When the validity of a round ends whose first request was sent at `sent_at`. The validity is the ttl minus 1 % and 2
-/// ms, because clocks run at different rates. The figures come from `redlock-rb`.
+/// The end of the validity, for a round that began at `sent_at`. The validity is the ttl minus 1 % and 2 ms, because
+/// clocks run at different rates. The figures come from `redlock-rb`.
 pub(crate) fn valid_until(ttl: &Ttl, sent_at: Moment) -> Moment {
     sent_at.saturating_add(ttl.given.saturating_sub(drift(ttl.given)))
 }

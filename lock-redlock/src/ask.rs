@@ -37,14 +37,14 @@ pub(crate) struct Tally<T> {
     pub(crate) no: usize,
     /// The nodes whose calls failed, each with its error.
     pub(crate) failures: Vec<(usize, Error)>,
-    /// The nodes that did not reply within the limit.
+    /// The nodes that did not reply within the timeout.
     pub(crate) silent: Vec<usize>,
 }
 
-/// Waits for the verdict of a round, which comes at the round's limit at the latest.
+/// Waits until the round has a verdict, which is at the latest when it times out.
 pub(crate) async fn ask<T>(round: &SharedRound, calls: &mut Calls<Option<T>>) -> Tally<T> {
     let (mut yes, mut no, mut failures) = (Vec::new(), 0, Vec::new());
-    let limit = round.lock().limit();
+    let timeout_at = round.lock().timeout_at();
     let receiving = async {
         while round.lock().verdict().is_none()
             && let Some((node, reply)) = calls.next().await
@@ -57,10 +57,10 @@ pub(crate) async fn ask<T>(round: &SharedRound, calls: &mut Calls<Option<T>>) ->
             }
         }
     };
-    if timeout(limit.remaining(), receiving).await.is_err() {
-        round.lock().time_passed(Moment::now().max(limit));
+    if timeout(timeout_at.remaining(), receiving).await.is_err() {
+        round.lock().time_passed(Moment::now().max(timeout_at));
     }
-    let (verdict, silent) = round.lock().outcome().expect("all nodes have replied, or the limit has passed");
+    let (verdict, silent) = round.lock().outcome().expect("all nodes have replied, or the round has timed out");
     Tally { verdict, yes, no, failures, silent }
 }
 
@@ -89,7 +89,7 @@ pub(crate) type BatchReplies = Vec<Result<Option<()>>>;
 /// Waits for the verdict of each of several rounds. Each node gets one batch with an item for each round.
 pub(crate) async fn ask_batch(mut rounds: Vec<Round>, calls: &mut Calls<BatchReplies>) -> Vec<Tally<()>> {
     let mut tallies: Vec<_> = rounds.iter().map(|_| (Vec::new(), 0, Vec::new())).collect();
-    while let Some((first, limit)) = first_limit(&rounds) {
+    while let Some((first, timeout_at)) = first_timeout(&rounds) {
         let receiving = async {
             while rounds[first].verdict().is_none()
                 && let Some((node, replies)) = calls.next().await
@@ -106,8 +106,8 @@ pub(crate) async fn ask_batch(mut rounds: Vec<Round>, calls: &mut Calls<BatchRep
                 }
             }
         };
-        if timeout(limit.remaining(), receiving).await.is_err() {
-            let now = Moment::now().max(limit);
+        if timeout(timeout_at.remaining(), receiving).await.is_err() {
+            let now = Moment::now().max(timeout_at);
             rounds.iter_mut().for_each(|round| round.time_passed(now));
         }
     }
@@ -118,21 +118,21 @@ pub(crate) async fn ask_batch(mut rounds: Vec<Round>, calls: &mut Calls<BatchRep
     rounds.into_iter().zip(tallies).map(tally).collect()
 }
 
-/// The round without a verdict whose limit is the first, and that limit.
-fn first_limit(rounds: &[Round]) -> Option<(usize, Moment)> {
+/// Among the rounds without a verdict, the one that times out first, and when it does.
+fn first_timeout(rounds: &[Round]) -> Option<(usize, Moment)> {
     let open = rounds.iter().enumerate().filter(|(_, round)| round.verdict().is_none());
-    open.map(|(at, round)| (at, round.limit())).min_by_key(|&(_, limit)| limit)
+    open.map(|(at, round)| (at, round.timeout_at())).min_by_key(|&(_, timeout_at)| timeout_at)
 }
 
-/// Collects the nodes' replies, each with its node's number, until all nodes have replied or `limit` has passed.
-pub(crate) async fn gather<T>(limit: Moment, calls: &mut Calls<T>) -> Vec<(usize, Result<T>)> {
+/// Collects the nodes' replies, each with its node's number, until all nodes have replied or `timeout_at` has passed.
+pub(crate) async fn gather<T>(timeout_at: Moment, calls: &mut Calls<T>) -> Vec<(usize, Result<T>)> {
     let mut replies = Vec::new();
     let receiving = async {
         while let Some(reply) = calls.next().await {
             replies.push(reply);
         }
     };
-    let _all_or_late = timeout(limit.remaining(), receiving).await;
+    let _all_or_late = timeout(timeout_at.remaining(), receiving).await;
     replies
 }
 

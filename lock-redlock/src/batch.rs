@@ -32,7 +32,7 @@ pub(crate) struct SentBatch {
     missing: UnboundedReceiver<MissingVote>,
 }
 
-/// A node that has no vote that counts for an item of the batch.
+/// A node on which the vote for an item of the batch is missing, or does not count.
 struct MissingVote {
     item: usize,
     node: usize,
@@ -54,9 +54,8 @@ impl Batch {
         Ok(self.requests.len() - 1)
     }
 
-    /// Makes a call to each node.
     pub(crate) fn send(self: &Arc<Self>, nodes: &Nodes) -> SentBatch {
-        // At most one message for each item and node.
+        // The channel gets at most one message for each item and node.
         let (report, missing) = mpsc::unbounded_channel();
         let calls = nodes.calls(|nodes, at| {
             let (batch, report) = (Arc::clone(self), report.clone());
@@ -107,7 +106,7 @@ impl Batch {
         }
         let restoration = |(item, tally): (usize, &Tally<()>)| {
             let lease = self.lease(item, sent_at).filter(|_| tally.verdict == Verdict::Won)?;
-            Some(Restoration::new(nodes, nodes.limit(options, lease.ttl.given), lease))
+            Some(Restoration::new(nodes, nodes.timeout_for(options, lease.ttl.given), lease))
         };
         nodes.stragglers.spawn(sent.finish(tallies.iter().enumerate().map(restoration).collect()));
     }

@@ -10,13 +10,13 @@ const CHECK_NODES: &str = "check that the nodes are up and reachable";
 
 /// Makes one error of the failures of several nodes.
 ///
-/// Nodes that refuse the request (credentials, rights, memory) decide the kind of the error only if so many of them
-/// refuse that no majority is possible. Otherwise they count as unavailable. The error is temporary unless the
-/// lasting refusals alone prevent a majority.
+/// Nodes that refuse the request (credentials, permissions, memory) decide the kind of the error only if so many of
+/// them refuse that no majority is possible. Otherwise they count as unavailable. The error is temporary unless the
+/// permanent refusals alone prevent a majority.
 pub(crate) fn explain<T>(
     tally: &Tally<T>,
     nodes: &[Node],
-    limit: Duration,
+    node_timeout: Duration,
     backend: &str,
     operation: &'static str,
 ) -> Error {
@@ -35,7 +35,7 @@ pub(crate) fn explain<T>(
     let effect = if may_have_effect { Effect::Unknown } else { Effect::None };
 
     let failed = failures.iter().map(|(node, error)| problem_at(&nodes[*node].name, error));
-    let silent = silent.iter().map(|&node| format!("{} did not answer within {limit:?}", nodes[node].name));
+    let silent = silent.iter().map(|&node| format!("{} did not answer within {node_timeout:?}", nodes[node].name));
     let problems: Vec<_> = failed.chain(silent).collect();
     let problem = format!("{answered} of {count} nodes answered and {needed} are needed: {}", problems.join(", "));
     let error = Error::new(kind, effect, backend, operation, problem);
@@ -142,7 +142,7 @@ mod tests {
             "redlock: acquire: 1 of 3 nodes answered and 2 are needed: 10.0.0.1:6379 refused the connection, \
              10.0.0.2:6379 did not answer within 50ms; check that the nodes are up and reachable"
         );
-        let late = (2, nodes(3)[2].not_within(Duration::from_millis(50)));
+        let late = (2, nodes(3)[2].login_timed_out(Duration::from_millis(50)));
         assert_eq!(message(vec![refused(1), late], vec![]), message(vec![refused(1)], vec![2]));
         assert_eq!(
             message(vec![(0, failure(Rejected, None)), (2, failure(Rejected, None))], vec![]),

@@ -27,12 +27,12 @@ pub(crate) async fn mint_token(
         let (entry, ttl) = (Arc::clone(entry), ttl.clone());
         async move { nodes[at].mint(&entry, token, &ttl).await }
     });
-    let limit = nodes.limit(&settings.options, ttl.given);
-    let tally = nodes.ask(limit, Some(valid_until), calls).await;
+    let node_timeout = nodes.timeout_for(&settings.options, ttl.given);
+    let tally = nodes.ask(node_timeout, Some(valid_until), calls).await;
     match tally.verdict {
         Verdict::Won => Ok(FencingToken::new(token)),
         Verdict::TooLate => Err(too_late(ttl.given, settings.name(), "acquire")),
-        Verdict::Failed => Err(explain(&tally, nodes, limit, settings.name(), "acquire")),
+        Verdict::Failed => Err(explain(&tally, nodes, node_timeout, settings.name(), "acquire")),
         Verdict::Refused => {
             let message = "the lock was lost, or another claim stored an equal or greater fencing token, before this \
                            claim's token was stored; try again";

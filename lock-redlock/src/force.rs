@@ -1,4 +1,5 @@
-//! Which votes a forced release ends. Its requests name them, so one that arrives late ends no other grant. No I/O.
+//! Selects the votes that a forced release deletes. No I/O. The requests name these votes, so a request that arrives
+//! late cannot end a later grant.
 //!
 //! If the release misses a node, a delayed vote may give the holder a majority again. With fencing, that is impossible
 //! once another client has held the lock, because a vote does not count on a node that has stored a greater token.
@@ -12,14 +13,14 @@ use crate::round::majority;
 /// The votes of one holder.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
-    /// Those of a claim up to this round. A later round may win another grant.
+    /// The votes of a claim up to this round. A later round may win another grant.
     Claim { claim: String, round: u64 },
-    /// Those with this value of another library, in the form that `force_release.lua` reads.
+    /// The votes of another library that have this value, escaped for `force_release.lua`.
     Foreign(String),
 }
 
 /// The holders that may have a majority of all `nodes`, from the views of those that answered. The votes of a minority
-/// may belong to the next holder, so they end only if they block a lock that nobody holds.
+/// may belong to the next holder, so they are deleted only if they block a lock that nobody holds.
 pub(crate) fn targets(seen: &[Option<NodeView>], nodes: usize) -> Vec<Target> {
     let mut holders: BTreeMap<&[u8], Vec<Target>> = BTreeMap::new();
     for view in seen.iter().flatten() {

@@ -16,8 +16,8 @@ use crate::node::Node;
 use crate::options::RedlockOptions;
 use crate::round::majority;
 
-/// From this number of waiting clients on, another one subscribes on one node only. If it misses a release, the others
-/// do not, and each message costs all of them time.
+/// With this many waiters (a *crowd*), a further waiter subscribes on only one node, because each message costs time.
+/// If that waiter misses a release, the others still notice it.
 const CROWD: u64 = 3;
 
 /// The subscriptions of a waiter, at most one on each node. They end when this is dropped.
@@ -27,7 +27,7 @@ const CROWD: u64 = 3;
 pub(crate) struct Listeners<'a> {
     nodes: &'a [Node],
     options: &'a RedlockOptions,
-    node_limit: Duration,
+    node_timeout: Duration,
     channel: &'a str,
     /// For each node, the subscription, if there is one.
     listeners: Vec<OnceLock<Listener>>,
@@ -37,14 +37,19 @@ pub(crate) struct Listeners<'a> {
 }
 
 impl<'a> Listeners<'a> {
-    pub(crate) fn new(nodes: &'a [Node], options: &'a RedlockOptions, node_limit: Duration, channel: &'a str) -> Self {
+    pub(crate) fn new(
+        nodes: &'a [Node],
+        options: &'a RedlockOptions,
+        node_timeout: Duration,
+        channel: &'a str,
+    ) -> Self {
         let listeners = nodes.iter().map(|_| OnceLock::new()).collect();
         let needed = AtomicUsize::new(majority(nodes.len()));
-        Self { nodes, options, node_limit, channel, listeners, needed, has_woken: AtomicBool::new(false) }
+        Self { nodes, options, node_timeout, channel, listeners, needed, has_woken: AtomicBool::new(false) }
     }
 
-    /// Subscribes on the first of the nodes `holding` the lock. Waits until they have confirmed this, but at most for
-    /// the limit per node.
+    /// Subscribes on as many of the nodes `holding` the lock as the waiter needs, in their order. Waits for their
+    /// confirmations, but no longer than the node timeout.
     pub(crate) async fn join(&self, holding: Vec<usize>, waiters: u64) -> Result<&Self> {
         if waiters >= CROWD {
             self.needed.store(1, Ordering::Relaxed);
@@ -58,12 +63,12 @@ impl<'a> Listeners<'a> {
                 }
             }
         });
-        let _confirmed_or_late = timeout(self.node_limit, join_all(confirmations)).await;
+        let _confirmed_or_late = timeout(self.node_timeout, join_all(confirmations)).await;
         Ok(self)
     }
 
-    /// Subscribes on all nodes if the waiter has joined a crowd, of which only a few `waiters` are left. Otherwise a
-    /// release might count none, because it awaits only a majority.
+    /// Subscribes on all nodes if the waiter has joined a crowd that has since shrunk to a few `waiters`. A release
+    /// waits only for a majority, so it could otherwise miss this waiter's only node, and count no waiters.
     pub(crate) fn leave_crowd(&self, waiters: u64) {
         if waiters < CROWD && self.needed.load(Ordering::Relaxed) == 1 {
             self.join_all();
@@ -93,7 +98,8 @@ impl<'a> Listeners<'a> {
 }
 
 impl WakeSource for &Listeners<'_> {
-    /// The first message comes from the fastest node. So this waits until most of the nodes have sent one.
+    /// Waits for messages from most of the subscribed nodes. After the first message, the slower nodes may still hold
+    /// the lock.
     fn woken(&self) -> impl Future<Output = ()> + Send {
         if !is_proven(self.proven_until()) {
             self.join_all();
@@ -102,17 +108,17 @@ impl WakeSource for &Listeners<'_> {
         let needed = majority(messages.len());
         async move {
             if messages.next().await.is_none() {
-                // Without a subscription, the waiter tries after each floor.
+                // Without a subscription, only the waiter's own timer starts the next attempt.
                 std::future::pending::<()>().await;
             }
             // The other messages may be lost, or the holder may have had no vote on these nodes.
-            let limit = self.options.retry_delay().min(self.node_limit);
-            let _all_or_late = timeout(limit, messages.take(needed - 1).count()).await;
+            let max_wait = self.options.retry_delay().min(self.node_timeout);
+            let _all_or_late = timeout(max_wait, messages.take(needed - 1).count()).await;
             self.has_woken.store(true, Ordering::Relaxed);
         }
     }
 
-    /// As many subscriptions as the waiter needs are proven until then.
+    /// Until when enough subscriptions are known to be alive.
     fn proven_until(&self) -> Option<Moment> {
         let proof = |listener: &OnceLock<Listener>| listener.get().and_then(WakeSource::proven_until);
         let mut proofs: Vec<_> = self.listeners.iter().map(proof).collect();

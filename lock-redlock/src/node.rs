@@ -11,11 +11,11 @@ use tokio::time::timeout;
 
 use crate::entry::{Entry, Names, channel_of};
 use crate::force::Target;
-use crate::group::{Assignment, Group};
+use crate::latency::Latency;
 use crate::mint::Reading;
-use crate::pace::Pace;
 use crate::reply::{NodeView, Vote, parse_fence, parse_vote, positive};
 use crate::scripts;
+use crate::server_map::{Assignment, ServerMap};
 
 /// One node. A node that is down when the program starts is connected on first use.
 pub(crate) struct Node {
@@ -25,19 +25,19 @@ pub(crate) struct Node {
     opened: OnceLock<Connection>,
     /// Held by the task that opens the connection.
     opening: tokio::sync::Mutex<()>,
-    /// Set when all rights have been checked.
-    checked: OnceLock<Checked>,
-    group: Arc<Group>,
+    /// Set when all permissions have been checked.
+    capabilities: OnceLock<Capabilities>,
+    server_map: Arc<ServerMap>,
     /// The node's index in the list of nodes.
     number: usize,
-    pub(crate) pace: Pace,
+    pub(crate) latency: Latency,
 }
 
-/// What depends on the server and the user of a node.
-struct Checked {
-    /// The user's rights on the channels.
+/// What the server of a node supports, and what the user may do there.
+struct Capabilities {
+    /// The user's permissions for the channels.
     channel: Channel,
-    /// The scripts that run in batches. A vote does not, because its release could overtake it.
+    /// The scripts that run in batches. Votes are not batched, because a release could then overtake its vote.
     renew: Script,
     release: Script,
 }
@@ -74,7 +74,7 @@ pub(crate) struct GrantId {
 }
 
 impl GrantId {
-    /// Without a token, no stored one counts as later.
+    /// The round and the token for a script. A grant without a token sends the maximum, which no stored token exceeds.
     fn args(self) -> [String; 2] {
         [self.round, self.token.map_or(u64::MAX, FencingToken::value)].map(|number| number.to_string())
     }
@@ -100,22 +100,30 @@ impl Node {
     }
 
     fn new(name: Arc<str>, source: Source) -> Self {
-        let (opened, opening, checked) = (OnceLock::new(), tokio::sync::Mutex::default(), OnceLock::new());
-        Self { name, source, opened, opening, checked, group: Arc::default(), number: 0, pace: Pace::new() }
+        let (opened, opening, capabilities) = (OnceLock::new(), tokio::sync::Mutex::default(), OnceLock::new());
+        Self {
+            name,
+            source,
+            opened,
+            opening,
+            capabilities,
+            server_map: Arc::default(),
+            number: 0,
+            latency: Latency::new(),
+        }
     }
 
-    /// This node as part of a group.
-    pub(crate) fn in_group(self, group: &Arc<Group>, number: usize) -> Self {
-        Self { group: Arc::clone(group), number, ..self }
+    pub(crate) fn with_server_map(self, server_map: &Arc<ServerMap>, number: usize) -> Self {
+        Self { server_map: Arc::clone(server_map), number, ..self }
     }
 
-    /// See [`Pace::needed_limit`].
-    pub(crate) fn needed_limit(&self) -> Option<Duration> {
+    /// See [`Latency::needed_timeout`].
+    pub(crate) fn needed_timeout(&self) -> Option<Duration> {
         let connection = match &self.source {
             Source::Given(connection) => Some(connection),
             Source::At(..) => self.opened.get(),
         };
-        self.pace.needed_limit(connection.and_then(Connection::grown_request_limit))
+        self.latency.needed_timeout(connection.and_then(Connection::grown_request_limit))
     }
 
     /// Connects if necessary. Fails if another node is connected to the same server, which would then have two votes.
@@ -124,32 +132,32 @@ impl Node {
         self.identified().await.map(|(connection, _)| connection)
     }
 
-    /// The connection and the identity of its server. No task waits for the work of another task, because the other
+    /// The connection and the identity of its server. No task relies on another task to connect, because the other
     /// task's runtime may have stopped.
     async fn identified(&self) -> Result<(&Connection, Arc<Identity>)> {
         let connection = match &self.source {
             Source::Given(connection) => connection,
             Source::At(url, options) => match self.opened.get() {
                 Some(connection) => connection,
-                // Boxed, so that the future of every request does not have its size. The same is true below.
+                // Boxed, here and below, to keep the future of every request small.
                 None => Box::pin(self.open_for_request(url, options)).await?,
             },
         };
-        if self.checked.get().is_none() {
-            let checked = Box::pin(check_rights(connection, &self.group.prefix)).await?;
-            self.checked.get_or_init(|| checked);
+        if self.capabilities.get().is_none() {
+            let capabilities = Box::pin(check_permissions(connection, &self.server_map.prefix)).await?;
+            self.capabilities.get_or_init(|| capabilities);
         }
         let identity = connection.identity().await?;
-        self.check_alone(connection, &identity).await?;
+        self.check_distinct(connection, &identity).await?;
         Ok((connection, identity))
     }
 
     /// Fails if the server belongs to another node.
-    async fn check_alone(&self, connection: &Connection, identity: &Arc<Identity>) -> Result<()> {
-        let other = match self.group.assign(self.number, &self.name, identity) {
+    async fn check_distinct(&self, connection: &Connection, identity: &Arc<Identity>) -> Result<()> {
+        let other = match self.server_map.assign(self.number, &self.name, identity) {
             Assignment::Own => return Ok(()),
             Assignment::Taken(other) => other,
-            Assignment::NeedsMark => match Box::pin(self.group.mark(self.number, connection, identity)).await? {
+            Assignment::NeedsMark => match Box::pin(self.server_map.mark(self.number, connection, identity)).await? {
                 Some(other) => other,
                 None => return Ok(()),
             },
@@ -168,18 +176,19 @@ impl Node {
         }
     }
 
-    /// Opens the connection. After a slow login the request is out of date, so the connection only serves later ones.
+    /// Opens the connection. If the login outlasts the request timeout, this request fails, but later requests can use
+    /// the connection.
     async fn open_for_request(&self, url: &str, options: &ConnectionOptions) -> Result<&Connection> {
         let late_at = Moment::now().saturating_add(options.request_limit);
         let connection = self.open(url, options).await?;
-        if Moment::now() < late_at { Ok(connection) } else { Err(self.not_within(options.request_limit)) }
+        if Moment::now() < late_at { Ok(connection) } else { Err(self.login_timed_out(options.request_limit)) }
     }
 
-    /// Opens the connection. One task at a time has the whole connect limit for this. The others wait for it for half
-    /// of the request limit, and try by themselves in the other half.
+    /// Opens the connection. One task at a time may use the whole connect timeout. Any other task waits for that task
+    /// for half of the request timeout, and then tries by itself for the other half.
     async fn open(&self, url: &str, options: &ConnectionOptions) -> Result<&Connection> {
-        let limit = options.request_limit;
-        let turn = timeout(limit / 2, self.opening.lock()).await;
+        let max_wait = options.request_limit;
+        let turn = timeout(max_wait / 2, self.opening.lock()).await;
         if let Some(connection) = self.opened.get() {
             return Ok(connection);
         }
@@ -187,14 +196,14 @@ impl Node {
         let connection = if turn.is_ok() {
             connecting.await?
         } else {
-            timeout(limit / 2, connecting).await.map_err(|_elapsed| self.not_within(limit))??
+            timeout(max_wait / 2, connecting).await.map_err(|_elapsed| self.login_timed_out(max_wait))??
         };
         Ok(self.opened.get_or_init(|| connection))
     }
 
-    /// The error of a node that has not let the client log in within `limit`.
-    pub(crate) fn not_within(&self, limit: Duration) -> Error {
-        let message = format!("{} did not answer within {limit:?}", self.name);
+    /// The error of a node that has not let the client log in within `max_wait`.
+    pub(crate) fn login_timed_out(&self, max_wait: Duration) -> Error {
+        let message = format!("{} did not answer within {max_wait:?}", self.name);
         Error::new(ErrorKind::Unavailable, Effect::None, "redis", "connect", message)
             .with_advice("check that it is up and reachable")
     }
@@ -208,7 +217,10 @@ impl Node {
         }
         if asked.is_same_as(&answered) {
             // Without a run id, only the address is known to be the same.
-            return self.check_alone(connection, &answered).await.map_err(|error| error.with_effect(Effect::Unknown));
+            return self
+                .check_distinct(connection, &answered)
+                .await
+                .map_err(|error| error.with_effect(Effect::Unknown));
         }
         let message = format!("the server behind {} changed during the request", self.name);
         Err(Error::new(ErrorKind::Unavailable, Effect::Unknown, "redis", "connect", message).with_advice("try again"))
@@ -221,7 +233,7 @@ impl Node {
         // script finds out whether this claim holds it.
         let vote = match &ballot.set {
             Some(set) if connection.set_if_absent("acquire", set).await? => Ok(Reading::default()),
-            // Boxed, so that the future of a plain vote does not have its size.
+            // Boxed, to keep the future of a plain vote small.
             _ => Box::pin(self.vote_by_script(connection, ballot)).await?,
         };
         if vote.is_ok() {
@@ -233,7 +245,7 @@ impl Node {
     async fn vote_by_script(&self, connection: &Connection, ballot: &Ballot) -> Result<Vote> {
         let Ballot { entry, round, ttl, .. } = ballot;
         let (keys, waiting) = (entry.names.all(), entry.names.channel());
-        let count = self.checked().channel.count();
+        let count = self.capabilities().channel.count();
         let args = [&*entry.claim, round, &ttl.millis, &entry.label, waiting, count];
         let call = Call { keys: &keys, args: &args };
         let answer: (Vec<u64>, Option<Vec<u8>>) = connection.run_script("acquire", &scripts::ACQUIRE, &call).await?;
@@ -267,7 +279,7 @@ impl Node {
         });
         let args: Vec<_> = args.collect();
         let calls: Vec<_> = keys.iter().zip(&args).map(|(keys, args)| Call { keys, args }).collect();
-        let answers = connection.run_script_for_each("renew", &self.checked().renew, &calls).await;
+        let answers = connection.run_script_for_each("renew", &self.capabilities().renew, &calls).await;
         if let Err(error) = self.check_same(connection, &asked).await {
             return vec![Err(error); batch.len()];
         }
@@ -301,8 +313,8 @@ impl Node {
         Ok(seen.and_then(|seen| entry.round_in(&seen.value)))
     }
 
-    /// Deletes the claim's vote, and wakes the waiters. Returns how many this node has woken, or `None` if there was
-    /// no vote, or it was not of `grant`.
+    /// Deletes the claim's vote, and wakes the waiters. Returns how many this node has woken, or `None` if there was no
+    /// vote, or if the vote was not part of `grant`.
     pub(crate) async fn release(
         &self,
         entry: &Entry,
@@ -313,7 +325,7 @@ impl Node {
         let (keys, [won, token]) = (entry.names.all(), grant.map(GrantId::args).unwrap_or_default());
         let args = [&*entry.claim, "", channel.to_publish(entry.names.channel()), channel.publish(), &won, &token];
         let (keys, args) = if grant.is_some() { (&keys[..], &args[..]) } else { (&keys[..1], &args[..4]) };
-        let answer = self.delete(connection, operation, &self.checked().release, &Call { keys, args }).await?;
+        let answer = self.delete(connection, operation, &self.capabilities().release, &Call { keys, args }).await?;
         Ok(answer.map(|answer| Channel::waiters(connection, entry.names.channel(), answer)))
     }
 
@@ -323,7 +335,7 @@ impl Node {
         let (connection, channel) = self.publishing().await?;
         let args = [&*entry.claim, &round.to_string(), channel.to_publish(entry.names.channel()), channel.publish()];
         let call = Call { keys: &[&entry.names.lock], args: if may_have_held { &args } else { &args[..2] } };
-        Ok(self.delete(connection, "acquire", &self.checked().release, &call).await?.map(drop))
+        Ok(self.delete(connection, "acquire", &self.capabilities().release, &call).await?.map(drop))
     }
 
     /// Deletes the vote if it is one of `targets`, and wakes the waiters. Returns `None` otherwise.
@@ -356,22 +368,22 @@ impl Node {
         call: &Call<'_>,
     ) -> Result<Option<i64>> {
         let answer = connection.run_script(operation, script, call).await?;
-        Ok((self.checked().channel.released(answer) == Release::Released).then_some(answer))
+        Ok((self.capabilities().channel.released(answer) == Release::Released).then_some(answer))
     }
 
-    /// The connection, and the rights to publish over it.
+    /// The connection, and the permissions to publish over it.
     async fn publishing(&self) -> Result<(&Connection, &Channel)> {
         let connection = self.connection().await?;
-        Ok((connection, &self.checked().channel))
+        Ok((connection, &self.capabilities().channel))
     }
 
-    fn checked(&self) -> &Checked {
-        self.checked.get().expect("it is set before the first request")
+    fn capabilities(&self) -> &Capabilities {
+        self.capabilities.get().expect("it is set before the first request")
     }
 
     /// Whether this node wakes its waiters, as far as is known.
     pub(crate) fn pushes(&self) -> bool {
-        self.checked.get().is_some_and(|checked| checked.channel.pushes())
+        self.capabilities.get().is_some_and(|capabilities| capabilities.channel.pushes())
     }
 
     /// Subscribes a waiter to the releases on this node. Returns `None` if the node has not been reached yet, or does
@@ -410,9 +422,9 @@ impl fmt::Debug for Node {
     }
 }
 
-/// Acquires, renews and releases a test key, so that a missing right is reported before there is a real lock. The
-/// rights on the channels may be missing.
-async fn check_rights(connection: &Connection, prefix: &str) -> Result<Checked> {
+/// Acquires, renews and releases a test key, so that a missing permission is reported before there is a real lock. The
+/// permissions for the channels are optional.
+async fn check_permissions(connection: &Connection, prefix: &str) -> Result<Capabilities> {
     let claim = format!("{:032x}", fastrand::u128(..));
     let key = format!("{prefix}hasp-probe-{claim}");
     // If the key expired on a slow connection, its renewal and release would skip the commands under test.
@@ -431,5 +443,5 @@ async fn check_rights(connection: &Connection, prefix: &str) -> Result<Checked> 
         connection.enable_batches(prefix, &mut [&mut renew, &mut release]),
     )
     .await;
-    Ok(Checked { channel: rehearsed.and(channel)?, renew, release })
+    Ok(Capabilities { channel: rehearsed.and(channel)?, renew, release })
 }

@@ -15,12 +15,12 @@ use tokio::time::Instant;
 use crate::ask::{self, Calls, SharedRound, Tally};
 use crate::entry::Entry;
 use crate::error::explain;
-use crate::group::Group;
 use crate::mint::Reading;
 use crate::node::Node;
 use crate::round::{Round, RoundKind, Verdict, majority};
+use crate::server_map::ServerMap;
 use crate::stragglers::Stragglers;
-use crate::{RedlockOptions, pace};
+use crate::{RedlockOptions, latency};
 
 /// The nodes, and what their rounds share. A clone is a handle for a task in the background.
 #[derive(Clone, Debug)]
@@ -34,17 +34,16 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     pub(crate) fn new(nodes: Vec<Node>, prefix: &str) -> Self {
-        let group = Group::new(prefix);
-        let nodes = nodes.into_iter().enumerate().map(|(number, node)| node.in_group(&group, number)).collect();
+        let server_map = ServerMap::new(prefix);
+        let nodes =
+            nodes.into_iter().enumerate().map(|(number, node)| node.with_server_map(&server_map, number)).collect();
         Self { nodes, rounds: Arc::default(), stragglers: Stragglers::default() }
     }
 
-    /// The number of a new round.
     pub(crate) fn next_round(&self) -> u64 {
         self.rounds.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Makes a call to each node.
     pub(crate) fn calls<T, F>(&self, call: impl Fn(Arc<[Node]>, usize) -> F) -> Calls<T>
     where
         F: Future<Output = Result<T>> + Send + 'static,
@@ -63,51 +62,52 @@ impl Nodes {
     {
         let (nodes, began) = (Arc::clone(&self.nodes), Instant::now());
         let noted = move |answer: Result<T>| {
-            nodes[at].pace.note_call(answer.is_ok().then(|| began.elapsed()));
+            nodes[at].latency.record_call(answer.is_ok().then(|| began.elapsed()));
             (at, answer)
         };
         call(Arc::clone(&self.nodes), at).map(noted).boxed()
     }
 
     /// How long a round waits for a node if the lease has this ttl.
-    pub(crate) fn limit(&self, options: &RedlockOptions, ttl: Duration) -> Duration {
-        self.grown_limit(options).map_or_else(|| options.node_limit(ttl), |grown| grown.min(ttl))
+    pub(crate) fn timeout_for(&self, options: &RedlockOptions, ttl: Duration) -> Duration {
+        self.grown_timeout(options).map_or_else(|| options.node_timeout(ttl), |grown| grown.min(ttl))
     }
 
     /// How long an operation without a ttl waits for a node.
-    pub(crate) fn read_limit(&self, options: &RedlockOptions) -> Duration {
-        self.grown_limit(options).unwrap_or_else(|| options.read_limit())
+    pub(crate) fn read_timeout(&self, options: &RedlockOptions) -> Duration {
+        self.grown_timeout(options).unwrap_or_else(|| options.read_timeout())
     }
 
-    /// The limit of a round while a majority needs a slow node, unless the user has set one.
-    pub(crate) fn grown_limit(&self, options: &RedlockOptions) -> Option<Duration> {
-        let needed = self.iter().filter_map(Node::needed_limit);
-        options.node_limit.is_none().then(|| pace::grown_limit(needed, majority(self.len())))?
+    /// The longer node timeout that applies while there is no majority without a slow node. A timeout that the user has
+    /// set never grows.
+    pub(crate) fn grown_timeout(&self, options: &RedlockOptions) -> Option<Duration> {
+        let needed = self.iter().filter_map(Node::needed_timeout);
+        options.node_limit.is_none().then(|| latency::grown_timeout(needed, majority(self.len())))?
     }
 
     /// Runs a round about a lock that this claim holds, with `calls` as its requests.
     pub(crate) async fn ask<T: Send + 'static>(
         &self,
-        limit: Duration,
+        max_wait: Duration,
         valid_until: Option<Moment>,
         mut calls: Calls<Option<T>>,
     ) -> Tally<T> {
-        let limit = Moment::now().saturating_add(limit);
-        let round = SharedRound::new(Round::new(RoundKind::Held, self.len(), limit, valid_until));
+        let timeout_at = Moment::now().saturating_add(max_wait);
+        let round = SharedRound::new(Round::new(RoundKind::Held, self.len(), timeout_at, valid_until));
         let tally = ask::ask(&round, &mut calls).await;
         self.finish_in_background(calls);
         tally
     }
 
-    /// Returns the replies that arrive within `limit`. Fails if they are not from a majority.
+    /// Returns the replies that arrive within `max_wait`. Fails if they are not from a majority.
     pub(crate) async fn read<T: Send + 'static>(
         &self,
-        limit: Duration,
+        max_wait: Duration,
         backend: &str,
         operation: &'static str,
         mut calls: Calls<T>,
     ) -> Result<Vec<T>> {
-        let answers = ask::gather(Moment::now().saturating_add(limit), &mut calls).await;
+        let answers = ask::gather(Moment::now().saturating_add(max_wait), &mut calls).await;
         self.finish_in_background(calls);
         let (mut replies, mut failures) = (Vec::new(), Vec::new());
         let mut silent: Vec<_> = (0..self.len()).collect();
@@ -122,7 +122,7 @@ impl Nodes {
             return Ok(replies);
         }
         let tally = Tally { verdict: Verdict::Failed, yes: replies, no: 0, failures, silent };
-        Err(explain(&tally, self, limit, backend, operation).with_effect(Effect::None))
+        Err(explain(&tally, self, max_wait, backend, operation).with_effect(Effect::None))
     }
 
     pub(crate) fn finish_in_background<T: Send + 'static>(&self, calls: Calls<T>) {
@@ -145,14 +145,14 @@ impl Nodes {
             then();
             return;
         }
-        // Otherwise, other clients may have seen this claim as the holder, and wait for its release.
+        // Unless the round was refused, other clients may have taken this claim for the holder, so the undo wakes them.
         let is_refused = round.lock().verdict() == Some(Verdict::Refused);
         let (nodes, entry) = (Arc::clone(&self.nodes), Arc::clone(entry));
         let undo = move |at: usize| -> BoxFuture<'static, ()> {
             let (nodes, entry) = (Arc::clone(&nodes), Arc::clone(&entry));
             Box::pin(async move {
                 if let Err(error) = nodes[at].undo(&entry, number, !is_refused).await {
-                    // Only the kind, because the text may contain the key.
+                    // Log only the kind, because the text may contain the key.
                     tracing::debug!(error = ?error.kind(), "a vote could not be released; it ends with its ttl");
                 }
             })
@@ -173,7 +173,7 @@ impl Nodes {
         if pushing >= majority(self.len()) { WakeUp::Push } else { WakeUp::Poll }
     }
 
-    /// Fails if no majority can be reached, or if any node fails for a reason that does not pass by itself.
+    /// Fails if no majority can be reached, or if any node fails with a permanent error.
     pub(crate) async fn check(&self, request_limit: Duration) -> Result<()> {
         let logins = self.log_in(request_limit).await;
         // Boxed, because otherwise the type of the caller's future is too large for the compiler.
@@ -207,12 +207,12 @@ impl Nodes {
         Err(explain(&tally, self, request_limit, "redlock", "connect").with_effect(Effect::None))
     }
 
-    /// Logs in on each node. Only the nodes that a majority needs are awaited for longer than the request limit; the
-    /// other logins continue in the background.
-    async fn log_in(&self, limit: Duration) -> Vec<Result<()>> {
+    /// Logs in on each node. After the request timeout, this waits only until a majority has logged in, or no longer
+    /// can. The other logins continue in the background.
+    async fn log_in(&self, max_wait: Duration) -> Vec<Result<()>> {
         let needed = majority(self.len());
         let mut calls = self.calls(|nodes, at| async move { nodes[at].log_in().await });
-        let mut ended = ask::gather(Moment::now().saturating_add(limit), &mut calls).await;
+        let mut ended = ask::gather(Moment::now().saturating_add(max_wait), &mut calls).await;
         loop {
             let connected = ended.iter().filter(|(_, login)| login.is_ok()).count();
             if connected >= needed || connected + calls.len() < needed {
@@ -221,7 +221,7 @@ impl Nodes {
             ended.extend(calls.next().await);
         }
         self.finish_in_background(calls);
-        let mut logins: Vec<_> = self.iter().map(|node| Err(node.not_within(limit))).collect();
+        let mut logins: Vec<_> = self.iter().map(|node| Err(node.login_timed_out(max_wait))).collect();
         for (node, login) in ended {
             logins[node] = login;
         }

@@ -27,13 +27,12 @@ pub struct RedlockOptions {
     /// prefix lets Hasp share locks with other libraries; [`list`](lock_core::backend::Backend::list) is then
     /// unsupported.
     pub prefix: String,
-    /// How long a round waits for one node. Unless set, this is a tenth of the ttl, but at least 20 ms and at most 500
-    /// ms, and 500 ms for operations without a ttl, such as `close`. Redis.io recommends 5 to 50 ms for a lease of 10 s
-    /// on a local network.
+    /// How long a round waits for one node. The default is a tenth of the ttl, from 20 to 500 ms. Operations without a
+    /// ttl, such as `close`, get 500 ms. Redis.io recommends 5 to 50 ms for a lease of 10 s on a local network.
     ///
-    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while there is no majority without a slow node.
+    /// The default [grows](lock_core::backend::RequestLimit) while there is no majority without a slow node.
     pub node_limit: Option<Duration>,
-    /// The shortest pause before a waiter tries again without a message of a majority; 50 ms unless set.
+    /// The shortest pause before a waiter tries again without being woken by a majority; 50 ms unless set.
     pub min_retry_delay: Duration,
     /// The longest such pause; 150 ms unless set. Each pause is a random duration between the two. A waiter uses it if
     /// its nodes do not publish, if only some of them have announced a release, and if it has found another claim's
@@ -43,9 +42,8 @@ pub struct RedlockOptions {
     /// How long each node keeps the last fencing token after the lock has ended; a day unless set, and at most 365
     /// days. Each lock name takes memory for that long. Afterwards, new tokens still grow with the nodes' clocks.
     pub fence_outlives: Duration,
-    /// The options of the connection to each node. Its request limit may be above
-    /// [`node_limit`](field@RedlockOptions::node_limit), because it also ends the calls that a round no longer waits
-    /// for.
+    /// The options of the connection to each node. Its request timeout may be above
+    /// [`node_limit`](field@RedlockOptions::node_limit), because a call continues after its round has stopped waiting.
     pub connection: ConnectionOptions,
     secrets: Option<Secrets>,
     pub(crate) node_secrets: BTreeMap<usize, Secrets>,
@@ -53,7 +51,7 @@ pub struct RedlockOptions {
 
 impl RedlockOptions {
     /// The longest time that a round waits for a node by default.
-    pub(crate) const LONGEST_LIMIT: Duration = Duration::from_millis(500);
+    pub(crate) const MAX_NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
     /// Returns the default options.
     #[must_use]
@@ -92,7 +90,7 @@ impl RedlockOptions {
         self
     }
 
-    /// Sets a fixed limit per node, which does not depend on the ttl.
+    /// Sets a fixed node timeout, which does not depend on the ttl.
     #[must_use]
     pub fn with_node_limit(mut self, limit: Duration) -> Self {
         self.node_limit = Some(limit);
@@ -138,15 +136,15 @@ impl RedlockOptions {
     }
 
     /// How long a round usually waits for a node if the lease has this ttl.
-    pub(crate) fn node_limit(&self, ttl: Duration) -> Duration {
+    pub(crate) fn node_timeout(&self, ttl: Duration) -> Duration {
         const SHORTEST: Duration = Duration::from_millis(20);
 
-        self.node_limit.unwrap_or_else(|| (ttl / 10).clamp(SHORTEST, Self::LONGEST_LIMIT))
+        self.node_limit.unwrap_or_else(|| (ttl / 10).clamp(SHORTEST, Self::MAX_NODE_TIMEOUT))
     }
 
     /// How long an operation without a ttl usually waits for a node.
-    pub(crate) fn read_limit(&self) -> Duration {
-        self.node_limit.unwrap_or(Self::LONGEST_LIMIT)
+    pub(crate) fn read_timeout(&self) -> Duration {
+        self.node_limit.unwrap_or(Self::MAX_NODE_TIMEOUT)
     }
 
     /// A random pause before the next try.
@@ -175,14 +173,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_limit_per_node_is_a_tenth_of_the_ttl_within_bounds() {
+    fn the_node_timeout_is_a_tenth_of_the_ttl_within_bounds() {
         let options = RedlockOptions::new();
         for (ttl, limit) in [(100, 20), (200, 20), (1_000, 100), (5_000, 500), (30_000, 500)] {
-            assert_eq!(options.node_limit(Duration::from_millis(ttl)), Duration::from_millis(limit), "{ttl}");
+            assert_eq!(options.node_timeout(Duration::from_millis(ttl)), Duration::from_millis(limit), "{ttl}");
         }
         let fixed = options.with_node_limit(Duration::from_millis(70));
-        assert_eq!(fixed.node_limit(Duration::from_secs(30)), Duration::from_millis(70));
-        assert_eq!(fixed.read_limit(), Duration::from_millis(70));
+        assert_eq!(fixed.node_timeout(Duration::from_secs(30)), Duration::from_millis(70));
+        assert_eq!(fixed.read_timeout(), Duration::from_millis(70));
     }
 
     #[test]

@@ -24,6 +24,8 @@ use crate::{RedlockOptions, force, merge};
 
 /// A lock on a majority of independent Redis nodes: the algorithm of redis.io's "Distributed Locks with Redis".
 ///
+/// The [front page](crate#guarantees) has an example and the guarantees.
+///
 /// # How it works
 ///
 /// To acquire a lock, the client starts a round: it asks every node at the same time to set the lock's key, if the key
@@ -38,19 +40,6 @@ use crate::{RedlockOptions, force, merge};
 /// A holder restores the votes that it lacks, for example on a node that has restarted. Such a vote counts only after
 /// a majority of the other votes has confirmed the lock, so it never revives a lock that is lost.
 ///
-/// # What it guarantees
-///
-/// The lock works while a majority of the nodes answers: one of three may be down, or two of five. An even number of
-/// nodes tolerates no more failures than one node less. No two clients hold a lock before their deadlines, as long as
-///
-/// - no node loses a lock that it has granted. A node loses locks when it restarts within a ttl without
-///   `appendfsync always`, when it evicts keys, and when a replica replaces it. Example: nodes 1, 2 and 3 of five have
-///   granted the lock to A. Node 3 restarts empty. Nodes 3, 4 and 5 can now grant the lock to B;
-/// - no node's wall clock jumps, because Redis expires keys by that clock;
-/// - the clocks of nodes and clients run at the same rate, to within 1 %.
-///
-/// A node that fails over to a replica is not independent. Use single servers.
-///
 /// # The debate
 ///
 /// Kleppmann ("How to do distributed locking", 2016) objects that Redlock depends on these timing assumptions although
@@ -63,8 +52,8 @@ use crate::{RedlockOptions, force, merge};
 /// that operators can keep clocks from jumping.
 ///
 /// Both describe the algorithm correctly. Use Redlock where two holders waste work but do not damage data, and where a
-/// single Redis is not available enough. Where two holders would damage data, use `lock-etcd` or `lock-zookeeper` and
-/// check their tokens.
+/// single Redis is not available enough. Where two holders would damage data, the resource must check fencing tokens,
+/// whichever lock you use.
 ///
 /// # Fencing tokens
 ///
@@ -84,22 +73,7 @@ use crate::{RedlockOptions, force, merge};
 /// - to wake waiters: PUBLISH, SUBSCRIBE, UNSUBSCRIBE, PING and PUBSUB
 /// - to list: SCAN
 ///
-/// If a majority of the nodes lacks the rights to wake waiters, they poll, and the [`Guarantees`] say so.
-///
-/// # Examples
-///
-/// ```no_run
-/// # async fn example() -> lock_core::Result<()> {
-/// use lock_core::Locks;
-/// use lock_redlock::Redlock;
-///
-/// let nodes = ["redis://10.0.0.1", "redis://10.0.0.2", "redis://10.0.0.3"];
-/// let locks = Locks::new(Redlock::connect(nodes).await?);
-/// let guard = locks.lock("orders/42")?.acquire().await?;
-/// guard.release().await?;
-/// # Ok(())
-/// # }
-/// ```
+/// If a majority of the nodes lacks the permissions to wake waiters, they poll, and the [`Guarantees`] say so.
 #[derive(Debug)]
 pub struct Redlock {
     pub(crate) algorithm: Algorithm,
@@ -125,7 +99,7 @@ impl Redlock {
         outlives_client: true,
         min_ttl: Ttl::MIN,
         ttl_step: Ttl::STEP,
-        request_limit: RedlockOptions::LONGEST_LIMIT,
+        request_limit: RedlockOptions::MAX_NODE_TIMEOUT,
     };
 
     /// The guarantees of a [`fenced`](Redlock::fenced) lock with the default options. An instance may differ as for
@@ -147,8 +121,7 @@ impl Redlock {
     }
 
     /// Connects to the nodes at `urls` with `options`. A minority of the nodes may be down: they are connected on first
-    /// use. This waits for a majority as long as the connect limit, and for the other nodes as long as the request
-    /// limit.
+    /// use. This waits for a majority until the connect timeout, and for the other nodes until the request timeout.
     ///
     /// # Errors
     ///
@@ -158,7 +131,7 @@ impl Redlock {
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: nothing is kept. A slow login may continue until its limit.
+    /// Cancel safe: nothing is kept. A slow login may continue until it times out.
     pub async fn connect_with<U: AsRef<str>>(
         urls: impl IntoIterator<Item = U>,
         options: RedlockOptions,
@@ -211,8 +184,8 @@ impl Redlock {
     /// If neither holds, a token may be smaller than the previous one. To avoid this case, keep a node that has lost
     /// its data out of service for longer than the largest difference between the clocks.
     ///
-    /// The faults that [`Redlock`] lists can lead to two holders at the same time. The token that is minted later is
-    /// then the greater one, as long as a node that is in both majorities has kept its data.
+    /// The faults that the [guarantees](crate#guarantees) exclude can lead to two holders at the same time. The token
+    /// that is minted later is then the greater one, as long as a node that is in both majorities has kept its data.
     #[must_use]
     pub fn fenced(mut self) -> Self {
         self.algorithm.settings.fenced = true;
@@ -243,7 +216,7 @@ impl Redlock {
             let names = Arc::clone(&names);
             async move { nodes[at].inspect(&names).await }
         });
-        let views = nodes.read(nodes.read_limit(&settings.options), self.name(), operation, calls).await;
+        let views = nodes.read(nodes.read_timeout(&settings.options), self.name(), operation, calls).await;
         views.map_err(|error| error.with_key(key))
     }
 
@@ -268,19 +241,19 @@ impl Redlock {
             return Ok(Release::NotHeld);
         }
         let names = Arc::new(settings.names(key, "force_release")?);
-        let limit = nodes.read_limit(&settings.options);
+        let node_timeout = nodes.read_timeout(&settings.options);
         let calls = nodes.calls(|nodes, at| {
             let (names, targets) = (Arc::clone(&names), Arc::clone(&targets));
             async move { nodes[at].force_release(&names, &targets).await }
         });
-        let tally = nodes.ask(limit, None, calls).await;
+        let tally = nodes.ask(node_timeout, None, calls).await;
         match tally.verdict {
             Verdict::Won => Ok(Release::Released),
             Verdict::Refused => Ok(Release::NotHeld),
             // The lock is now free on a majority, and at least one of these nodes held it.
             Verdict::Failed if tally.yes.len() + tally.no >= majority(nodes.len()) => Ok(Release::Released),
             Verdict::Failed | Verdict::TooLate => {
-                Err(explain(&tally, nodes, limit, self.name(), "force_release").with_key(key))
+                Err(explain(&tally, nodes, node_timeout, self.name(), "force_release").with_key(key))
             }
         }
     }
@@ -295,11 +268,11 @@ impl Backend for Redlock {
     fn guarantees(&self) -> Guarantees {
         let Algorithm { nodes, settings } = &self.algorithm;
         let promised = if settings.fenced { Self::FENCED_GUARANTEES } else { Self::GUARANTEES };
-        Guarantees { wake_up: nodes.wake_up(), request_limit: settings.options.read_limit(), ..promised }
+        Guarantees { wake_up: nodes.wake_up(), request_limit: settings.options.read_timeout(), ..promised }
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.algorithm.nodes.grown_limit(&self.algorithm.settings.options)
+        self.algorithm.nodes.grown_timeout(&self.algorithm.settings.options)
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -357,7 +330,7 @@ impl Backend for Redlock {
             let prefix = Arc::clone(&prefix);
             async move { nodes[at].list(&prefix).await }
         });
-        let found = nodes.read(nodes.read_limit(&settings.options), self.name(), "list", calls).await?;
+        let found = nodes.read(nodes.read_timeout(&settings.options), self.name(), "list", calls).await?;
         let held = merge::held_keys(&found, nodes.len()).into_iter();
         // A name that is not a valid `LockKey` does not belong to a lock.
         Ok(held.filter_map(|key| LockKey::new(key.strip_prefix(&settings.options.prefix)?).ok()).collect())
@@ -373,9 +346,10 @@ impl Backend for Redlock {
 
     async fn close(&self) -> Result<()> {
         let Algorithm { nodes, settings } = &self.algorithm;
-        // Connections close with their last clone. A node that answers within its limit gets its pending undo in this
-        // time. The calls to the others continue, and their votes end with their ttl if the program ends first.
-        let _ended_or_late = timeout(nodes.read_limit(&settings.options), nodes.stragglers.ended()).await;
+        // Connections close with their last clone. Wait for one node timeout, so that the pending undo requests reach
+        // the nodes that answer. The calls to slower nodes continue. If the program ends first, those votes expire with
+        // their ttl.
+        let _ended_or_late = timeout(nodes.read_timeout(&settings.options), nodes.stragglers.ended()).await;
         Ok(())
     }
 }

@@ -1,7 +1,6 @@
 -- Deletes a lock if it belongs to this claim, and wakes the waiters. A server that is out of memory still accepts every
--- command used here.
--- Returns 1 if the lock was deleted; 2 if it was and the server refused the message; 2 plus its receivers if it has
--- any; 0 if the lock was not deleted, or if the vote was not part of the grant.
+-- command used here. Returns 1 if the lock was deleted; 2 if it was and the server refused the message; 2 plus the
+-- number of receivers if the message had any; 0 if the lock was not deleted, or if the vote was not part of the grant.
 
 local lock, fence = unpack(KEYS) -- The fence comes only with a token.
 -- `lost` is the number of a lost round, so that votes of later rounds stay; empty means any round. The others may be

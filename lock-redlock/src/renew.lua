@@ -9,7 +9,7 @@ if read_error(held) then return held end
 local holder, round = string.match(type(held) == 'string' and held or '', '^(%x+):(%d+)')
 if holder ~= claim then return replica_error(lock) or 0 end
 if not is_of_grant(round, won, fence, token) then
-  -- A vote of a lost round makes room for a restored one.
+  -- Delete the vote of a lost round, so that the holder can restore its vote here.
   if tonumber(round) < tonumber(won) then redis.call('DEL', lock) end
   return 0
 end

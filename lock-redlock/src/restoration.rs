@@ -28,24 +28,25 @@ use crate::won_round::WonLease;
 pub(crate) struct Restoration {
     lease: WonLease,
     nodes: Nodes,
-    node_limit: Duration,
+    node_timeout: Duration,
 }
 
 impl Restoration {
-    pub(crate) fn new(nodes: &Nodes, node_limit: Duration, lease: WonLease) -> Self {
-        Self { lease, nodes: nodes.clone(), node_limit }
+    pub(crate) fn new(nodes: &Nodes, node_timeout: Duration, lease: WonLease) -> Self {
+        Self { lease, nodes: nodes.clone(), node_timeout }
     }
 
-    /// Restores the votes of the nodes that have refused the acquisition, after the limit per node. By then the former
-    /// holder's release has reached them, and a lock that is held only briefly is released and costs no request.
+    /// Waits for one node timeout, and then restores the votes of the nodes that have refused the acquisition. By then
+    /// the former holder's release has reached them. A lock that is held only briefly has been released, and so costs
+    /// no request.
     pub(crate) fn after_acquisition(self) {
         let refusing = self.lease.won.round.lock().refusing();
         if refusing.is_empty() {
             return;
         }
-        // Not a straggler yet, so that `close` does not wait for the pause.
+        // The pause runs outside `stragglers`, so that `close` does not wait for it.
         drop(tokio::spawn(async move {
-            tokio::time::sleep(self.node_limit).await;
+            tokio::time::sleep(self.node_timeout).await;
             self.nodes.stragglers.clone().spawn(async move {
                 join_all(refusing.into_iter().map(|node| self.restore(node))).await;
             });
@@ -54,21 +55,21 @@ impl Restoration {
 
     /// Restores the vote of a node, and checks it. If this fails, the next renewal starts it again.
     ///
-    /// A vote that crosses a release is undone when its request has ended. If the network delays it for longer than the
-    /// request limit, or if it crosses a delayed release, it stays for at most one ttl.
+    /// If the lock is released while the vote is in flight, the vote is undone when its request has ended. It stays for
+    /// at most one ttl if it arrives after the request timeout, or if the holder calls `release_after` meanwhile.
     pub(crate) async fn restore(&self, node: usize) {
         let WonLease { won, entry, token, ttl, sent_at, is_last } = &self.lease;
         let number = self.nodes.next_round();
         if !self.is_valid() || !won.votes().begin_restoration(number, *is_last) {
             return;
         }
-        // The vote ends with the others.
+        // The restored vote expires together with the other votes.
         let remaining = sent_at.saturating_add(ttl.given).remaining();
         let mut checks = Calls::new();
         match self.nodes[node].restore(entry, number, remaining, token.map(|token| (token, ttl))).await {
             Ok(None) => return,
             Ok(Some(round)) => checks = self.check(node, round).await,
-            // Only the kind, because the text may contain the key.
+            // Log only the kind, because the text may contain the key.
             Err(error) => tracing::debug!(error = ?error.kind(), "a vote could not be restored"),
         }
         let needs_undo = won.votes().needs_undo();
@@ -89,8 +90,8 @@ impl Restoration {
             let (won, entry) = (Arc::clone(won), Arc::clone(entry));
             async move { Ok(nodes[at].vote_of(&entry).await?.filter(|&round| won.votes().counts(at, round)).map(drop)) }
         });
-        let limit = Moment::now().saturating_add(self.node_limit);
-        let check = SharedRound::new(Round::new(RoundKind::Held, self.nodes.len(), limit, None));
+        let timeout_at = Moment::now().saturating_add(self.node_timeout);
+        let check = SharedRound::new(Round::new(RoundKind::Held, self.nodes.len(), timeout_at, None));
         let verdict = ask::ask(&check, &mut calls).await.verdict;
         if self.is_valid() {
             won.votes().checked(node, round, verdict);

@@ -46,13 +46,14 @@ pub(crate) enum Verdict {
 pub(crate) struct Round {
     kind: RoundKind,
     nodes: Vec<Node>,
-    limit: Moment,
+    timeout_at: Moment,
     /// When the lease ends. A majority that is reached later does not count.
     valid_until: Option<Moment>,
     verdict: Option<Verdict>,
     /// Whether the grant of a round that was won has been released or revoked.
     released: bool,
-    /// Whether the vote and the release are on their way to a node at the same time; empty until the grant is released.
+    /// For each node, whether the vote and the release are in flight at the same time. Empty until the grant is
+    /// released.
     crossing: Vec<bool>,
     undo: VecDeque<usize>,
 }
@@ -60,18 +61,18 @@ pub(crate) struct Round {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Node {
     Awaited,
-    /// The node has not replied within the limit, but may still reply.
+    /// The node has not replied within the timeout, but may still reply.
     Silent,
     Answered(Reply),
 }
 
 impl Round {
-    /// A round whose requests are about to be sent to `nodes` nodes. It waits for their replies until `limit`.
-    pub(crate) fn new(kind: RoundKind, nodes: usize, limit: Moment, valid_until: Option<Moment>) -> Self {
+    /// A round whose requests are about to be sent to `nodes` nodes. It waits for their replies until `timeout_at`.
+    pub(crate) fn new(kind: RoundKind, nodes: usize, timeout_at: Moment, valid_until: Option<Moment>) -> Self {
         Self {
             kind,
             nodes: vec![Node::Awaited; nodes],
-            limit,
+            timeout_at,
             valid_until,
             verdict: None,
             released: false,
@@ -80,23 +81,21 @@ impl Round {
         }
     }
 
-    /// The verdict, if there is one.
     pub(crate) fn verdict(&self) -> Option<Verdict> {
         self.verdict
     }
 
     /// Until when the round waits for replies.
-    pub(crate) fn limit(&self) -> Moment {
-        self.limit
+    pub(crate) fn timeout_at(&self) -> Moment {
+        self.timeout_at
     }
 
-    /// The verdict, if there is one, and the nodes that did not reply within the limit.
+    /// The verdict, if there is one, and the nodes that did not reply within the timeout.
     pub(crate) fn outcome(&self) -> Option<(Verdict, Vec<usize>)> {
         let silent = || (0..self.nodes.len()).filter(|&node| self.nodes[node] == Node::Silent).collect();
         self.verdict.map(|verdict| (verdict, silent()))
     }
 
-    /// The nodes that have answered no.
     pub(crate) fn refusing(&self) -> Vec<usize> {
         (0..self.nodes.len()).filter(|&node| self.nodes[node] == Node::Answered(Reply::No)).collect()
     }
@@ -123,9 +122,9 @@ impl Round {
         }
     }
 
-    /// Passes the current time to the round. From its limit on, nodes that have not replied count as silent.
+    /// Passes the current time to the round. Once it has timed out, nodes that have not replied count as silent.
     pub(crate) fn time_passed(&mut self, now: Moment) {
-        if now < self.limit || self.verdict.is_some() {
+        if now < self.timeout_at || self.verdict.is_some() {
             return;
         }
         for node in &mut self.nodes {
@@ -143,9 +142,10 @@ impl Round {
         self.released = true;
     }
 
-    /// Records that the release request to a node has ended, and whether it has deleted a vote. Returns true if it has
-    /// missed a vote that is known by now. The caller must then repeat it. A vote that is answered later is undone in
-    /// any case, because the release may have deleted the vote of an earlier round.
+    /// Records that the release request to a node has ended, and whether it has deleted a vote. Returns true if the
+    /// release has deleted nothing although the node may have voted by now. The caller must then repeat the release. A
+    /// vote whose reply arrives later is always undone, because the release may have deleted only the vote of an
+    /// earlier round.
     pub(crate) fn release_ended(&mut self, node: usize, has_deleted: bool) -> bool {
         std::mem::take(&mut self.crossing[node]) && !has_deleted && self.may_have_voted(node)
     }

@@ -5,7 +5,7 @@ use tokio::sync::watch;
 /// The calls to slow nodes that continue after their round has its verdict. Each round has its own task for them.
 ///
 /// If the round waited for these calls, it would be as slow as its slowest node. If it dropped them, late votes of a
-/// lost round would not be released, and a late renewal would not reach its node. A task ends within the limits of
+/// lost round would not be released, and a late renewal would not reach its node. A task ends within the timeouts of
 /// the connection: it may have to connect, send the request and release the vote. If its runtime ends first, the votes
 /// that it had to release end with their ttl.
 #[derive(Clone, Debug, Default)]

@@ -26,7 +26,7 @@ pub(crate) enum End {
     /// The holder has sent its last renewal. Only that renewal still restores votes.
     LastRenewal,
     Released,
-    /// So many nodes lack a vote that counts that the claim has no majority.
+    /// Too few votes count for the claim to have a majority.
     Lost,
 }
 
@@ -41,8 +41,8 @@ impl Votes {
         !self.is_lost() && round >= self.won && (is_acquired || self.confirmed.get(&node) == Some(&round))
     }
 
-    /// Records that a vote with the number `round` is about to be restored. Returns false if the grant has ended.
-    /// `is_last`: the vote ends with the last renewal, and not with an earlier lease, which may be longer.
+    /// Records that a vote with the number `round` is about to be restored. Returns false if the grant has ended. After
+    /// the last renewal, only that renewal (`is_last`) may restore a vote, because an earlier lease may be longer.
     pub(crate) fn begin_restoration(&mut self, round: u64, is_last: bool) -> bool {
         let may_restore = self.end.is_none_or(|end| end == End::LastRenewal && is_last);
         if may_restore {

@@ -1,4 +1,6 @@
 //! How a waiter tries to acquire a lock that other clients want, too.
+//!
+//! A client that keeps taking the lock sometimes *steps back*: it waits without trying, so that others get a turn.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -14,16 +16,16 @@ use crate::entry::Entry;
 use crate::listeners::Listeners;
 use crate::merge::Refusals;
 
-/// The range of the pause before a woken waiter tries, in rounds per waiter. With a shorter one, more rounds are lost;
-/// with a longer one, fewer clients get their turn.
+/// The longest random pause before a woken waiter tries, in round trips per waiter. A shorter pause splits the votes
+/// more often. A longer pause gives fewer clients their turn.
 const ROUNDS_PER_WAITER: u32 = 8;
 
-/// The range of the pause after a split vote, in rounds. Most of the other waiters have not tried.
+/// The longest random pause after a split vote, in round trips. It can be short, because most waiters have not tried.
 const ROUNDS_AFTER_SPLIT: u32 = 4;
 
-/// A waiter that has waited this long for each client that waits must be ready when the others step back. That costs
-/// requests, so a crowd does not begin with it early.
-const OVERDUE: Duration = Duration::from_millis(50);
+/// A waiter is overdue after this time multiplied by the number of waiters. It then shortens its pauses, to get the
+/// lock when the others step back. Short pauses cost requests, which is why a larger crowd waits longer first.
+const OVERDUE_AFTER: Duration = Duration::from_millis(50);
 
 /// From this number of waiters on, a client that steps back subscribes on one node instead of all. The releases then
 /// count it less reliably, but send far fewer messages.
@@ -31,7 +33,7 @@ const LARGE_CROWD: u64 = 8;
 
 /// Clients that step back leave the lock free for a little longer than this. An overdue waiter fits its pause and its
 /// two requests into it.
-const GAP: Duration = Duration::from_millis(60);
+const STEP_BACK_GAP: Duration = Duration::from_millis(60);
 
 /// A claim that waits for its lock.
 pub(crate) struct Waiter<'a> {
@@ -63,7 +65,8 @@ impl Waiter<'_> {
         let Self { algorithm, claim, ttl, entry, stop } = self;
         let (nodes, options) = (&algorithm.nodes, &algorithm.settings.options);
         if nodes.wake_up() == WakeUp::Push {
-            let listeners = &Listeners::new(nodes, options, nodes.limit(options, ttl.given), entry.names.channel());
+            let listeners =
+                &Listeners::new(nodes, options, nodes.timeout_for(options, ttl.given), entry.names.channel());
             let last =
                 Mutex::new(LastRound { took: Duration::ZERO, refusals, is_new: stop.steps_back_for().is_none() });
             let contender = Contender { waiter: &self, listeners, last, began_at: Moment::now() };
@@ -101,10 +104,10 @@ impl Contender<'_> {
         let took = self.last().took;
         let mut pause = (is_woken && others > 0)
             .then(|| took.saturating_mul(ROUNDS_PER_WAITER.saturating_mul(others.saturating_add(1))));
-        let overdue_at = self.began_at.saturating_add(OVERDUE.saturating_mul(others.saturating_add(1)));
+        let overdue_at = self.began_at.saturating_add(OVERDUE_AFTER.saturating_mul(others.saturating_add(1)));
         if is_woken && overdue_at.remaining().is_zero() {
             self.listeners.leave_crowd(self.last().refusals.waiters);
-            pause = pause.min(GAP.checked_sub(took.saturating_mul(2)));
+            pause = pause.min(STEP_BACK_GAP.checked_sub(took.saturating_mul(2)));
         }
         loop {
             if let Some(longest) = pause
@@ -129,14 +132,15 @@ impl Contender<'_> {
         }
     }
 
-    /// Subscribes to the release of the lock on nodes that hold it. A claim that steps back knows none.
+    /// Subscribes to the release of the lock on nodes that hold it. A claim that steps back has had no round, so it
+    /// knows no such nodes.
     async fn listen(&self) -> Result<&Listeners<'_>> {
         let (mut holding, waiters) = {
             let LastRound { refusals, .. } = &*self.last();
             (refusals.nodes.clone(), refusals.waiters)
         };
         if holding.is_empty() && waiters >= LARGE_CROWD {
-            holding.extend(self.waiter.algorithm.nodes.iter().position(|node| node.needed_limit().is_some()));
+            holding.extend(self.waiter.algorithm.nodes.iter().position(|node| node.needed_timeout().is_some()));
         }
         // All waiters prefer the same nodes, so that these know the number of waiters.
         holding.sort_unstable();
@@ -157,8 +161,8 @@ impl Contender<'_> {
             let entry = Arc::clone(entry);
             async move { nodes[at].inspect(&entry.names).await }
         })]);
-        let limit = Moment::now().saturating_add(nodes.limit(&settings.options, ttl.given));
-        let seen = ask::gather(limit, &mut calls).await;
+        let timeout_at = Moment::now().saturating_add(nodes.timeout_for(&settings.options, ttl.given));
+        let seen = ask::gather(timeout_at, &mut calls).await;
         nodes.finish_in_background(calls);
         // If the node fails or is silent, the next round decides.
         !matches!(*seen, [(_, Ok(Some(_)))])

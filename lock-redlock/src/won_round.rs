@@ -38,6 +38,6 @@ pub(crate) struct WonLease {
     pub(crate) token: Option<FencingToken>,
     pub(crate) ttl: Ttl,
     pub(crate) sent_at: Moment,
-    /// Whether it is that of the last renewal.
+    /// Whether the lease comes from the grant's last renewal.
     pub(crate) is_last: bool,
 }

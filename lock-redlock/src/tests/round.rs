@@ -18,7 +18,7 @@ use crate::round::{Reply, Round, RoundKind, Verdict, majority};
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Event {
     Answered(usize, Reply),
-    LimitReached,
+    TimedOut,
     Released,
     /// The release request to a node has ended, and whether it has deleted a vote.
     ReleaseEnded(usize, bool),
@@ -44,7 +44,7 @@ impl Run {
     fn new(kind: RoundKind, nodes: usize, valid_events: usize) -> Self {
         let start = Moment::now();
         let end = at(start, valid_events).saturating_add(Duration::from_micros(500));
-        // The round checks its limit only in `time_passed`.
+        // The round checks its timeout only in `time_passed`.
         let machine = Round::new(kind, nodes, start, Some(end));
         Self { kind, nodes, valid_events, start, history: Vec::new(), machine, undone: Vec::new() }
     }
@@ -55,7 +55,7 @@ impl Run {
         let now = at(self.start, next.history.len());
         match event {
             Event::Answered(node, reply) => next.machine.answered(node, reply, now),
-            Event::LimitReached => next.machine.time_passed(now),
+            Event::TimedOut => next.machine.time_passed(now),
             Event::Released => next.machine.mark_released(),
             Event::ReleaseEnded(node, has_deleted) => {
                 if next.machine.release_ended(node, has_deleted) {
@@ -100,7 +100,7 @@ struct Oracle {
 impl Oracle {
     fn judge(&mut self, run: &Run) -> (Option<Verdict>, Vec<usize>) {
         let mut votes: Vec<Option<Reply>> = vec![None; run.nodes];
-        let mut limit_reached = false;
+        let mut timed_out = false;
         let mut verdict = None;
         let mut unwanted = false;
         let mut undone = Vec::new();
@@ -113,7 +113,7 @@ impl Oracle {
                     votes[node] = Some(reply);
                     candidates.push(node);
                 }
-                Event::LimitReached => limit_reached = true,
+                Event::TimedOut => timed_out = true,
                 Event::Released => crossing = (0..run.nodes).filter(|&node| votes[node].is_none()).collect(),
                 Event::ReleaseEnded(node, has_deleted) => {
                     if crossing.contains(&node) && (!has_deleted || votes[node].is_none()) {
@@ -126,7 +126,7 @@ impl Oracle {
                 }
             }
             if verdict.is_none() {
-                verdict = self.certain(run.kind, &votes, limit_reached);
+                verdict = self.certain(run.kind, &votes, timed_out);
                 if verdict == Some(Verdict::Won) && number + 1 > run.valid_events {
                     verdict = Some(Verdict::TooLate);
                 }
@@ -143,10 +143,10 @@ impl Oracle {
         (verdict, undone)
     }
 
-    fn certain(&mut self, kind: RoundKind, votes: &[Option<Reply>], limit_reached: bool) -> Option<Verdict> {
+    fn certain(&mut self, kind: RoundKind, votes: &[Option<Reply>], timed_out: bool) -> Option<Verdict> {
         let count = |wanted: Reply| votes.iter().filter(|vote| **vote == Some(wanted)).count();
         let (yes, no) = (count(Reply::Yes), count(Reply::No));
-        let awaited = if limit_reached { 0 } else { votes.iter().filter(|vote| vote.is_none()).count() };
+        let awaited = if timed_out { 0 } else { votes.iter().filter(|vote| vote.is_none()).count() };
         let nodes = votes.len();
         *self.known.entry((kind == RoundKind::Acquire, nodes, yes, no, awaited)).or_insert_with(|| {
             let mut outcomes = Vec::new();
@@ -195,8 +195,8 @@ fn explore(run: &Run, oracle: &mut Oracle, in_turn: bool, with_releases: bool) -
             go_on(Event::Answered(node, reply));
         }
     }
-    if !run.history.contains(&Event::LimitReached) {
-        go_on(Event::LimitReached);
+    if !run.history.contains(&Event::TimedOut) {
+        go_on(Event::TimedOut);
     }
     let released = run.history.iter().any(|event| matches!(event, Event::Released | Event::Revoked));
     if with_releases && !released && run.machine.verdict() == Some(Verdict::Won) {
@@ -305,13 +305,13 @@ fn calls() -> impl Strategy<Value = Vec<Call>> {
 fn play(
     kind: RoundKind,
     calls: &[Call],
-    limit: usize,
+    timeout_at: usize,
     valid_for: usize,
     (ending, held_for): (Ending, usize),
     oracle: &mut Oracle,
 ) {
     let start = Moment::now();
-    let mut round = Round::new(kind, calls.len(), at(start, limit), Some(at(start, valid_for)));
+    let mut round = Round::new(kind, calls.len(), at(start, timeout_at), Some(at(start, valid_for)));
     // The model: the replies so far, the nodes that hold a vote, and the verdict with its time.
     let (mut replies, mut votes, mut decided) = (vec![None; calls.len()], vec![false; calls.len()], None);
     let mut deleted = vec![false; calls.len()];
@@ -333,7 +333,7 @@ fn play(
                 None => round.time_passed(at(start, now)),
             }
             decided = decided.or_else(|| {
-                let verdict = oracle.certain(kind, &replies, node.is_none() && now >= limit)?;
+                let verdict = oracle.certain(kind, &replies, node.is_none() && now >= timeout_at)?;
                 Some((if verdict == Verdict::Won && now >= valid_for { Verdict::TooLate } else { verdict }, now))
             });
             assert_eq!(round.verdict(), decided.map(|(verdict, _)| verdict));
@@ -360,7 +360,7 @@ fn play(
         }
     }
     let is_held = matches!(decided, Some((Verdict::Won, _))) && ending == Ending::Kept;
-    assert!(decided.is_some_and(|(_, decided_at)| decided_at <= limit));
+    assert!(decided.is_some_and(|(_, decided_at)| decided_at <= timeout_at));
     assert_eq!(votes, calls.iter().map(|call| is_held && has_effect(call)).collect::<Vec<_>>());
 }
 
@@ -369,7 +369,7 @@ fn a_round_decides_as_soon_as_it_is_certain_and_leaves_only_a_holders_votes() {
     let oracle = RefCell::new(Oracle::default());
     let kinds = select(&[RoundKind::Acquire, RoundKind::Acquire, RoundKind::Held][..]);
     let ends = (select(&[Ending::Kept, Ending::Released, Ending::Revoked][..]), 0..4_usize);
-    proptest!(seeded(), |(kind in kinds, calls in calls(), limit in 0..20_usize, valid in 0..24_usize, end in ends)| {
-        play(kind, &calls, limit, valid, end, &mut oracle.borrow_mut());
+    proptest!(seeded(), |(kind in kinds, calls in calls(), wait in 0..20_usize, valid in 0..24_usize, end in ends)| {
+        play(kind, &calls, wait, valid, end, &mut oracle.borrow_mut());
     });
 }

@@ -8,7 +8,7 @@ use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::{acquire, fixed_claim};
 use lock_testkit::{RedisNodes, RedisServer};
 
-use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, connect, millis, options};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, connect, millis, options};
 
 /// Every URL contains it, and no error may.
 const PASSWORD: &str = "hunter2";
@@ -43,7 +43,7 @@ async fn a_failure_to_connect_names_each_node() {
 
     let silent = WrongAddress::silent().unwrap();
     let urls = [url(&closed[0]), url(unknown), url(&silent)];
-    let config = ConnectionOptions::new().with_request_limit(SHORT_LIMIT).with_connect_limit(SHORT_LIMIT);
+    let config = ConnectionOptions::new().with_request_limit(SHORT_TIMEOUT).with_connect_limit(SHORT_TIMEOUT);
     let error = Redlock::connect_with(&urls, RedlockOptions::new().with_connection(config)).await.unwrap_err();
     let unanswered = format!("{silent} did not answer within ");
     check(&error, ErrorKind::Unavailable, &[&refused[0], &format!("the host name of {unknown}"), &unanswered]);

@@ -6,7 +6,7 @@ use lock_redlock::Redlock;
 use lock_testkit::fault::Direction;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, millis};
 
 async fn renew(redlock: &Redlock, grant: &Grant, ttl: std::time::Duration) -> Result<Renewal> {
     soon(redlock.renew(&[Renew::new(grant, ttl)])).await.remove(0)
@@ -15,7 +15,7 @@ async fn renew(redlock: &Redlock, grant: &Grant, ttl: std::time::Duration) -> Re
 #[tokio::test]
 async fn a_renewal_without_a_majority_deletes_nothing_and_can_be_repeated() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(SHORT_LIMIT).await;
+    let redlock = fixture.redlock(SHORT_TIMEOUT).await;
     let grant = acquire(&redlock, &fixed_claim("a", millis(60_000))).await;
     eventually("every node has voted", async || fixture.holding("a") == 3).await;
     for proxy in &fixture.proxies[1..] {

@@ -8,7 +8,7 @@ use lock_testkit::fault::Request;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, millis};
 
 /// A token greater than every clock, so that only the stored tokens decide.
 const BASE: u64 = 1 << 52;
@@ -140,7 +140,7 @@ async fn the_later_of_two_simultaneous_holders_has_the_greater_token() {
 #[tokio::test]
 async fn a_grant_whose_token_cannot_be_stored_is_undone() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.fenced(SHORT_LIMIT).await;
+    let redlock = fixture.fenced(SHORT_TIMEOUT).await;
     let held: Vec<_> = fixture.proxies[1..].iter().map(|proxy| proxy.when(minting("a")).hold_request()).collect();
     let error = redlock.try_acquire(&fixed_claim("a", millis(60_000))).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);

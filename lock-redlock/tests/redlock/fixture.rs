@@ -11,11 +11,11 @@ use lock_testkit::RedisNodes;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{TEST_LIMIT, fixed_claim, soon};
 
-/// A time that outlasts every test. As the limit per node, it fails a test whose round waits for a silent node.
+/// A time that outlasts every test. As the node timeout, it fails a test whose round waits for a silent node.
 pub(crate) const NEVER: Duration = millis(600_000);
 
-/// The limit for a test in which some nodes must time out, and others must answer on a machine that stalls.
-pub(crate) const SHORT_LIMIT: Duration = millis(3_000);
+/// The timeout for a test in which some nodes must time out, and others must answer on a machine that stalls.
+pub(crate) const SHORT_TIMEOUT: Duration = millis(3_000);
 
 pub(crate) const fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -38,11 +38,11 @@ impl Fixture {
         Self { nodes, proxies }
     }
 
-    /// A client with this limit per node. Every node has already loaded the scripts.
+    /// A client with this node timeout. Every node has already loaded the scripts.
     pub(crate) async fn redlock(&self, limit: Duration) -> Redlock {
         let urls: Vec<_> =
             self.nodes.iter().zip(&self.proxies).map(|(node, proxy)| node.url_at(proxy.addr())).collect();
-        // The request limit is longer, because calls continue after their round has ended.
+        // The request timeout is longer, because calls continue after their round has ended.
         let connection = ConnectionOptions::new().with_request_limit(limit * 2);
         let redlock = Redlock::connect_with(&urls, options(limit).with_connection(connection)).await.unwrap();
         self.all_vote(&redlock).await;
@@ -88,12 +88,12 @@ impl Fixture {
     }
 }
 
-/// Options whose only limit is that per node.
+/// Options whose only timeout is that per node.
 pub(crate) fn options(limit: Duration) -> RedlockOptions {
     RedlockOptions::new().with_node_limit(limit).with_connection(ConnectionOptions::new().with_request_limit(NEVER))
 }
 
-/// As `Redlock::connect`, without its limits, which a busy machine exceeds.
+/// As `Redlock::connect`, without its timeouts, which a busy machine exceeds.
 pub(crate) async fn connect<U: AsRef<str>>(urls: impl IntoIterator<Item = U>) -> lock_core::Result<Redlock> {
     soon(Redlock::connect_with(urls, options(NEVER))).await
 }

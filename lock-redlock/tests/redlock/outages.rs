@@ -12,7 +12,7 @@ use lock_testkit::RedisNodes;
 use lock_testkit::support::{TEST_LIMIT, acquire, eventually, fixed_claim, soon};
 use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{NEVER, SHORT_LIMIT, locks, millis, options};
+use crate::fixture::{NEVER, SHORT_TIMEOUT, locks, millis, options};
 
 #[derive(Clone, Copy, Debug)]
 enum NodeFault {
@@ -31,13 +31,13 @@ fn fail_nodes(nodes: &RedisNodes, which: impl IntoIterator<Item = usize>, fault:
         match fault {
             NodeFault::Dead => node.kill().unwrap(),
             NodeFault::Silent => node.stop().unwrap(),
-            // Take every right from the user.
+            // Take every permission from the user.
             NodeFault::Refusing => node.command::<()>(&["ACL", "SETUSER", "default", "-@all"]).unwrap(),
         }
     }
 }
 
-/// A limit per node for tests in which no single round must succeed.
+/// A node timeout for tests in which no single round must succeed.
 const BRIEF: Duration = millis(300);
 
 async fn open(nodes: &RedisNodes, limit: Duration) -> Redlock {
@@ -66,7 +66,7 @@ async fn no_call_waits_for_a_minority_that_fails() {
 async fn a_held_lock_survives_the_failure_of_a_minority() {
     let cases = FAULTS.map(|fault| (fault, RedisNodes::start(3).unwrap()));
     join_all(cases.map(async |(fault, nodes)| {
-        let locks = locks(open(&nodes, NEVER).await, Lease::renewed(SHORT_LIMIT * 2));
+        let locks = locks(open(&nodes, NEVER).await, Lease::renewed(SHORT_TIMEOUT * 2));
         let guard = soon(locks.lock("a").unwrap().acquire()).await.unwrap();
         fail_nodes(&nodes, [1], fault);
         for _ in 0..2 {
@@ -80,7 +80,7 @@ async fn a_held_lock_survives_the_failure_of_a_minority() {
 }
 
 #[tokio::test]
-async fn without_a_majority_every_call_fails_within_its_limit() {
+async fn without_a_majority_every_call_fails_within_its_timeout() {
     let cases = [(3, 2), (4, 2), (5, 3)];
     for fault in FAULTS {
         for &(count, down) in &cases[..quick_or_full(2, cases.len())] {
@@ -97,7 +97,7 @@ async fn without_a_majority_every_call_fails_within_its_limit() {
                 soon(backend.abandon(&fresh)).await.unwrap_err(),
                 soon(backend.inspect(&held.claim.key)).await.unwrap_err(),
             ];
-            // The kind shows that an operator must restore the rights.
+            // The kind shows that an operator must restore the permissions.
             let expected =
                 if matches!(fault, NodeFault::Refusing) { ErrorKind::Rejected } else { ErrorKind::Unavailable };
             for error in errors {
@@ -117,7 +117,7 @@ async fn release_and_shutdown_end_if_all_nodes_are_silent() {
         (first.acquire_within(TEST_LIMIT).await.unwrap(), second.acquire_within(TEST_LIMIT).await.unwrap());
     fail_nodes(&nodes, 0..3, NodeFault::Silent);
     assert_eq!(soon(first.release()).await.unwrap_err().kind(), ErrorKind::Unavailable);
-    // The shutdown ends when no node has answered for twice the limit per node. It does not wait for the end of the
+    // The shutdown ends when no node has answered for twice the node timeout. It does not wait for the end of the
     // lease.
     let error = soon(locks.shutdown()).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
@@ -142,7 +142,7 @@ async fn connecting_fails_without_a_majority() {
     for fault in [NodeFault::Dead, NodeFault::Silent] {
         let nodes = RedisNodes::start(3).unwrap();
         fail_nodes(&nodes, [0, 2], fault);
-        let config = ConnectionOptions::new().with_request_limit(SHORT_LIMIT).with_connect_limit(SHORT_LIMIT);
+        let config = ConnectionOptions::new().with_request_limit(SHORT_TIMEOUT).with_connect_limit(SHORT_TIMEOUT);
         let opened = soon(Redlock::connect_with(nodes.urls(), options(NEVER).with_connection(config))).await;
         let error = opened.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unavailable);

@@ -7,7 +7,7 @@ use lock_redlock::Redlock;
 use lock_testkit::RedisNodes;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis, options};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, millis, options};
 
 /// S25: a release does not reach one node. Its vote stays until the ttl ends, and other claims have one node less until
 /// then.
@@ -83,12 +83,12 @@ async fn releasing_a_lock_that_a_majority_has_lost_returns_not_held() {
     eventually("the remaining vote is released as well", async || fixture.holding("a") == 0).await;
 }
 
-/// A process that was stopped or busy for longer than the limit finds the replies in its sockets and uses them.
+/// A process that was stopped or busy for longer than the timeout finds the replies in its sockets and uses them.
 #[tokio::test]
 async fn a_busy_process_reads_replies_that_have_arrived_before_it_counts_nodes_as_silent() {
     const TURNS: usize = 20;
     let nodes = RedisNodes::start(3).unwrap();
-    let redlock = Redlock::connect_with(nodes.urls(), options(SHORT_LIMIT)).await.unwrap();
+    let redlock = Redlock::connect_with(nodes.urls(), options(SHORT_TIMEOUT)).await.unwrap();
     let grants =
         join_all((0..=TURNS).map(async |at| acquire(&redlock, &fixed_claim(&at.to_string(), NEVER)).await)).await;
     let pause = async |turns: usize| {
@@ -103,6 +103,6 @@ async fn a_busy_process_reads_replies_that_have_arrived_before_it_counts_nodes_a
     }));
     tokio::join!(releases, async {
         pause(TURNS).await;
-        std::thread::sleep(SHORT_LIMIT * 2);
+        std::thread::sleep(SHORT_TIMEOUT * 2);
     });
 }

@@ -8,7 +8,7 @@ use lock_core::{ErrorKind, Moment, Release};
 use lock_redlock::Redlock;
 use lock_testkit::support::{TEST_LIMIT, acquire, fixed_claim};
 
-use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, millis};
 
 /// A holds the lock on nodes 0 and 1, and A's request has not reached node 2. B reaches all three nodes.
 async fn held_by_a_bare_majority(ours: &Fixture, theirs: &Fixture, ttl: Duration) -> (Redlock, Grant, Redlock) {
@@ -57,7 +57,7 @@ async fn a_node_that_restarts_empty_can_vote_twice() {
 async fn a_node_that_restarts_after_the_ttl_cannot_vote_twice() {
     let ours = Fixture::new(3);
     let theirs = Fixture::on(Arc::clone(&ours.nodes));
-    let (_a, held, b) = held_by_a_bare_majority(&ours, &theirs, SHORT_LIMIT).await;
+    let (_a, held, b) = held_by_a_bare_majority(&ours, &theirs, SHORT_TIMEOUT).await;
     ours.nodes[1].kill().unwrap();
     let limit = Moment::now().saturating_add(TEST_LIMIT);
     let mut restarted = false;

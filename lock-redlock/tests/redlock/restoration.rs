@@ -6,7 +6,7 @@ use lock_redlock::Redlock;
 use lock_testkit::fault::Request;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, millis};
 
 const TTL: std::time::Duration = millis(300_000);
 
@@ -33,7 +33,7 @@ async fn without_one_vote(fixture: &Fixture) -> (Redlock, Grant) {
 async fn a_refused_vote_is_restored_before_the_first_renewal() {
     let play = async |fenced: bool| {
         let fixture = Fixture::new(3);
-        let redlock = if fenced { fixture.fenced(SHORT_LIMIT).await } else { fixture.redlock(SHORT_LIMIT).await };
+        let redlock = if fenced { fixture.fenced(SHORT_TIMEOUT).await } else { fixture.redlock(SHORT_TIMEOUT).await };
         fixture.nodes[2].command::<()>(&["SET", "hasp:a", "the former holder"]).unwrap();
         let refusal = fixture.proxies[2].when(Request::command("EVALSHA").with_argument("hasp:a")).hold_reply();
         let grant = acquire(&redlock, &fixed_claim("a", TTL).with_label("host:1")).await;
@@ -44,7 +44,7 @@ async fn a_refused_vote_is_restored_before_the_first_renewal() {
         soon(redlock.close()).await.unwrap();
         assert!(fixture.value(2, "a").unwrap().ends_with(":host:1"));
         let left: u64 = fixture.nodes[2].command(&["PTTL", "hasp:a"]).unwrap();
-        assert!(millis(left) <= TTL - SHORT_LIMIT / 2, "the vote outlives the lease: {left}");
+        assert!(millis(left) <= TTL - SHORT_TIMEOUT / 2, "the vote outlives the lease: {left}");
 
         fixture.nodes[0].kill().unwrap();
         renew(&redlock, &grant).await.unwrap();

@@ -1,4 +1,4 @@
-//! Several names of one server give it only one vote. Also: missing rights, clusters as nodes, and keys of other
+//! Several names of one server give it only one vote. Also: missing permissions, clusters as nodes, and keys of other
 //! programs.
 
 use lock_core::backend::Backend;
@@ -9,7 +9,7 @@ use lock_testkit::fault::Proxy;
 use lock_testkit::support::{eventually, fixed_claim, soon};
 use lock_testkit::{RedisCluster, RedisNodes, RedisServer};
 
-use crate::fixture::{NEVER, SHORT_LIMIT, connect, millis, options};
+use crate::fixture::{NEVER, SHORT_TIMEOUT, connect, millis, options};
 
 /// With a vote for each name, one server could be a majority.
 #[tokio::test]
@@ -56,7 +56,7 @@ async fn without_info_a_server_with_two_addresses_has_one_vote() {
 }
 
 #[tokio::test]
-async fn without_info_rights_on_the_keys_of_the_locks_suffice() {
+async fn without_info_permissions_on_the_keys_of_the_locks_suffice() {
     let server = RedisServer::builder().config("user", "app on >secret ~job &* +@all -info").start().unwrap();
     let urls = [format!("redis://app:secret@{}", server.addr())];
     let redlock = Redlock::connect_with(urls, options(NEVER).with_prefix("")).await.unwrap();
@@ -139,7 +139,7 @@ fn a_runtime_that_is_not_driven_does_not_delay_another_runtime() {
     let redlock = running.block_on(async {
         let mut connections = Vec::new();
         for proxy in &proxies {
-            let config = ConnectionOptions::new().with_request_limit(SHORT_LIMIT);
+            let config = ConnectionOptions::new().with_request_limit(SHORT_TIMEOUT);
             connections.push(Connection::connect_with(&format!("redis://{}", proxy.addr()), config).await.unwrap());
         }
         Redlock::from_connections(connections, options(millis(5_000))).await.unwrap()

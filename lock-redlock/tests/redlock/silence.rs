@@ -1,4 +1,4 @@
-//! No caller waits for a silent node for longer than the limit per node. All other limits outlast these tests.
+//! No caller waits for a silent node for longer than the node timeout. All other timeouts outlast these tests.
 
 use futures_util::future::join_all;
 use lock_core::backend::{Backend, Renew};
@@ -9,7 +9,7 @@ use lock_testkit::fault::Request;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 use lock_testkit::{RedisNodes, RedisServer};
 
-use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, locks, millis, options};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, locks, millis, options};
 
 async fn connect(nodes: &RedisNodes, options: RedlockOptions) -> Redlock {
     Redlock::connect_with(nodes.urls(), options).await.unwrap()
@@ -24,7 +24,7 @@ fn have_two_subscribers(node: &RedisServer, names: &[String]) -> bool {
 #[tokio::test]
 async fn every_operation_ends_although_a_node_is_silent() {
     let nodes = RedisNodes::start(3).unwrap();
-    let redlock = connect(&nodes, options(SHORT_LIMIT)).await.fenced();
+    let redlock = connect(&nodes, options(SHORT_TIMEOUT)).await.fenced();
     nodes[2].stop().unwrap();
     let grant = acquire(&redlock, &fixed_claim("a", NEVER)).await;
     soon(redlock.renew(&[Renew::new(&grant, NEVER)])).await.remove(0).unwrap();
@@ -45,7 +45,7 @@ async fn every_operation_ends_although_a_node_is_silent() {
 #[tokio::test]
 async fn waiters_that_ask_a_silent_node_get_the_lock() {
     let nodes = RedisNodes::start(3).unwrap();
-    let client = async || locks(connect(&nodes, options(SHORT_LIMIT)).await, Lease::fixed(NEVER));
+    let client = async || locks(connect(&nodes, options(SHORT_TIMEOUT)).await, Lease::fixed(NEVER));
     let (holder, first, second) = (client().await, client().await, client().await);
     nodes[2].stop().unwrap();
     let names: Vec<_> = (0..24).map(|number| format!("{number}")).collect();
@@ -64,7 +64,7 @@ async fn waiters_that_ask_a_silent_node_get_the_lock() {
 #[tokio::test]
 async fn a_slow_login_is_awaited_only_if_the_majority_needs_it() {
     let fixture = Fixture::new(3);
-    let request_limit = SHORT_LIMIT;
+    let request_limit = SHORT_TIMEOUT;
     let connection = ConnectionOptions::new().with_request_limit(request_limit).with_connect_limit(NEVER);
     let [needed, spare] = [1, 2].map(|node| fixture.proxies[node].when(Request::command("HELLO")).hold_reply());
     let urls = fixture.nodes.iter().zip(&fixture.proxies).map(|(node, proxy)| node.url_at(proxy.addr()));

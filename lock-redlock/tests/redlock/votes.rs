@@ -7,7 +7,7 @@ use lock_core::{Effect, ErrorKind, Lease, Release};
 use lock_testkit::fault::{Direction, Request};
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{Fixture, NEVER, SHORT_LIMIT, about, locks, millis};
+use crate::fixture::{Fixture, NEVER, SHORT_TIMEOUT, about, locks, millis};
 
 /// S44 with an even number of nodes: each of two contenders gets one half of the votes.
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn the_node_that_two_majorities_share_decides() {
 #[tokio::test]
 async fn an_acquisition_that_is_cancelled_after_two_of_five_votes_leaves_no_vote() {
     let fixture = Fixture::new(5);
-    let locks = locks(fixture.redlock(SHORT_LIMIT).await, Lease::fixed(millis(60_000)));
+    let locks = locks(fixture.redlock(SHORT_TIMEOUT).await, Lease::fixed(millis(60_000)));
     // The late votes arrive after the verdict, when the round is lost; or right after the cancellation, when they can
     // still win the round although no caller waits for it.
     for late in [true, false] {
@@ -99,7 +99,7 @@ async fn an_acquisition_that_is_cancelled_after_two_of_five_votes_leaves_no_vote
 #[tokio::test]
 async fn late_votes_are_undone_after_a_lost_round_and_count_after_a_won_round() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(SHORT_LIMIT).await;
+    let redlock = fixture.redlock(SHORT_TIMEOUT).await;
 
     // One vote of three, then two more after the verdict.
     let held = [1, 2].map(|node| fixture.proxies[node].when(about("lost")).hold_request());
@@ -107,7 +107,7 @@ async fn late_votes_are_undone_after_a_lost_round_and_count_after_a_won_round() 
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
     assert!(error.to_string().contains("1 of 3 nodes answered and 2 are needed: "), "{error}");
     for node in [1, 2] {
-        let silent = format!("{} did not answer within {SHORT_LIMIT:?}", fixture.proxies[node].addr());
+        let silent = format!("{} did not answer within {SHORT_TIMEOUT:?}", fixture.proxies[node].addr());
         assert!(error.to_string().contains(&silent), "{error}");
     }
     eventually("the first vote is undone", async || fixture.holding("lost") == 0).await;
@@ -134,7 +134,7 @@ async fn late_votes_are_undone_after_a_lost_round_and_count_after_a_won_round() 
 #[tokio::test]
 async fn a_late_undo_keeps_the_votes_of_the_next_round() {
     let fixture = Fixture::new(3);
-    let redlock = fixture.redlock(SHORT_LIMIT).await;
+    let redlock = fixture.redlock(SHORT_TIMEOUT).await;
     let claim = fixed_claim("a", millis(60_000));
     for node in [0, 2] {
         fixture.nodes[node].command::<()>(&["SET", "hasp:a", "another's"]).unwrap();

@@ -1,4 +1,4 @@
-//! How waiters are woken, and what they do when messages or rights are missing.
+//! How waiters are woken, and what they do when messages or permissions are missing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ const LONG: Duration = millis(300_000);
 /// wake-up. A longer one proves nothing, because the machine may be busy.
 const SHORTEST_SLEEP: Duration = millis(FLOOR.as_millis() as u64 * 3 / 4);
 
-/// With these options, a waiter that polls gets no lock within the limit of a test.
+/// With these options, a waiter that polls gets no lock within the timeout of a test.
 fn without_polling() -> RedlockOptions {
     options(NEVER).with_retry_delay(millis(60_000), millis(90_000))
 }
@@ -117,7 +117,7 @@ async fn a_waiter_that_loses_a_subscription_subscribes_on_all_nodes() {
 }
 
 #[tokio::test]
-async fn waiters_poll_if_a_majority_has_no_rights_on_the_channels() {
+async fn waiters_poll_if_a_majority_has_no_permissions_on_the_channels() {
     let fixture = Fixture::new(3);
     let revoke = |node: usize| fixture.nodes[node].command::<()>(&["ACL", "SETUSER", "default", "resetchannels"]);
     revoke(0).unwrap();
@@ -131,9 +131,9 @@ async fn waiters_poll_if_a_majority_has_no_rights_on_the_channels() {
     hand_over(&polling, &polling, &fixture.nodes, 0, |_| {}).await;
 }
 
-/// The right is revoked while the lock is held. The message is only a hint.
+/// The permission is revoked while the lock is held. The message is only a hint.
 #[tokio::test]
-async fn a_release_without_the_right_to_publish_deletes_the_lock() {
+async fn a_release_without_the_permission_to_publish_deletes_the_lock() {
     let fixture = Fixture::new(3);
     let redlock = fixture.redlock(NEVER).await;
     let (held, forced) =
@@ -217,7 +217,8 @@ async fn an_idle_waiter_sends_few_requests() {
     soon(holder.close()).await.unwrap();
     let (began, monitor) = (Moment::now(), fixture.nodes[0].monitor().unwrap());
     let waiter = Waiter::start(waiting, fixed_claim("a", LONG)).await;
-    // Two rounds come before the first sleep, and one after each. `lock-core` tests the whole schedule, in virtual time.
+    // Two rounds come before the first sleep, and one after each. `lock-core` tests the whole schedule, in virtual
+    // time.
     eventually("it has slept three times", async || {
         tokio::time::sleep(millis(100)).await;
         monitor.commands().unwrap().iter().filter(|command| command.name() == "SET").count() >= 2 + 3

@@ -207,7 +207,7 @@ fn a_refused_command_is_an_error_and_leaves_no_new_vote() {
 }
 
 #[test]
-fn a_vote_without_fencing_needs_no_right_to_the_clock() {
+fn a_vote_without_fencing_needs_no_permission_to_the_clock() {
     let acquire = Request::new(ACQUIRE, &[LOCK], &[&"a", &1, &30, &"", &"released", &"NUMSUB"]);
     assert_eq!(Server::start().run(&Data::new(), &acquire.refusing(&["TIME"])).answer, "1 nil");
 }

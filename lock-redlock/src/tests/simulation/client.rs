@@ -1,5 +1,5 @@
 //! A simulated client. It handles rounds as `algorithm.rs` and the driver do, but without tasks and sockets. Its
-//! rounds, limits, pauses and deadlines are the crate's own code.
+//! rounds, timeouts, pauses and deadlines are the crate's own code.
 
 mod host;
 mod restorations;
@@ -96,14 +96,14 @@ impl Client {
             Input::Restore(restoration) => {
                 self.restorations.restore(restoration, self.rounds.next_number(), &self.host, net);
             }
-            Input::RoundLimit { round } => {
+            Input::RoundTimeout { round } => {
                 let now = self.host.now(net);
                 if let Some(open) = self.rounds.open.get_mut(&round) {
-                    open.limit_passed(now);
+                    open.time_out(now);
                     self.update(round, net);
                 }
             }
-            Input::RequestLimit { round } => {
+            Input::RequestTimeout { round } => {
                 for node in 0..net.plan.nodes.len() {
                     self.call_ended(round, node, Reply::Failed(Effect::Unknown), Answer::default(), net);
                 }
@@ -111,7 +111,7 @@ impl Client {
             Input::Released { round, node, has_deleted } => {
                 self.rounds.release_ended(round, node, has_deleted, &self.host, net);
             }
-            Input::ReleaseLimit { round } => {
+            Input::ReleaseTimeout { round } => {
                 for node in 0..net.plan.nodes.len() {
                     self.rounds.release_ended(round, node, false, &self.host, net);
                 }

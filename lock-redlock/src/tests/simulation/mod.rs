@@ -1,7 +1,7 @@
 //! Runs Redlock's rounds in a simulation: clients and nodes have their own clocks, and the network loses, delays,
 //! duplicates and reorders messages. A seed determines everything, so the same seed gives the same run.
 //!
-//! The rounds, their limits, the pauses between two tries, the deadlines, the tokens and the rule for restored votes
+//! The rounds, their timeouts, the pauses between two tries, the deadlines, the tokens and the rule for restored votes
 //! are the crate's own code. At the end, the simulation checks whether two clients held the lock at the same time
 //! within their leases, whether the tokens have grown, whether a lock has come back after a forced release, and whether
 //! any node still holds a vote.

@@ -45,12 +45,12 @@ pub(super) enum Input {
     Reply { round: u64, node: usize, reply: Reply, answer: Answer },
     /// The release request to a node has ended. It is about the lock that this round has won.
     Released { round: u64, node: usize, has_deleted: bool },
-    /// The limit of a round has passed.
-    RoundLimit { round: u64 },
-    /// The request limit has passed: the calls of a round that have no reply fail.
-    RequestLimit { round: u64 },
+    /// The timeout of a round has passed.
+    RoundTimeout { round: u64 },
+    /// The request timeout has passed: the calls of a round that have no reply fail.
+    RequestTimeout { round: u64 },
     /// The same for the releases of the lock that this round has won.
-    ReleaseLimit { round: u64 },
+    ReleaseTimeout { round: u64 },
     /// The pause between an acquisition and the restoration of a vote has passed.
     Restore(Restoration),
     /// A timer has fired. The client ignores it if it has left the phase in which it set the timer.

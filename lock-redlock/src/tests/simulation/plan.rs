@@ -18,7 +18,7 @@ pub(super) struct Plan {
     /// Whether an operator releases locks by force while their holders restore votes.
     pub(super) has_forced_releases: bool,
     /// How long a call to a node waits for a reply.
-    pub(super) request_limit: Duration,
+    pub(super) request_timeout: Duration,
     pub(super) network: Network,
     /// How much faster than simulated time each node's clock runs, in millionths.
     pub(super) nodes: Vec<i64>,
@@ -83,7 +83,7 @@ impl Plan {
             options: RedlockOptions::new().with_retry_delay(pauses.0, pauses.1),
             is_fenced: rng.bool(),
             has_forced_releases: rng.u8(..4) == 0,
-            request_limit: ttl / rng.u32(2..=8),
+            request_timeout: ttl / rng.u32(2..=8),
             network: Network::draw(rng, span),
             faults: Fault::draw_all(rng, count, clients.len(), span, faults_end, flaw),
             nodes,

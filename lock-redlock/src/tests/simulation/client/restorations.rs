@@ -50,7 +50,7 @@ impl Restorations {
         let request = Request::Restore { claim, round: number, ttl, token };
         self.restoring.insert(number, restoration);
         host.send(node, request, Some(number), net);
-        host.schedule(now.saturating_add(net.plan.request_limit), Input::RequestLimit { round: number }, net);
+        host.schedule(now.saturating_add(net.plan.request_timeout), Input::RequestTimeout { round: number }, net);
     }
 
     /// Handles the end of the request with this number. `round` is the round of the vote that the node has.

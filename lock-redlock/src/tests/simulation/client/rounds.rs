@@ -50,7 +50,7 @@ pub(super) struct OpenRound {
     lease: Option<u64>,
     /// The nodes whose release requests have not ended.
     releasing: Vec<usize>,
-    limit_has_passed: bool,
+    has_timed_out: bool,
     is_decided: bool,
 }
 
@@ -71,7 +71,7 @@ impl Rounds {
     ) {
         let number = self.next_number();
         let (sent_at, nodes) = (host.now(net), net.plan.nodes.len());
-        let limit = sent_at.saturating_add(net.plan.options.node_limit(sent));
+        let timeout_at = sent_at.saturating_add(net.plan.options.node_timeout(sent));
         let since = if let Purpose::Mint { won_at, .. } = purpose { won_at } else { sent_at };
         let valid_until = match self.flaw {
             Some(Flaw::DeadlineFromReply) => None,
@@ -81,7 +81,7 @@ impl Rounds {
         let kind = if matches!(purpose, Purpose::Acquire) { RoundKind::Acquire } else { RoundKind::Held };
         let open = OpenRound {
             purpose,
-            state: Round::new(kind, nodes, limit, valid_until),
+            state: Round::new(kind, nodes, timeout_at, valid_until),
             claim: request.claim(),
             sent_at,
             ttl,
@@ -89,16 +89,16 @@ impl Rounds {
             readings: Vec::new(),
             lease: None,
             releasing: Vec::new(),
-            limit_has_passed: false,
+            has_timed_out: false,
             is_decided: false,
         };
         self.open.insert(number, open);
         for node in 0..nodes {
             host.send(node, request, Some(number), net);
         }
-        host.schedule(limit, Input::RoundLimit { round: number }, net);
-        let request_limit = sent_at.saturating_add(net.plan.request_limit);
-        host.schedule(request_limit, Input::RequestLimit { round: number }, net);
+        host.schedule(timeout_at, Input::RoundTimeout { round: number }, net);
+        let request_timeout = sent_at.saturating_add(net.plan.request_timeout);
+        host.schedule(request_timeout, Input::RequestTimeout { round: number }, net);
     }
 
     /// Undoes the votes of a round that must be undone. Returns the verdict of the round if that is new.
@@ -130,7 +130,7 @@ impl Rounds {
         let open = self.open.get_mut(&round)?;
         open.state.mark_released();
         open.releasing = (0..net.plan.nodes.len()).collect();
-        host.schedule(host.now(net).saturating_add(net.plan.request_limit), Input::ReleaseLimit { round }, net);
+        host.schedule(host.now(net).saturating_add(net.plan.request_timeout), Input::ReleaseTimeout { round }, net);
         Some(round)
     }
 
@@ -185,8 +185,8 @@ impl Rounds {
 }
 
 impl OpenRound {
-    pub(super) fn limit_passed(&mut self, now: Moment) {
-        self.limit_has_passed = true;
+    pub(super) fn time_out(&mut self, now: Moment) {
+        self.has_timed_out = true;
         self.state.time_passed(now);
     }
 
@@ -199,7 +199,8 @@ impl OpenRound {
     /// Restores the vote that a node has refused, if the round has granted or renewed a lease.
     pub(super) fn start_restoration(&self, node: usize, host: &Host, net: &mut Net) {
         let Self { purpose, claim, sent_at, ttl, lease: Some(token), .. } = *self else { return };
-        let pause = if matches!(purpose, Purpose::Acquire) { net.plan.options.node_limit(ttl) } else { Duration::ZERO };
+        let pause =
+            if matches!(purpose, Purpose::Acquire) { net.plan.options.node_timeout(ttl) } else { Duration::ZERO };
         let restoration = Restoration { claim, node, token, sent_at, ttl };
         host.schedule(host.now(net).saturating_add(pause), Input::Restore(restoration), net);
     }
@@ -208,7 +209,7 @@ impl OpenRound {
     fn verdict_of_answered(&self, now: Moment) -> Option<Verdict> {
         let count = |wanted| self.replies.iter().filter(|reply| **reply == Some(wanted)).count();
         let (yes, no) = (count(Reply::Yes), count(Reply::No));
-        if !self.limit_has_passed && self.replies.iter().any(Option::is_none) {
+        if !self.has_timed_out && self.replies.iter().any(Option::is_none) {
             return None;
         }
         Some(if valid_until(&lease(self.ttl), self.sent_at) <= now {

@@ -1,7 +1,8 @@
 //! Gives each server at most one vote, however many addresses lead to it.
 //!
-//! Servers are compared by their run ids. If one of them reports none, each node also marks its server with a key,
-//! which a second node on that server finds.
+//! A *node* is one entry in the client's list of addresses. The servers behind the nodes are compared by their run ids.
+//! If any server reports no run id, each node also writes its number into a key on its server, the *mark*. A second
+//! node on the same server then finds the mark of the first.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,9 +16,9 @@ use crate::scripts;
 /// How long a server stays assigned to a node that no longer uses it: longer than any round.
 const ASSIGNED_FOR: Duration = Duration::from_secs(60);
 
-/// What the nodes of one Redlock share.
+/// Which server belongs to which node. All nodes of one Redlock share this.
 #[derive(Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct ServerMap {
     /// The prefix of every key.
     pub(crate) prefix: String,
     /// The key of the marks.
@@ -29,9 +30,9 @@ pub(crate) struct Group {
 /// Whether a node may use its server.
 pub(crate) enum Assignment {
     Own,
-    /// The node with this name has it.
+    /// The server belongs to the node with this name.
     Taken(Arc<str>),
-    /// [`Group::mark`] must decide.
+    /// [`ServerMap::mark`] must decide.
     NeedsMark,
 }
 
@@ -44,9 +45,10 @@ struct Server {
     mark_due_at: Moment,
 }
 
-impl Group {
+impl ServerMap {
     pub(crate) fn new(prefix: &str) -> Arc<Self> {
-        // The rights for a test lock cover it. No name of a lock has a control character, so `list` omits it.
+        // The key begins like that of the test lock, so it needs no further permission. Its tab keeps it out of `list`,
+        // because a lock's name cannot contain a control character.
         let mark = format!("{prefix}hasp-probe-{:032x}\tnode", Owner::random().bits());
         Arc::new(Self { prefix: prefix.to_owned(), mark, servers: Mutex::default() })
     }
@@ -73,7 +75,7 @@ impl Group {
         if have_run_ids || now < servers[&node].mark_due_at { Assignment::Own } else { Assignment::NeedsMark }
     }
 
-    /// Writes or renews the node's mark. If the server has that of another node, returns that node's name instead.
+    /// Writes or renews the node's mark. If another node has marked the server, returns that node's name instead.
     pub(crate) async fn mark(
         &self,
         node: usize,
@@ -83,9 +85,10 @@ impl Group {
         let due_at = Moment::now().saturating_add(ASSIGNED_FOR / 3);
         let call = Call { keys: &[&self.mark], args: &[&node.to_string(), &ASSIGNED_FOR.as_millis().to_string()] };
         let marked = match connection.run_script("connect", &scripts::MARK, &call).await {
-            // A full server must still renew and release, and a user may have rights only on the keys of its locks.
+            // Go on without the mark. A server that is out of memory must still renew and release, and a user may have
+            // permissions only for the keys of its locks.
             Err(error) if error.kind() == ErrorKind::Rejected => {
-                tracing::warn!(%error, "a Redlock node refuses its mark, and may count twice; allow INFO on all nodes");
+                tracing::warn!(%error, "cannot check whether two Redlock nodes are one server; allow INFO on each");
                 node
             }
             marked => marked.map_err(|error| error.with_effect(Effect::None))?,
