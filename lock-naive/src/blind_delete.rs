@@ -1,4 +1,4 @@
-//! A lock that is acquired correctly, and released whichever client holds it.
+//! A lock that is acquired correctly, but whose release does not check the owner.
 //!
 //! | step | commands |
 //! | --- | --- |
@@ -101,7 +101,8 @@ impl Backend for BlindDelete {
     }
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
-        // The undo is not part of the published algorithm. It compares first, because the claim may never have held.
+        // The undo is not part of the published algorithm. It compares first, because the claim may never have held the
+        // lock.
         let key = &claim.key;
         let value = self.redis.read_string("abandon", key, cmd("GET").arg(self.redis.wire_key(key))).await?;
         if value.is_some_and(|value| value.ends_with(id(claim).as_bytes())) {
@@ -153,7 +154,7 @@ impl BlindDelete {
         outlives_client: true,
         min_ttl: Duration::from_millis(100),
         ttl_step: Duration::from_millis(1),
-        request_limit: NaiveOptions::REQUEST_LIMIT,
+        request_limit: NaiveOptions::REQUEST_TIMEOUT,
     };
 
     /// Connects to the server at `url`, such as `redis://user:password@host:6379/0`, with the default options.
@@ -174,7 +175,7 @@ impl BlindDelete {
     /// # Errors
     ///
     /// `InvalidInput` if the URL or an option is invalid; `Rejected` if the server refuses the user or the password;
-    /// `Unavailable` if the login does not end within the connect limit, or a first read within the request limit.
+    /// `Unavailable` if the login does not end within the connect timeout, or a first read within the request timeout.
     ///
     /// # Cancel safety
     ///
@@ -183,8 +184,8 @@ impl BlindDelete {
         Ok(Self { redis: Connection::open(url, options, NAME).await? })
     }
 
-    /// Uses a connection that the program already has. The request limit of `options` applies in addition to the
-    /// manager's limits.
+    /// Uses a connection that the program already has. The request timeout of `options` applies in addition to the
+    /// manager's timeouts.
     ///
     /// # Errors
     ///

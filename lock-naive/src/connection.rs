@@ -10,19 +10,20 @@ use redis::{Client, Cmd, ConnectionAddr, FromRedisValue, cmd};
 use tokio::time::timeout;
 
 use crate::NaiveOptions;
-use crate::error::{foreign, from_redis, is_refused_login, is_wrong_type, outdated_secrets, unanswered, wrong_url};
+use crate::error::{foreign, from_redis, is_refused_login, is_wrong_type, outdated_secrets, timed_out, wrong_url};
 use crate::keys::Keys;
-use crate::link::{Link, Own};
+use crate::transport::{Reconnector, Transport};
 
-/// One connection to one Redis, with what the three strategies share: key names, limits and errors.
+/// One connection to one Redis, with what the three strategies share: key names, timeouts and errors.
 #[derive(Clone)]
 pub(crate) struct Connection {
-    link: Arc<Link>,
+    transport: Arc<Transport>,
     /// The server's name in errors.
     server: Arc<str>,
     strategy: &'static str,
     pub(crate) options: NaiveOptions,
-    pub(crate) limit: RequestLimit,
+    /// Lengthens the request timeout while the server is slow.
+    pub(crate) growth: RequestLimit,
 }
 
 impl Connection {
@@ -37,7 +38,13 @@ impl Connection {
         }
         let client = Client::open(url).map_err(|error| from_redis(error, "the server", strategy, "connect"))?;
         let server = name(client.get_connection_info().addr()).into();
-        Self::new(Link::Own(Box::new(Own::new(client, options.secrets.clone()))), server, options, strategy).await
+        Self::new(
+            Transport::Own(Box::new(Reconnector::new(client, options.secrets.clone()))),
+            server,
+            options,
+            strategy,
+        )
+        .await
     }
 
     pub(crate) async fn from_manager(
@@ -46,16 +53,21 @@ impl Connection {
         strategy: &'static str,
     ) -> Result<Self> {
         let server = shown_address(&format!("{manager:?}")).unwrap_or_else(|| "the manager's server".to_owned()).into();
-        Self::new(Link::Manager(manager), server, options, strategy).await
+        Self::new(Transport::Manager(manager), server, options, strategy).await
     }
 
     /// Reads one key, to check whether the server answers.
-    async fn new(link: Link, server: Arc<str>, options: NaiveOptions, strategy: &'static str) -> Result<Self> {
-        let connection = Self { link: Arc::new(link), server, strategy, limit: options.limit(), options };
+    async fn new(
+        transport: Transport,
+        server: Arc<str>,
+        options: NaiveOptions,
+        strategy: &'static str,
+    ) -> Result<Self> {
+        let connection = Self { transport: Arc::new(transport), server, strategy, growth: options.growth(), options };
         connection.check_options("connect")?;
-        let (server, limit) = (&connection.server, connection.options.login_limit());
-        let opened = timeout(limit, connection.link.open(limit)).await;
-        let opened = opened.map_err(|_elapsed| unanswered(limit, server, strategy, "connect"))?;
+        let (server, max_wait) = (&connection.server, connection.options.login_timeout());
+        let opened = timeout(max_wait, connection.transport.open(max_wait)).await;
+        let opened = opened.map_err(|_elapsed| timed_out(max_wait, server, strategy, "connect"))?;
         opened.map_err(|error| from_redis(error, server, strategy, "connect"))?;
         let key = connection.keys().wire_key("connect");
         let read = connection.send::<Option<Vec<u8>>>("connect", cmd("GET").arg(key)).await;
@@ -67,7 +79,7 @@ impl Connection {
     }
 
     pub(crate) fn grown_request_limit(&self) -> Option<Duration> {
-        self.limit.grown()
+        self.growth.grown()
     }
 
     /// The name of a lock's key in Redis.
@@ -162,20 +174,23 @@ impl Connection {
     async fn send<T: FromRedisValue>(&self, operation: &'static str, command: &Cmd) -> Result<T> {
         // Checked for each request, because `with_config` replaces the options and cannot return an error.
         self.check_options(operation)?;
-        let (limit, since, mut sent) = (self.options.request_limit, Moment::now(), false);
-        let answer =
-            match self.limit.timeout(limit, self.link.ask(command, self.options.login_limit(), &mut sent)).await {
-                Ok(Err(error)) if !sent && self.options.secrets.is_some() && is_refused_login(&error) => {
-                    Err(outdated_secrets(&self.server, self.strategy, operation))
-                }
-                Ok(answer) => answer.map_err(|error| from_redis(error, &self.server, self.strategy, operation)),
-                Err(limit) => {
-                    self.limit.await_late_reply(limit, self.link.answers());
-                    // The connection may be dead although no error has shown it.
-                    self.link.distrust(since);
-                    Err(unanswered(limit, &self.server, self.strategy, operation))
-                }
-            };
+        let (max_wait, since, mut sent) = (self.options.request_limit, Moment::now(), false);
+        let answer = match self
+            .growth
+            .timeout(max_wait, self.transport.ask(command, self.options.login_timeout(), &mut sent))
+            .await
+        {
+            Ok(Err(error)) if !sent && self.options.secrets.is_some() && is_refused_login(&error) => {
+                Err(outdated_secrets(&self.server, self.strategy, operation))
+            }
+            Ok(answer) => answer.map_err(|error| from_redis(error, &self.server, self.strategy, operation)),
+            Err(max_wait) => {
+                self.growth.await_late_reply(max_wait, self.transport.answers());
+                // The connection may be dead although no error has shown it.
+                self.transport.set_aside(since);
+                Err(timed_out(max_wait, &self.server, self.strategy, operation))
+            }
+        };
         answer.map_err(|error| if sent { error } else { error.with_effect(Effect::None) })
     }
 }
@@ -189,7 +204,8 @@ impl fmt::Debug for Connection {
     }
 }
 
-/// The claim's id, with which an entry's value ends. It is not the owner, because one owner may have several claims.
+/// The claim's id, with which an entry's value ends. The owner's id would not do, because one owner may have several
+/// claims.
 pub(crate) fn id(claim: &Claim) -> String {
     format!("{:032x}", claim.id.bits())
 }

@@ -12,7 +12,7 @@ impl BlindDelete {
     #[doc(hidden)]
     #[must_use]
     pub fn with_config(mut self, options: NaiveOptions) -> Self {
-        (self.redis.limit, self.redis.options) = (options.limit(), options);
+        (self.redis.growth, self.redis.options) = (options.growth(), options);
         self
     }
 }
@@ -23,7 +23,7 @@ impl GetSet {
     #[doc(hidden)]
     #[must_use]
     pub fn with_config(mut self, options: NaiveOptions) -> Self {
-        (self.redis.limit, self.redis.options) = (options.limit(), options);
+        (self.redis.growth, self.redis.options) = (options.growth(), options);
         self
     }
 }
@@ -34,7 +34,7 @@ impl SetnxExpire {
     #[doc(hidden)]
     #[must_use]
     pub fn with_config(mut self, options: NaiveOptions) -> Self {
-        (self.redis.limit, self.redis.options) = (options.limit(), options);
+        (self.redis.growth, self.redis.options) = (options.growth(), options);
         self
     }
 }

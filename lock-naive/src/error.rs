@@ -6,7 +6,7 @@ use redis::{ErrorKind as Kind, RedisError, ServerErrorKind};
 
 /// Maps an error of the client crate, from a request to `server`, to an [`Error`].
 pub(crate) fn from_redis(source: RedisError, server: &str, strategy: &str, operation: &'static str) -> Error {
-    let source = if is_torn(&source) {
+    let source = if is_truncated(&source) {
         io::Error::new(io::ErrorKind::UnexpectedEof, "inside a reply").into()
     } else {
         without_arguments(source)
@@ -20,7 +20,7 @@ pub(crate) fn from_redis(source: RedisError, server: &str, strategy: &str, opera
 }
 
 /// Whether the connection has ended inside a reply. Only the parser's text tells this from a reply that is not RESP.
-pub(crate) fn is_torn(error: &RedisError) -> bool {
+pub(crate) fn is_truncated(error: &RedisError) -> bool {
     error.kind() == Kind::Parse && error.to_string().contains("\nUnexpected end of input")
 }
 
@@ -55,8 +55,8 @@ pub(crate) fn is_wrong_type(error: &Error) -> bool {
     source.and_then(RedisError::code) == Some("WRONGTYPE")
 }
 
-/// Whether the server has refused a request for a reason that another server need not have.
-pub(crate) fn blames_server(error: &RedisError) -> bool {
+/// Whether the server has refused a request because of its own state, so that another server might accept it.
+pub(crate) fn is_server_fault(error: &RedisError) -> bool {
     !matches!(error.code(), None | Some("NOPERM" | "WRONGTYPE"))
 }
 
@@ -71,11 +71,11 @@ pub(crate) fn outdated_secrets(server: &str, strategy: &str, operation: &'static
     Error::new(ErrorKind::Unavailable, Effect::None, strategy, operation, message)
 }
 
-/// The error of a request that had no answer within its limit.
-pub(crate) fn unanswered(limit: Duration, server: &str, strategy: &str, operation: &'static str) -> Error {
+/// The error of a request that has timed out.
+pub(crate) fn timed_out(max_wait: Duration, server: &str, strategy: &str, operation: &'static str) -> Error {
     let message = format!(
-        "{server} did not answer within {limit:?}; check that it is up and reachable, and that a Redis server listens \
-         on this port"
+        "{server} did not answer within {max_wait:?}; check that it is up and reachable, and that a Redis server \
+         listens on this port"
     );
     let effect = if operation == "connect" { Effect::None } else { Effect::Unknown };
     Error::new(ErrorKind::Unavailable, effect, strategy, operation, message)
@@ -105,7 +105,7 @@ fn classify(error: &RedisError, server: &str) -> (ErrorKind, Effect, String, &'s
         return (kind, Effect::None, format!("{server} refused: {error}"), advice);
     }
     match error.kind() {
-        // An error of the resolver can be recognized only by its text.
+        // An error of the resolver can be recognised only by its text.
         _ if ["failed to lookup address", "No address found"]
             .iter()
             .any(|message| error.to_string().contains(message)) =>
@@ -171,7 +171,7 @@ fn refused(code: &str, detail: &str) -> (ErrorKind, &'static str) {
                 .iter()
                 .any(|words| detail.contains(words)) =>
         {
-            (ErrorKind::Rejected, "check the number of the database in the URL, and the user's right to it")
+            (ErrorKind::Rejected, "check the number of the database in the URL, and the user's permission for it")
         }
         "NOAUTH" | "WRONGPASS" => (ErrorKind::Rejected, "check user and password"),
         "NOPERM" => (ErrorKind::Rejected, "allow the user to run the strategy's commands on keys with the prefix"),
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn a_request_without_an_answer_may_have_been_applied() {
-        let error = unanswered(Duration::from_secs(1), "10.0.0.7:6379", "naive", "renew");
+        let error = timed_out(Duration::from_secs(1), "10.0.0.7:6379", "naive", "renew");
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::Unknown));
     }
 }

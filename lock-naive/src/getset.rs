@@ -2,10 +2,12 @@
 //!
 //! | step | commands |
 //! | --- | --- |
-//! | acquire | `SETNX key stamp`; if it returns 0, `GET key`; if that stamp has passed, `GETSET key stamp`; the lock is ours only if GETSET returns the stamp that GET has read |
+//! | acquire | `SETNX key stamp`; if it returns 0, `GET key`; if that stamp has passed, `GETSET key stamp` |
 //! | renew | `SET key stamp XX`, without an owner check |
 //! | release | `GET key`; if the value has our id, `DEL key` |
 //! | wait | try again every 100 ms |
+//!
+//! After a GETSET, the client has the lock only if the reply is the stamp that GET has read.
 //!
 //! # Source
 //!
@@ -14,8 +16,9 @@
 //! *has passed*. The blog articles, and this type, test whether it *is the stamp that GET has read*. The page also says
 //! that the loser's stamp does no harm. This is true only for a release that does not compare.
 //!
-//! This type adds two things. The claim's id follows the stamp (`1767225600000:4f3a...`): it distinguishes clients that
-//! write within the same millisecond, and an undo finds its own entry by it. And the original has no renewal.
+//! This type adds a renewal, which the original lacks. It also appends the claim's id to the stamp
+//! (`1767225600000:4f3a...`). The id distinguishes clients that write within the same millisecond, and lets an undo
+//! recognise its own entry.
 
 use std::fmt;
 use std::sync::Arc;
@@ -222,7 +225,7 @@ impl GetSet {
     /// # Errors
     ///
     /// `InvalidInput` if the URL or an option is invalid; `Rejected` if the server refuses the user or the password;
-    /// `Unavailable` if the login does not end within the connect limit, or a first read within the request limit.
+    /// `Unavailable` if the login does not end within the connect timeout, or a first read within the request timeout.
     ///
     /// # Cancel safety
     ///
@@ -231,8 +234,8 @@ impl GetSet {
         Ok(Self::on(Connection::open(url, options, NAME).await?))
     }
 
-    /// Uses a connection that the program already has. The request limit of `options` applies in addition to the
-    /// manager's limits.
+    /// Uses a connection that the program already has. The request timeout of `options` applies in addition to the
+    /// manager's timeouts.
     ///
     /// # Errors
     ///

@@ -6,7 +6,7 @@ use lock_core::backend::RequestLimit;
 /// How long a waiter sleeps between two tries. Most published versions use this value.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The options of the naive locks: the prefix of their keys, and the limits of a request and of a login.
+/// The options of the naive locks: the prefix of their keys, and the timeouts of a request and of a login.
 ///
 /// # Examples
 ///
@@ -19,28 +19,29 @@ pub struct NaiveOptions {
     /// The prefix of every key; `hasp:` unless set. The strategy's name, a colon and the lock's name follow it. All
     /// clients of a lock must use the same prefix.
     pub prefix: String,
-    /// How long one request may take before it fails with `Unavailable`; 1 s unless set. The limit includes the wait
+    /// How long one request may take before it fails with `Unavailable`; 1 s unless set. The timeout includes the wait
     /// for a connection. Keep it well below a third of the shortest ttl in use.
     ///
-    /// Unless it is set, it [grows](RequestLimit) while the store is slow.
+    /// The default [grows](RequestLimit) while the store is slow.
     pub request_limit: Duration,
-    is_request_limit_set: bool,
-    /// How long connecting and logging in may take; 10 s unless set. If the request limit is longer, that applies. A
-    /// constructor waits for so long. A request waits only for its own limit, and the login continues for the next one.
+    is_request_timeout_set: bool,
+    /// How long connecting and logging in may take; 10 s unless set. It is never shorter than the request timeout. A
+    /// constructor waits this long. A request waits only for the request timeout, and the login then continues in the
+    /// background.
     pub connect_limit: Duration,
     pub(crate) secrets: Option<Secrets>,
 }
 
 impl NaiveOptions {
-    pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(1);
+    pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
     /// Returns the default options.
     #[must_use]
     pub fn new() -> Self {
         Self {
             prefix: "hasp:".to_owned(),
-            request_limit: Self::REQUEST_LIMIT,
-            is_request_limit_set: false,
+            request_limit: Self::REQUEST_TIMEOUT,
+            is_request_timeout_set: false,
             connect_limit: Duration::from_secs(10),
             secrets: None,
         }
@@ -53,23 +54,23 @@ impl NaiveOptions {
         self
     }
 
-    /// Sets the limit of a request.
+    /// Sets the request timeout.
     #[must_use]
     pub const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
-        self.is_request_limit_set = true;
+        self.is_request_timeout_set = true;
         self
     }
 
-    /// Sets the limit of connecting and logging in.
+    /// Sets the timeout for connecting and logging in.
     #[must_use]
     pub const fn with_connect_limit(mut self, limit: Duration) -> Self {
         self.connect_limit = limit;
         self
     }
 
-    /// Takes user and password from `secrets` at each login, as far as they are set there. Open connections keep their
-    /// user, and a `ConnectionManager` uses its own.
+    /// Takes user and password from `secrets` at each login, if they are set there. Open connections keep their user,
+    /// and a `ConnectionManager` uses its own.
     ///
     /// # Errors
     ///
@@ -82,7 +83,7 @@ impl NaiveOptions {
     }
 
     /// How long a login may take.
-    pub(crate) fn login_limit(&self) -> Duration {
+    pub(crate) fn login_timeout(&self) -> Duration {
         self.connect_limit.max(self.request_limit)
     }
 
@@ -99,8 +100,11 @@ impl NaiveOptions {
         }
     }
 
-    pub(crate) fn limit(&self) -> RequestLimit {
-        RequestLimit::new(self.request_limit, !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT)
+    pub(crate) fn growth(&self) -> RequestLimit {
+        RequestLimit::new(
+            self.request_limit,
+            !self.is_request_timeout_set && self.request_limit == Self::REQUEST_TIMEOUT,
+        )
     }
 }
 

@@ -173,7 +173,7 @@ impl SetnxExpire {
     /// # Errors
     ///
     /// `InvalidInput` if the URL or an option is invalid; `Rejected` if the server refuses the user or the password;
-    /// `Unavailable` if the login does not end within the connect limit, or a first read within the request limit.
+    /// `Unavailable` if the login does not end within the connect timeout, or a first read within the request timeout.
     ///
     /// # Cancel safety
     ///
@@ -182,8 +182,8 @@ impl SetnxExpire {
         Ok(Self { redis: Connection::open(url, options, NAME).await? })
     }
 
-    /// Uses a connection that the program already has. The request limit of `options` applies in addition to the
-    /// manager's limits.
+    /// Uses a connection that the program already has. The request timeout of `options` applies in addition to the
+    /// manager's timeouts.
     ///
     /// # Errors
     ///

@@ -10,7 +10,7 @@ use lock_testkit::RedisServer;
 use lock_testkit::fault::WrongAddress;
 use lock_testkit::support::{acquire, eventually, fixed_claim, soon};
 
-use crate::fixture::{SHORT_LIMIT, long_limit, manager, strategies};
+use crate::fixture::{SHORT_TIMEOUT, long_timeout, manager, strategies};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -45,7 +45,7 @@ async fn a_wrong_password_is_rejected_and_passwords_are_never_printed() {
 
     // Without a password, the server refuses the first command. That may be the client crate's own, or our first
     // request.
-    let error = match BlindDelete::connect_with(&format!("redis://{}", server.addr()), long_limit()).await {
+    let error = match BlindDelete::connect_with(&format!("redis://{}", server.addr()), long_timeout()).await {
         Ok(backend) => backend.try_acquire(&fixed_claim("a", SECOND)).await.unwrap_err(),
         Err(error) => error,
     };
@@ -87,7 +87,7 @@ async fn invalid_options_are_refused() {
 #[tokio::test]
 async fn getset_refuses_a_value_without_an_expiry_time() {
     let server = RedisServer::start().unwrap();
-    let backend = GetSet::connect_with(&server.url(), long_limit()).await.unwrap();
+    let backend = GetSet::connect_with(&server.url(), long_timeout()).await.unwrap();
     server.command::<()>(&["SET", "hasp:naive-getset:a", "another program's"]).unwrap();
     let error = backend.try_acquire(&fixed_claim("a", SECOND)).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");
@@ -142,7 +142,7 @@ async fn each_error_of_connecting_names_the_server() {
 async fn each_error_of_a_request_names_the_server() {
     let server = RedisServer::start().unwrap();
     let manager = manager(&server.url()).await;
-    let options = NaiveOptions::new().with_request_limit(SHORT_LIMIT);
+    let options = NaiveOptions::new().with_request_limit(SHORT_TIMEOUT);
     let backends = [
         BlindDelete::connect_with(&server.url(), options.clone()).await.unwrap(),
         BlindDelete::from_manager(manager, options).await.unwrap(),

@@ -8,24 +8,24 @@ use lock_naive::{BlindDelete, GetSet, NaiveOptions, SetnxExpire};
 use lock_testkit::support::TEST_LIMIT;
 use redis::aio::{ConnectionManager, ConnectionManagerConfig};
 
-/// The limit for a test in which some requests must time out, and others must succeed on a machine that stalls.
-pub(crate) const SHORT_LIMIT: Duration = Duration::from_secs(3);
+/// The timeout for a test in which some requests must time out, and others must succeed on a machine that stalls.
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One client of each strategy.
 pub(crate) async fn strategies(url: &str) -> Vec<Arc<dyn Backend>> {
     vec![
-        Arc::new(SetnxExpire::connect_with(url, long_limit()).await.expect("the server runs")),
-        Arc::new(GetSet::connect_with(url, long_limit()).await.expect("the server runs")),
-        Arc::new(BlindDelete::connect_with(url, long_limit()).await.expect("the server runs")),
+        Arc::new(SetnxExpire::connect_with(url, long_timeout()).await.expect("the server runs")),
+        Arc::new(GetSet::connect_with(url, long_timeout()).await.expect("the server runs")),
+        Arc::new(BlindDelete::connect_with(url, long_timeout()).await.expect("the server runs")),
     ]
 }
 
-/// The default options, except for the request limit, which a busy machine exceeds.
-pub(crate) fn long_limit() -> NaiveOptions {
+/// The default options, except for the request timeout, which a busy machine exceeds.
+pub(crate) fn long_timeout() -> NaiveOptions {
     NaiveOptions::new().with_request_limit(TEST_LIMIT)
 }
 
-/// A manager without the short limits of the redis crate.
+/// A manager without the short timeouts of the redis crate.
 pub(crate) async fn manager(url: &str) -> ConnectionManager {
     let config = ConnectionManagerConfig::new().set_connection_timeout(None).set_response_timeout(None);
     let client = redis::Client::open(url).expect("the URL is valid");

@@ -9,11 +9,11 @@ use lock_testkit::RedisServer;
 use lock_testkit::fault::Proxy;
 use lock_testkit::support::{eventually, fixed_claim};
 
-use crate::fixture::{SHORT_LIMIT, long_limit};
+use crate::fixture::{SHORT_TIMEOUT, long_timeout};
 use crate::relay::{Relay, after_outages};
 
 async fn connect(address: std::net::SocketAddr) -> BlindDelete {
-    let options = NaiveOptions::new().with_request_limit(SHORT_LIMIT);
+    let options = NaiveOptions::new().with_request_limit(SHORT_TIMEOUT);
     BlindDelete::connect_with(&format!("redis://{address}"), options).await.expect("the server runs")
 }
 
@@ -37,7 +37,7 @@ async fn a_connection_that_was_silent_is_used_again_if_the_server_accepts_no_oth
 async fn a_login_may_take_longer_than_a_request() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
-    proxy.set_connect_delay(SHORT_LIMIT + Duration::from_millis(200));
+    proxy.set_connect_delay(SHORT_TIMEOUT + Duration::from_millis(200));
     let backend = connect(proxy.addr()).await;
     proxy.cut_connections();
     eventually("there is a new connection", async || answers(&backend).await).await;
@@ -58,7 +58,7 @@ async fn a_connection_that_ends_at_any_byte_is_an_outage_for_one_request() {
     let (server, relay) = (RedisServer::start().unwrap(), Relay::default());
     let (url, claim) = (server.url_at(relay.to(server.addr()).await), fixed_claim("a", Duration::from_secs(600)));
     let play = async |_| {
-        let backend = after_outages(async || BlindDelete::connect_with(&url, long_limit()).await).await;
+        let backend = after_outages(async || BlindDelete::connect_with(&url, long_timeout()).await).await;
         if let Err(error) = backend.try_acquire(&claim).await {
             assert_eq!(error.kind(), ErrorKind::Unavailable, "{error}");
             assert!(answers(&backend).await);
@@ -73,7 +73,7 @@ async fn a_refused_password_is_an_outage_only_after_the_start() {
     let set =
         |password| server.command::<()>(&["ACL", "SETUSER", "app", "reset", "on", password, "~*", "+@all"]).unwrap();
     let secrets = Secrets::new(Login::new().with_user("app").with_password("first"));
-    let connect = async || BlindDelete::connect_with(&server.url(), long_limit().with_secrets(secrets.clone())).await;
+    let connect = async || BlindDelete::connect_with(&server.url(), long_timeout().with_secrets(secrets.clone())).await;
     set(">first");
     let backend = connect().await.unwrap();
     set(">second");

@@ -11,7 +11,7 @@ use lock_testkit::RedisServer;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, fixed_claim, soon};
 
-use crate::fixture::long_limit;
+use crate::fixture::long_timeout;
 
 const KEY: &str = "orders/42";
 const SECOND: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn a_lock_without_a_ttl_can_be_inspected_and_released_by_force() {
     let server = RedisServer::start().unwrap();
     server.command::<()>(&["SET", "hasp:naive-setnx-expire:orders/42", "the id of a dead client"]).unwrap();
-    let client = SetnxExpire::connect_with(&server.url(), long_limit()).await.unwrap();
+    let client = SetnxExpire::connect_with(&server.url(), long_timeout()).await.unwrap();
     let claim = fixed_claim(KEY, SECOND);
     assert!(client.try_acquire(&claim).await.unwrap().is_none());
     let found = client.inspect(&claim.key).await.unwrap();
@@ -36,8 +36,8 @@ async fn the_driver_undoes_an_acquisition_whose_expire_is_lost() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
     let cut = proxy.when(Request::command("EXPIRE")).cut();
-    let ours = Locks::new(SetnxExpire::connect_with(&server.url_at(proxy.addr()), long_limit()).await.unwrap());
-    let theirs = Locks::new(SetnxExpire::connect_with(&server.url(), long_limit()).await.unwrap());
+    let ours = Locks::new(SetnxExpire::connect_with(&server.url_at(proxy.addr()), long_timeout()).await.unwrap());
+    let theirs = Locks::new(SetnxExpire::connect_with(&server.url(), long_timeout()).await.unwrap());
 
     let failed = ours.lock(KEY).unwrap().with_lease(Lease::fixed(SECOND * 600)).try_acquire().await.unwrap_err();
     assert_eq!(failed.kind(), ErrorKind::Unavailable, "{failed}");
@@ -53,7 +53,7 @@ async fn a_getset_lock_is_stuck_until_the_losers_stamp_has_passed() {
     let server = RedisServer::start().unwrap();
     let proxy = Proxy::start(server.addr()).unwrap();
     let time = WallClock::new();
-    // A long limit, so that the proxy can hold a request.
+    // A long timeout, so that the proxy can hold a request.
     let options = NaiveOptions::new().with_request_limit(SECOND * 30);
     let client =
         async |url: String| GetSet::connect_with(&url, options.clone()).await.unwrap().with_clock(time.clock());

@@ -8,7 +8,7 @@ use lock_naive::{BlindDelete, GetSet, SetnxExpire};
 use lock_testkit::RedisServer;
 use lock_testkit::support::{acquire, fixed_claim};
 
-use crate::fixture::{long_limit, manager, strategies};
+use crate::fixture::{long_timeout, manager, strategies};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -19,7 +19,7 @@ async fn a_ttl_is_rounded_up_and_the_grant_reports_it() {
     let monitor = server.monitor().unwrap();
     let last_sent = || monitor.commands().unwrap().pop().unwrap().arguments.join(" ");
 
-    let seconds = SetnxExpire::connect_with(&server.url(), long_limit()).await.unwrap();
+    let seconds = SetnxExpire::connect_with(&server.url(), long_timeout()).await.unwrap();
     let grant = acquire(&seconds, &fixed_claim("a", Duration::from_millis(10_400))).await;
     assert_eq!(grant.ttl, Duration::from_secs(11));
     assert_eq!(last_sent(), "EXPIRE hasp:naive-setnx-expire:a 11");
@@ -29,7 +29,7 @@ async fn a_ttl_is_rounded_up_and_the_grant_reports_it() {
     assert_eq!(renewal.ttl, Duration::from_secs(21));
     assert_eq!(last_sent(), "EXPIRE hasp:naive-setnx-expire:a 21");
 
-    let millis = BlindDelete::connect_with(&server.url(), long_limit()).await.unwrap();
+    let millis = BlindDelete::connect_with(&server.url(), long_timeout()).await.unwrap();
     let grant = acquire(&millis, &fixed_claim("a", Duration::from_micros(10_000_001))).await;
     assert_eq!(grant.ttl, Duration::from_millis(10_001));
     assert!(last_sent().ends_with(" NX PX 10001"), "{}", last_sent());
@@ -61,8 +61,8 @@ async fn each_name_is_its_own_lock_and_never_a_key_of_the_application() {
 #[tokio::test]
 async fn the_same_name_under_another_prefix_is_another_lock() {
     let server = RedisServer::start().unwrap();
-    let ours = BlindDelete::connect_with(&server.url(), long_limit()).await.unwrap();
-    let staging = long_limit().with_prefix("staging:");
+    let ours = BlindDelete::connect_with(&server.url(), long_timeout()).await.unwrap();
+    let staging = long_timeout().with_prefix("staging:");
     let theirs = BlindDelete::connect_with(&server.url(), staging).await.unwrap();
     assert!(ours.try_acquire(&fixed_claim("a", MINUTE)).await.unwrap().is_some());
     assert_eq!(theirs.force_release(&LockKey::new("a").unwrap()).await.unwrap(), Release::NotHeld);
@@ -91,9 +91,9 @@ async fn an_existing_connection_manager_can_be_used() {
     let server = RedisServer::start().unwrap();
     let manager = manager(&server.url()).await;
     let backends: [Box<dyn Backend>; 3] = [
-        Box::new(SetnxExpire::from_manager(manager.clone(), long_limit()).await.unwrap()),
-        Box::new(GetSet::from_manager(manager.clone(), long_limit()).await.unwrap()),
-        Box::new(BlindDelete::from_manager(manager, long_limit()).await.unwrap()),
+        Box::new(SetnxExpire::from_manager(manager.clone(), long_timeout()).await.unwrap()),
+        Box::new(GetSet::from_manager(manager.clone(), long_timeout()).await.unwrap()),
+        Box::new(BlindDelete::from_manager(manager, long_timeout()).await.unwrap()),
     ];
     for backend in backends {
         let grant = acquire(&*backend, &fixed_claim("a", MINUTE)).await;

@@ -8,33 +8,33 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::error::{blames_server, is_torn};
+use crate::error::{is_server_fault, is_truncated};
 
 /// How old a connection must be before it is replaced because its server refuses requests. After a failover the address
-/// may lead to the new master, so reconnecting can help. The minimum age prevents a reconnect for every request to a
-/// server that stays as it is.
+/// may lead to the new master, so reconnecting can help. The minimum age prevents a reconnect for every request while
+/// the same server keeps refusing.
 const REPLACE_AFTER: Duration = Duration::from_secs(1);
 
 /// The connection that all requests share.
-pub(crate) enum Link {
+pub(crate) enum Transport {
     /// Our own connection, which reconnects after a loss. The redis crate's manager does not, once a server has refused
     /// it: it returns the same error for every later request.
-    Own(Box<Own>),
+    Own(Box<Reconnector>),
     /// The caller's connection.
     Manager(ConnectionManager),
 }
 
-impl Link {
+impl Transport {
     /// Connects if there is no connection.
-    pub(crate) async fn open(&self, connect_limit: Duration) -> RedisResult<()> {
-        if let Self::Own(own) = self { own.current(connect_limit).await.map(drop) } else { Ok(()) }
+    pub(crate) async fn open(&self, connect_timeout: Duration) -> RedisResult<()> {
+        if let Self::Own(own) = self { own.current(connect_timeout).await.map(drop) } else { Ok(()) }
     }
 
     /// Sends `command` and reads the reply. Sets `sent` before the command can have an effect.
     pub(crate) async fn ask<T: FromRedisValue>(
         &self,
         command: &Cmd,
-        connect_limit: Duration,
+        connect_timeout: Duration,
         sent: &mut bool,
     ) -> RedisResult<T> {
         let own = match self {
@@ -44,12 +44,12 @@ impl Link {
                 return command.query_async(&mut manager.clone()).await;
             }
         };
-        let Open { mut connection, since } = own.current(connect_limit).await?;
+        let OpenConnection { mut connection, since } = own.current(connect_timeout).await?;
         *sent = true;
-        command.query_async(&mut connection).await.inspect_err(|error| own.failed(error, since, connect_limit))
+        command.query_async(&mut connection).await.inspect_err(|error| own.failed(error, since, connect_timeout))
     }
 
-    /// Whether the server answers another request on the present connection, and so all earlier ones.
+    /// Whether the server answers a PING on the present connection. If so, it has answered all earlier requests too.
     pub(crate) fn answers(&self) -> impl Future<Output = bool> + use<> {
         let (own, manager) = match self {
             Self::Own(own) => (own.current.borrow().clone(), None),
@@ -64,16 +64,16 @@ impl Link {
         }
     }
 
-    /// Sets the connection aside, so that the next request reconnects. It is used again if it answers before there is a
-    /// new one, because the server may accept no other. Does nothing if the connection is newer than `since`.
-    pub(crate) fn distrust(&self, since: Moment) {
+    /// Sets the connection aside, so that the next request reconnects. The old connection is used again if it answers
+    /// first, because the server may accept no new connections. Does nothing if the connection is newer than `since`.
+    pub(crate) fn set_aside(&self, since: Moment) {
         let Self::Own(own) = self else { return };
-        let Some(Open { mut connection, .. }) = own.take(since) else { return };
+        let Some(OpenConnection { mut connection, .. }) = own.take(since) else { return };
         let (current, mut probe) = (Arc::clone(&own.current), JoinSet::new());
         probe.spawn(async move {
             if answers_ping(&mut connection).await {
                 current.send_modify(|current| {
-                    current.get_or_insert(Open { connection, since: Moment::now() });
+                    current.get_or_insert(OpenConnection { connection, since: Moment::now() });
                 });
             }
         });
@@ -81,17 +81,17 @@ impl Link {
     }
 }
 
-pub(crate) struct Own {
+pub(crate) struct Reconnector {
     client: Client,
     secrets: Option<Secrets>,
-    current: Arc<watch::Sender<Option<Open>>>,
+    current: Arc<watch::Sender<Option<OpenConnection>>>,
     /// Held by the request that connects.
     connecting: tokio::sync::Mutex<()>,
     tasks: Mutex<Tasks>,
 }
 
 #[derive(Clone)]
-struct Open {
+struct OpenConnection {
     connection: MultiplexedConnection,
     since: Moment,
 }
@@ -106,7 +106,7 @@ struct Tasks {
     probe: JoinSet<()>,
 }
 
-impl Own {
+impl Reconnector {
     pub(crate) fn new(client: Client, secrets: Option<Secrets>) -> Self {
         Self {
             client,
@@ -117,17 +117,18 @@ impl Own {
         }
     }
 
-    async fn current(&self, connect_limit: Duration) -> RedisResult<Open> {
+    async fn current(&self, connect_timeout: Duration) -> RedisResult<OpenConnection> {
         let mut current = self.current.subscribe();
         let opened = async { current.wait_for(Option::is_some).await.ok().and_then(|open| open.clone()) };
         let connecting = async {
             let _turn = self.connecting.lock().await;
-            if let Some(ended) = self.start_login(connect_limit)
+            if let Some(ended) = self.start_login(connect_timeout)
                 && let Ok(opened) = ended.await
             {
                 return opened;
             }
-            // The address of the other login may be silent, and lead to another server by now.
+            // Do not wait for a login that is already running. Its server may be silent, and the address may lead to
+            // another server by now.
             log_in(self.client.clone(), self.secrets.clone(), Arc::clone(&self.current)).await
         };
         let open = tokio::select! {
@@ -135,13 +136,13 @@ impl Own {
             Some(open) = opened => return Ok(open),
             opened = connecting => opened?,
         };
-        // A login that is still running may lead to a former server.
+        // Cancel the background tasks, because a login that is still running may lead to a former server.
         *self.tasks() = Tasks::default();
         Ok(open)
     }
 
     /// Logs in from a task, unless that task is running already.
-    fn start_login(&self, limit: Duration) -> Option<oneshot::Receiver<RedisResult<Open>>> {
+    fn start_login(&self, max_wait: Duration) -> Option<oneshot::Receiver<RedisResult<OpenConnection>>> {
         let mut tasks = self.tasks();
         tasks.login.try_join_next();
         if !tasks.login.is_empty() {
@@ -150,28 +151,28 @@ impl Own {
         let (login, (end, ended)) =
             (log_in(self.client.clone(), self.secrets.clone(), Arc::clone(&self.current)), oneshot::channel());
         tasks.login.spawn(async move {
-            if let Ok(opened) = timeout(limit, login).await {
+            if let Ok(opened) = timeout(max_wait, login).await {
                 let _nobody_waits = end.send(opened);
             }
         });
         Some(ended)
     }
 
-    /// Ends or replaces the connection of `since`, if its error calls for that.
-    fn failed(&self, error: &RedisError, since: Moment, connect_limit: Duration) {
+    /// Closes or replaces the connection that was opened at `since`, if the error calls for that.
+    fn failed(&self, error: &RedisError, since: Moment, connect_timeout: Duration) {
         let is_past = |moment: Moment| Moment::now() > moment.saturating_add(REPLACE_AFTER);
         let is_replica = matches!(error.code(), Some("READONLY" | "MASTERDOWN" | "REDIRECT"));
-        if error.is_connection_dropped() || is_torn(error) || (is_replica && is_past(since)) {
+        if error.is_connection_dropped() || is_truncated(error) || (is_replica && is_past(since)) {
             self.take(since);
-        } else if blames_server(error) && is_past(since) && self.tasks().replaced_at.is_none_or(is_past) {
+        } else if is_server_fault(error) && is_past(since) && self.tasks().replaced_at.is_none_or(is_past) {
             // The connection stays until there is a new one, because it may still serve other requests.
             self.tasks().replaced_at = Some(Moment::now());
-            self.start_login(connect_limit);
+            self.start_login(connect_timeout);
         }
     }
 
     /// Removes the connection, unless it is newer than `since`.
-    fn take(&self, since: Moment) -> Option<Open> {
+    fn take(&self, since: Moment) -> Option<OpenConnection> {
         let mut taken = None;
         self.current.send_modify(|current| taken = current.take_if(|open| open.since <= since));
         taken
@@ -191,8 +192,8 @@ async fn answers_ping(connection: &mut impl ConnectionLike) -> bool {
 async fn log_in(
     mut client: Client,
     secrets: Option<Secrets>,
-    current: Arc<watch::Sender<Option<Open>>>,
-) -> RedisResult<Open> {
+    current: Arc<watch::Sender<Option<OpenConnection>>>,
+) -> RedisResult<OpenConnection> {
     if let Some(secrets) = secrets {
         let (login, info) = (secrets.reload().await, client.get_connection_info());
         let mut settings = info.redis_settings().clone();
@@ -204,10 +205,10 @@ async fn log_in(
         }
         client = Client::open(info.clone().set_redis_settings(settings))?;
     }
-    // The callers have their own limits.
+    // The callers have their own timeouts.
     let settings = AsyncConnectionConfig::new().set_connection_timeout(None).set_response_timeout(None);
     let connection = client.get_multiplexed_async_connection_with_config(&settings).await?;
-    let open = Open { connection, since: Moment::now() };
+    let open = OpenConnection { connection, since: Moment::now() };
     current.send_replace(Some(open.clone()));
     Ok(open)
 }
