@@ -32,7 +32,7 @@ impl Clock {
 pub(crate) struct Time {
     /// The random id that the kernel draws at each boot.
     pub(crate) boot: u128,
-    /// Microseconds since that boot, with the time of suspends. Setting the date does not change it.
+    /// Microseconds since that boot, including time spent suspended. Setting the date does not change it.
     pub(crate) uptime: u64,
     /// Microseconds since 1970.
     pub(crate) date: u64,
@@ -46,9 +46,10 @@ impl Time {
 
     /// Returns the time from this instant to `end`, or `None` if `end` has come.
     ///
-    /// Another boot id does not prove that the holder is dead, because some containers have their own. So the date
-    /// decides then. The uptime still limits the wait, in case the machine has started with a date in the past: it
-    /// cannot reach that of `end` in less than the ttl.
+    /// Another boot id does not prove that the holder is dead, because some containers have their own. In that case the
+    /// lease ends when either the date or the uptime reaches `end`. The uptime bounds the wait if the machine has
+    /// started with a date in the past. This is safe after a reboot, because the uptime starts from zero and needs at
+    /// least the ttl to reach `end`.
     pub(crate) fn until(self, end: Self) -> Option<Duration> {
         let by_uptime = end.uptime.saturating_sub(self.uptime);
         let left = if self.boot == end.boot { by_uptime } else { by_uptime.min(end.date.saturating_sub(self.date)) };

@@ -1,4 +1,4 @@
-//! The folder of one key, which contains one file: its state.
+//! The directory of one key, which contains one file: its state.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -21,7 +21,7 @@ impl Entry {
     /// Returns a state that the key had during this call, or `None` if it had none.
     ///
     /// A listing that runs during a rename may show neither name, or both. So only `rmdir` proves that there is no
-    /// state. Two states are real if the next listing shows them again, because a name never returns.
+    /// state. If two listings in a row show the same states, all of them exist, because a name is never used twice.
     pub(crate) fn state(&self) -> Result<Option<State>> {
         let mut previous = Vec::new();
         for _ in 0..ATTEMPTS {
@@ -39,7 +39,7 @@ impl Entry {
                 _ => previous = states,
             }
         }
-        Err(Failure::unsteady(&self.0))
+        Err(Failure::contended(&self.0))
     }
 
     /// Replaces the state in one atomic step. Returns `false` if it is not `old` any more.
@@ -68,7 +68,7 @@ impl Entry {
         step("write the state in", &self.0, write).map(drop)
     }
 
-    /// Writes the state to the disk, with the three folders that lead to it.
+    /// Writes the state to the disk, with the three directories that lead to it.
     pub(crate) fn sync(&self, state: &State) -> Result<()> {
         for path in self.file(state).ancestors().take(4) {
             step("sync", path, || File::open(path)?.sync_all())?;
@@ -81,10 +81,10 @@ impl Entry {
     }
 
     fn listing(&self) -> Result<Option<Vec<State>>> {
-        for folder in self.0.parent().into_iter().chain([&*self.0]) {
-            match step("examine", folder, || fs::symlink_metadata(folder))? {
+        for directory in self.0.parent().into_iter().chain([&*self.0]) {
+            match step("examine", directory, || fs::symlink_metadata(directory))? {
                 Some(found) if found.is_dir() => {}
-                Some(_) => return Err(Failure::foreign(folder)),
+                Some(_) => return Err(Failure::foreign(directory)),
                 None => return Ok(None),
             }
         }
@@ -100,12 +100,12 @@ impl Entry {
     }
 }
 
-/// Returns whether `folder` is gone now.
-fn remove_if_empty(folder: &Path) -> Result<bool> {
-    Ok(step("remove", folder, || unless_occupied(fs::remove_dir(folder)))?.unwrap_or(true))
+/// Returns whether `directory` is gone now.
+fn remove_if_empty(directory: &Path) -> Result<bool> {
+    Ok(step("remove", directory, || unless_occupied(fs::remove_dir(directory)))?.unwrap_or(true))
 }
 
-/// Returns `false` if a folder was not removed or replaced because it has content.
+/// Returns `false` if a directory was not removed or replaced because it has content.
 pub(crate) fn unless_occupied(result: io::Result<()>) -> io::Result<bool> {
     match result {
         Ok(()) => Ok(true),

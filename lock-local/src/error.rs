@@ -29,9 +29,9 @@ impl Failure {
         use io::ErrorKind::*;
 
         let (kind, effect, remedy) = match error.kind() {
-            PermissionDenied => (ErrorKind::Rejected, Effect::None, "give this user access, or use another folder"),
+            PermissionDenied => (ErrorKind::Rejected, Effect::None, "give this user access, or use another directory"),
             StorageFull | QuotaExceeded => (ErrorKind::Rejected, Effect::None, "free some space on its file system"),
-            ReadOnlyFilesystem => (ErrorKind::Rejected, Effect::None, "use a folder on a writable file system"),
+            ReadOnlyFilesystem => (ErrorKind::Rejected, Effect::None, "use a directory on a writable file system"),
             NotFound | NotADirectory | AlreadyExists | InvalidFilename | InvalidInput => {
                 (ErrorKind::Rejected, Effect::None, "check each part of the path")
             }
@@ -48,11 +48,11 @@ impl Failure {
     }
 
     /// Every attempt of a request has found `path` changed.
-    pub(crate) fn unsteady(path: &Path) -> Self {
+    pub(crate) fn contended(path: &Path) -> Self {
         Self::new(ErrorKind::Unavailable, format!("other processes keep changing `{}`; try again", path.display()))
     }
 
-    /// Notes that the request has changed the lock before it failed, or may still change it.
+    /// Records that the request has changed the lock before it failed, or may still change it.
     pub(crate) const fn with_unknown_effect(mut self) -> Self {
         self.effect = Effect::Unknown;
         self

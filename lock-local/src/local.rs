@@ -11,22 +11,22 @@ use lock_core::backend::{
 };
 use lock_core::{Effect, Error, ErrorKind, FencingToken, LockKey, Moment, Release, Result};
 
+use crate::directory::Directory;
 use crate::error::{self, Failure, NAME};
-use crate::folder::Folder;
 use crate::mark::Mark;
 use crate::options::Options;
 use crate::protocol::{self, Holder};
 use crate::state::State;
 use crate::system;
 
-/// Locks in a folder, for the processes of one Linux machine. Cheap to clone.
+/// Locks in a directory, for the processes of one Linux machine. Cheap to clone.
 ///
-/// Processes exclude each other if they open the same folder with the same [prefix](field@Options::prefix). To share
-/// locks between users, create a folder that their group may write to, and pass it to [`open`](Self::open).
+/// Processes exclude each other if they open the same directory with the same [prefix](field@Options::prefix). To share
+/// locks between users, create a directory that their group may write to, and pass it to [`open`](Self::open).
 ///
 /// All file operations run on tokio's threads for blocking calls.
 #[derive(Clone, Debug)]
-pub struct Local(Arc<Folder>);
+pub struct Local(Arc<Directory>);
 
 impl Local {
     /// What this strategy promises with the default options.
@@ -46,10 +46,10 @@ impl Local {
         outlives_client: true,
         min_ttl: Duration::from_millis(10),
         ttl_step: Duration::from_millis(1),
-        request_limit: Options::REQUEST_LIMIT,
+        request_limit: Options::REQUEST_TIMEOUT,
     };
 
-    /// Opens the [default folder](Self::default_folder) with the default options.
+    /// Opens the [default directory](Self::default_folder) with the default options.
     ///
     /// # Errors
     ///
@@ -62,12 +62,12 @@ impl Local {
         Self::open_default_with(Options::new()).await
     }
 
-    /// Opens the [default folder](Self::default_folder).
+    /// Opens the [default directory](Self::default_folder).
     ///
     /// # Errors
     ///
     /// As for [`default_folder`](Self::default_folder) and [`open_with`](Self::open_with). It is also `Rejected` if the
-    /// folder belongs to another user, or if other users can write to it.
+    /// directory belongs to another user, or if other users can write to it.
     ///
     /// # Cancel safety
     ///
@@ -76,7 +76,7 @@ impl Local {
         Self::start(None, options).await
     }
 
-    /// Opens `folder` with the default options.
+    /// Opens `directory` with the default options.
     ///
     /// # Errors
     ///
@@ -85,70 +85,73 @@ impl Local {
     /// # Cancel safety
     ///
     /// As for [`open_with`](Self::open_with).
-    pub fn open(folder: impl AsRef<Path>) -> impl Future<Output = Result<Self>> + Send {
-        Self::open_with(folder, Options::new())
+    pub fn open(directory: impl AsRef<Path>) -> impl Future<Output = Result<Self>> + Send {
+        Self::open_with(directory, Options::new())
     }
 
-    /// Opens `folder`. If it is missing, it is created for this user alone. Choose a folder that nothing cleans,
+    /// Opens `directory`. If it is missing, it is created for this user alone. Choose a directory that nothing cleans,
     /// because deleting it frees its locks.
     ///
     /// # Errors
     ///
     /// - `InvalidInput` if an option is out of its range.
-    /// - `Rejected` if this user cannot write to the folder, if it has the sticky bit, or if its file system is not
+    /// - `Rejected` if this user cannot write to the directory, if it has the sticky bit, or if its file system is not
     ///   known to be local.
     /// - `Unsupported` if the system is not Linux, or `/proc` is missing.
-    /// - `Unavailable` if the file system does not answer within ten seconds, or the request limit if that is longer.
+    /// - `Unavailable` if the file system does not answer within ten seconds, or the request timeout if that is longer.
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: at most the empty folder is left.
-    pub fn open_with(folder: impl AsRef<Path>, options: Options) -> impl Future<Output = Result<Self>> + Send {
-        if folder.as_ref().to_str().is_some_and(|name| name.starts_with("local:") || name.starts_with("local?")) {
-            tracing::warn!("a URL is taken for a folder, so `hasp` uses other locks; pass it to `lock_any::connect`");
+    /// Cancel safe: at most the empty directory is left.
+    pub fn open_with(directory: impl AsRef<Path>, options: Options) -> impl Future<Output = Result<Self>> + Send {
+        if directory.as_ref().to_str().is_some_and(|name| name.starts_with("local:") || name.starts_with("local?")) {
+            tracing::warn!(
+                "a URL is taken for a directory, so `hasp` uses other locks; pass it to `lock_any::connect`"
+            );
         }
-        Self::start(Some(folder.as_ref().to_owned()), options)
+        Self::start(Some(directory.as_ref().to_owned()), options)
     }
 
-    /// Returns `.local/state/hasp/locks` in the home of the effective user.
+    /// Returns `.local/state/hasp/locks` in the home directory of the effective user.
     ///
-    /// The home comes from the user database, so this call may block. No environment variable changes the result,
-    /// because cron, `sudo` and a login would then use different locks.
+    /// The home directory comes from the user database, so this call may block. No environment variable changes the
+    /// result, because cron, `sudo` and a login would then use different locks.
     ///
     /// # Errors
     ///
-    /// `Rejected` if the user has no entry with a home, as in some containers, and `Unsupported` if the system is not
-    /// Linux.
+    /// `Rejected` if the user has no home directory in that database, as in some containers, and `Unsupported` if the
+    /// system is not Linux.
     pub fn default_folder() -> Result<PathBuf> {
-        default_folder().map_err(|failure| failure.during("open"))
+        default_directory().map_err(|failure| failure.during("open"))
     }
 
-    /// Returns the folder of the locks, as an absolute path.
+    /// Returns the directory of the locks, as an absolute path.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.0.path
     }
 
-    async fn start(folder: Option<PathBuf>, options: Options) -> Result<Self> {
+    async fn start(directory: Option<PathBuf>, options: Options) -> Result<Self> {
         options.check().map_err(|failure| failure.during("open"))?;
-        let limit = options.request_limit.max(Duration::from_secs(10));
-        let shown = folder.clone().unwrap_or_else(|| Path::new("~").join(IN_HOME));
-        let open = move || match folder {
-            Some(folder) => Folder::open(&folder, false, options),
-            None => Folder::open(&default_folder()?, true, options),
+        let max_wait = options.request_limit.max(Duration::from_secs(10));
+        let shown = directory.clone().unwrap_or_else(|| Path::new("~").join(IN_HOME));
+        let open = move || match directory {
+            Some(directory) => Directory::open(&directory, false, options),
+            None => Directory::open(&default_directory()?, true, options),
         };
-        let opened = unblock(&shown, &RequestLimit::new(limit, false), limit, open).await;
-        opened.map(|folder| Self(Arc::new(folder))).map_err(|failure| failure.during("open"))
+        let opened = run_blocking(&shown, &RequestLimit::new(max_wait, false), max_wait, open).await;
+        opened.map(|directory| Self(Arc::new(directory))).map_err(|failure| failure.during("open"))
     }
 
     async fn request<T: Send + 'static>(
         &self,
         operation: &'static str,
-        request: impl FnOnce(&Folder) -> error::Result<T> + Send + 'static,
+        request: impl FnOnce(&Directory) -> error::Result<T> + Send + 'static,
     ) -> Result<T> {
-        let folder = Arc::clone(&self.0);
+        let directory = Arc::clone(&self.0);
         let answer =
-            unblock(self.folder(), &self.0.limit, self.0.options.request_limit, move || request(&folder)).await;
+            run_blocking(self.folder(), &self.0.growth, self.0.options.request_limit, move || request(&directory))
+                .await;
         answer.map_err(|failure| failure.during(operation))
     }
 
@@ -157,24 +160,26 @@ impl Local {
         let with_key = |error: Error| error.with_key(&claim.key);
         let ttl = Self::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire").map_err(with_key)?;
         let (sent_at, owned) = (Moment::now(), claim.clone());
-        let token = self.request("acquire", move |folder| protocol::acquire(folder, &owned, ttl)).await;
+        let token = self.request("acquire", move |directory| protocol::acquire(directory, &owned, ttl)).await;
         let grant = |token| Grant::new(claim.clone(), sent_at, ttl).with_fencing_token(FencingToken::new(token));
         Ok(token.map_err(with_key)?.map(grant).map_err(FencingToken::new))
     }
 
     async fn free(&self, operation: &'static str, key: &LockKey, of: Holder) -> Result<Release> {
         let owned = key.clone();
-        let answer = self.request(operation, move |folder| protocol::release(folder, &owned, of)).await;
+        let answer = self.request(operation, move |directory| protocol::release(directory, &owned, of)).await;
         answer.map_err(|error| error.with_key(key))
     }
 
-    /// Waits until the states of last renewals are on the disk. It is a request of its own, so that a slow disk does
+    /// Waits until the states of delayed releases are on the disk. This is a separate request, so that a slow disk does
     /// not fail the other renewals.
     async fn sync(&self, states: Vec<(LockKey, State)>) -> Result<()> {
         if states.is_empty() {
             return Ok(());
         }
-        let sync = move |folder: &Folder| states.iter().try_for_each(|(key, state)| protocol::sync(folder, key, state));
+        let sync = move |directory: &Directory| {
+            states.iter().try_for_each(|(key, state)| protocol::sync(directory, key, state))
+        };
         self.request("renew", sync).await
     }
 }
@@ -190,7 +195,7 @@ impl Backend for Local {
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.0.limit.grown()
+        self.0.growth.grown()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -209,7 +214,7 @@ impl Backend for Local {
             if mark.get().is_none() && Mark::is_allowed(&self.0, is_overtaken) {
                 let key = claim.key.clone();
                 if let Ok(Some(new)) =
-                    self.request("acquire", move |folder| Ok(Mark::set(folder, &key, is_overtaken))).await
+                    self.request("acquire", move |directory| Ok(Mark::set(directory, &key, is_overtaken))).await
                 {
                     mark.get_or_init(|| new);
                 }
@@ -223,10 +228,11 @@ impl Backend for Local {
         let sent_at = Moment::now();
         let owned = |one: &Renew<'_>| (one.grant.claim.key.clone(), holder(one.grant), one.ttl, one.last);
         let requests: Vec<_> = batch.iter().map(owned).collect();
-        let renew_all = move |folder: &Folder| {
+        let renew_all = move |directory: &Directory| {
             let answers = requests.into_iter().map(|(key, of, ttl, last)| {
                 let ttl = Self::GUARANTEES.round_ttl(ttl, NAME, "renew")?;
-                let state = protocol::renew(folder, &key, of, ttl, last).map_err(|failure| failure.during("renew"))?;
+                let state =
+                    protocol::renew(directory, &key, of, ttl, last).map_err(|failure| failure.during("renew"))?;
                 Ok((state.ok_or_else(lost)?, Renewal::new(sent_at, ttl)))
             });
             Ok(answers.collect::<Vec<Result<_>>>())
@@ -248,13 +254,15 @@ impl Backend for Local {
     async fn release(&self, grant: &Grant) -> Result<Release> {
         /// Marks cannot be counted, so one stands for this many waiters.
         const WAITERS: u64 = 8;
-        /// After a shorter turn, only one release in eight looks for a mark, so that a tight loop is no slower.
-        const SHORT_TURN: Duration = Duration::from_millis(1);
+        /// If the lock was held for less than this, only one release in eight looks for a mark, to keep tight loops
+        /// fast.
+        const SHORT_HOLD: Duration = Duration::from_millis(1);
 
         let (key, of) = (grant.claim.key.clone(), holder(grant));
-        let looks = grant.sent_at.saturating_add(SHORT_TURN) < Moment::now() || grant.claim.id.bits().is_multiple_of(8);
-        let release =
-            move |folder: &Folder| Ok((protocol::release(folder, &key, of)?, looks && Mark::exists(folder, &key)));
+        let looks = grant.sent_at.saturating_add(SHORT_HOLD) < Moment::now() || grant.claim.id.bits().is_multiple_of(8);
+        let release = move |directory: &Directory| {
+            Ok((protocol::release(directory, &key, of)?, looks && Mark::exists(directory, &key)))
+        };
         let (answer, is_marked) =
             self.request("release", release).await.map_err(|error| error.with_key(&grant.claim.key))?;
         if is_marked {
@@ -265,20 +273,20 @@ impl Backend for Local {
 
     async fn abandon(&self, claim: &Claim) -> Result<Undone> {
         self.free("abandon", &claim.key, Holder::Claim(claim.id.bits())).await?;
-        // A request that has passed its limit still runs on its thread.
+        // A request that has timed out still runs on its thread.
         Ok(Undone::MayStillLand)
     }
 
     async fn inspect(&self, key: &LockKey) -> Result<Inspection> {
         let owned = key.clone();
-        let seen = self.request("inspect", move |folder| protocol::inspect(folder, &owned)).await;
+        let seen = self.request("inspect", move |directory| protocol::inspect(directory, &owned)).await;
         seen.map_err(|error| error.with_key(key))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<LockKey>> {
         let mut keys = Vec::new();
-        for shard in self.request("list", Folder::shards).await? {
-            let held = self.request("list", move |folder| protocol::list(folder, &shard)).await?;
+        for shard in self.request("list", Directory::shards).await? {
+            let held = self.request("list", move |directory| protocol::list(directory, &shard)).await?;
             keys.extend(held.into_iter().filter(|key| key.as_str().starts_with(prefix)));
         }
         // A key that is removed and created again during the listing may appear twice.
@@ -288,9 +296,10 @@ impl Backend for Local {
     }
 
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
-        // Two requests, because a thread that hangs in the file system goes on after its call has failed.
+        // Read the grant in a request of its own. A thread that hangs in the file system continues after its call has
+        // failed, and must not end a later grant then.
         let owned = key.clone();
-        let found = self.request("force_release", move |folder| protocol::last_grant(folder, &owned)).await;
+        let found = self.request("force_release", move |directory| protocol::last_grant(directory, &owned)).await;
         match found.map_err(|error| error.with_key(key))? {
             Some(grant) => self.free("force_release", key, grant).await,
             None => Ok(Release::NotHeld),
@@ -309,10 +318,10 @@ impl Backend for Local {
     }
 }
 
-/// The default folder, relative to the home.
+/// The default directory, relative to the home.
 const IN_HOME: &str = ".local/state/hasp/locks";
 
-fn default_folder() -> error::Result<PathBuf> {
+fn default_directory() -> error::Result<PathBuf> {
     Ok(system::home()?.join(IN_HOME))
 }
 
@@ -325,22 +334,22 @@ fn lost() -> Error {
     Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", message)
 }
 
-/// Runs `work` on a thread that may block, and waits for at most `limit`, unless the disk is slow.
-async fn unblock<T: Send + 'static>(
-    folder: &Path,
-    growing: &RequestLimit,
-    limit: Duration,
+/// Runs `work` on a thread that may block, and waits for `max_wait`, or longer if the timeout has grown.
+async fn run_blocking<T: Send + 'static>(
+    directory: &Path,
+    growth: &RequestLimit,
+    max_wait: Duration,
     work: impl FnOnce() -> error::Result<T> + Send + 'static,
 ) -> error::Result<T> {
     let mut work = tokio::task::spawn_blocking(work);
-    let cause = match growing.timeout(limit, &mut work).await {
+    let cause = match growth.timeout(max_wait, &mut work).await {
         Ok(Ok(answer)) => return answer,
         Ok(Err(error)) => format!("was interrupted: {error}; keep the runtime alive until `Locks::shutdown` returns"),
-        Err(limit) => {
-            growing.await_late_reply(limit, async { work.await.is_ok() });
-            format!("took longer than {limit:?}; check the load of the disk and of the program's blocking threads")
+        Err(max_wait) => {
+            growth.await_late_reply(max_wait, async { work.await.is_ok() });
+            format!("took longer than {max_wait:?}; check the load of the disk and of the program's blocking threads")
         }
     };
-    let message = format!("the request to `{}` {cause}", folder.display());
+    let message = format!("the request to `{}` {cause}", directory.display());
     Err(Failure::new(ErrorKind::Unavailable, message).with_unknown_effect())
 }

@@ -17,24 +17,24 @@ use crate::error::{Failure, Result};
 #[non_exhaustive]
 pub struct Options {
     /// The namespace of the keys; `hasp` unless set. Clients with different prefixes share no locks, even in one
-    /// folder. It may be any text without control characters.
+    /// directory. It may be any text without control characters.
     pub prefix: String,
     /// How long the state of a free lock stays after its last grant; a day unless set, and from a minute to a year. A
-    /// fencing token can go back only if the date is set back by more than this. Each client deletes the old states of
-    /// all, so the shortest value counts.
+    /// fencing token can go back only if the date is set back by more than this. A client also deletes the old states
+    /// of other clients, so the shortest retention among them applies.
     pub retention: Duration,
     /// How often a waiter tries again; 50 ms unless set, jittered by a quarter either way.
     pub poll_interval: Duration,
     /// The longest time that the file system may take for one request; 2 s unless set. After that the request has
-    /// failed, with unknown effect. Keep the limit well below a third of the shortest ttl in use.
+    /// failed, with unknown effect. Keep the timeout well below a third of the shortest ttl in use.
     ///
-    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
+    /// The default [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
-    is_request_limit_set: bool,
+    is_request_timeout_set: bool,
 }
 
 impl Options {
-    pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+    pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
     /// Returns the default options.
     #[must_use]
@@ -43,8 +43,8 @@ impl Options {
             prefix: "hasp".to_owned(),
             retention: Duration::from_secs(24 * 60 * 60),
             poll_interval: Duration::from_millis(50),
-            request_limit: Self::REQUEST_LIMIT,
-            is_request_limit_set: false,
+            request_limit: Self::REQUEST_TIMEOUT,
+            is_request_timeout_set: false,
         }
     }
 
@@ -73,7 +73,7 @@ impl Options {
     #[must_use]
     pub const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
-        self.is_request_limit_set = true;
+        self.is_request_timeout_set = true;
         self
     }
 
@@ -94,8 +94,8 @@ impl Options {
         Ok(())
     }
 
-    pub(crate) fn has_default_request_limit(&self) -> bool {
-        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
+    pub(crate) fn has_default_request_timeout(&self) -> bool {
+        !self.is_request_timeout_set && self.request_limit == Self::REQUEST_TIMEOUT
     }
 }
 

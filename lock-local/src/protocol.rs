@@ -1,14 +1,14 @@
 //! The algorithm: compare-and-swap on the name of a file.
 //!
-//! Each key has a folder with one file, whose name is the state of the lock. Every request takes three steps:
+//! Each key has a directory with one file, whose name is the state of the lock. Every request takes three steps:
 //!
-//! 1. List the folder, and then read the clock.
+//! 1. List the directory, and then read the clock.
 //! 2. Decide on the next state.
 //! 3. Rename the file. If its old name is gone, another process was faster: start again.
 //!
 //! No process holds anything between two steps, so one that is stopped or killed blocks no other. A process may be
-//! stopped between the listing and the clock, while the holder renews. So a lease that seems to have ended counts as
-//! ended only if the name still exists afterwards.
+//! paused after the listing and before it reads the clock, and the holder may renew meanwhile. So a lease that seems to
+//! have ended counts as ended only if the name still exists afterwards.
 //!
 //! All functions here block their thread.
 
@@ -19,18 +19,18 @@ use lock_core::backend::{Claim, Inspection};
 use lock_core::{FencingToken, LockKey, Release};
 
 use crate::clock::Time;
+use crate::directory::Directory;
 use crate::entry::{ATTEMPTS, Entry};
 use crate::error::{Failure, Result};
-use crate::folder::Folder;
 use crate::record::Record;
 use crate::state::State;
 
-/// Returns the token of the grant, or as `Err` that of another claim that holds the lock.
-pub(crate) fn acquire(folder: &Folder, claim: &Claim, ttl: Duration) -> Result<std::result::Result<u64, u64>> {
-    let (entry, id) = (entry_of(folder, &claim.key), claim.id.bits());
-    settle(folder, &entry, |state, now| {
+/// Returns the token of the grant, or as `Err` the holder's token if another claim holds the lock.
+pub(crate) fn acquire(directory: &Directory, claim: &Claim, ttl: Duration) -> Result<std::result::Result<u64, u64>> {
+    let (entry, id) = (entry_of(directory, &claim.key), claim.id.bits());
+    retry(directory, &entry, |state, now| {
         let Some(state) = state else {
-            return folder.create(&entry, claim.key.as_str()).map(|()| Step::Again);
+            return directory.create(&entry, claim.key.as_str()).map(|()| Step::Again);
         };
         let next = match state.remaining(now) {
             None => State::held(now.date.max(state.token + 1), id, now.plus(ttl)),
@@ -40,8 +40,8 @@ pub(crate) fn acquire(folder: &Folder, claim: &Claim, ttl: Duration) -> Result<s
         if !entry.replace(&state, &next)? {
             return Ok(Step::Again);
         }
-        // Also without a label, because a power failure may have emptied the file.
-        let record = Record::new(&folder.options.prefix, claim.key.as_str(), next.token, claim.label.as_deref());
+        // Write the record even without a label, because a power failure may have emptied the file.
+        let record = Record::new(&directory.options.prefix, claim.key.as_str(), next.token, claim.label.as_deref());
         entry.write(&next, &record).map_err(Failure::with_unknown_effect)?;
         Ok(Step::Done(Ok(next.token)))
     })
@@ -49,9 +49,15 @@ pub(crate) fn acquire(folder: &Folder, claim: &Claim, ttl: Duration) -> Result<s
 
 /// Returns the new state, or `None` if the grant is lost. Only the `last` renewal may shorten the lease, because any
 /// other may be late.
-pub(crate) fn renew(folder: &Folder, key: &LockKey, of: Holder, ttl: Duration, last: bool) -> Result<Option<State>> {
-    let entry = entry_of(folder, key);
-    settle(folder, &entry, |state, now| {
+pub(crate) fn renew(
+    directory: &Directory,
+    key: &LockKey,
+    of: Holder,
+    ttl: Duration,
+    last: bool,
+) -> Result<Option<State>> {
+    let entry = entry_of(directory, key);
+    retry(directory, &entry, |state, now| {
         let Some((state, hold)) = state.filter(|state| of.has(state)).and_then(|state| Some((state, state.hold?)))
         else {
             return Ok(Step::Done(None));
@@ -63,11 +69,11 @@ pub(crate) fn renew(folder: &Folder, key: &LockKey, of: Holder, ttl: Duration, l
     })
 }
 
-/// Frees the lock if it is that `of` this holder. It also replaces a lease that has ended, so that a stopped renewal
-/// cannot revive it.
-pub(crate) fn release(folder: &Folder, key: &LockKey, of: Holder) -> Result<Release> {
-    let entry = entry_of(folder, key);
-    settle(folder, &entry, |state, now| {
+/// Frees the lock if it belongs to the holder `of`. This also replaces an expired state, so that a renewal whose thread
+/// was paused cannot revive it.
+pub(crate) fn release(directory: &Directory, key: &LockKey, of: Holder) -> Result<Release> {
+    let entry = entry_of(directory, key);
+    retry(directory, &entry, |state, now| {
         let Some(state) = state.filter(|state| of.has(state)) else { return Ok(Step::Done(Release::NotHeld)) };
         let answer = if state.remaining(now).is_some() { Release::Released } else { Release::NotHeld };
         Ok(if entry.replace(&state, &State::free(state.token))? { Step::Done(answer) } else { Step::Again })
@@ -75,19 +81,19 @@ pub(crate) fn release(folder: &Folder, key: &LockKey, of: Holder) -> Result<Rele
 }
 
 /// Returns the grant that a forced release has to end. Its lease may have ended already.
-pub(crate) fn last_grant(folder: &Folder, key: &LockKey) -> Result<Option<Holder>> {
-    let state = entry_of(folder, key).state()?;
+pub(crate) fn last_grant(directory: &Directory, key: &LockKey) -> Result<Option<Holder>> {
+    let state = entry_of(directory, key).state()?;
     Ok(state.and_then(|state| Some(Holder::Grant { claim: state.hold?.claim, token: state.token })))
 }
 
 /// Writes a state to the disk, so that it survives a power failure.
-pub(crate) fn sync(folder: &Folder, key: &LockKey, state: &State) -> Result<()> {
-    entry_of(folder, key).sync(state).map_err(Failure::with_unknown_effect)
+pub(crate) fn sync(directory: &Directory, key: &LockKey, state: &State) -> Result<()> {
+    entry_of(directory, key).sync(state).map_err(Failure::with_unknown_effect)
 }
 
-pub(crate) fn inspect(folder: &Folder, key: &LockKey) -> Result<Inspection> {
+pub(crate) fn inspect(directory: &Directory, key: &LockKey) -> Result<Inspection> {
     let mut seen = Inspection::default();
-    if let Some((state, remaining, record)) = read_held(folder, &entry_of(folder, key))? {
+    if let Some((state, remaining, record)) = read_held(directory, &entry_of(directory, key))? {
         seen.held = true;
         seen.holder = state.hold.map(|hold| format!("{:032x}", hold.claim));
         seen.label = record.label(state.token);
@@ -98,13 +104,13 @@ pub(crate) fn inspect(folder: &Folder, key: &LockKey) -> Result<Inspection> {
 }
 
 /// Returns the held keys of one shard.
-pub(crate) fn list(folder: &Folder, shard: &Path) -> Result<Vec<LockKey>> {
+pub(crate) fn list(directory: &Directory, shard: &Path) -> Result<Vec<LockKey>> {
     let mut keys = Vec::new();
-    for entry in Folder::entries(shard)? {
-        let Some((state, _, record)) = read_held(folder, &entry)? else { continue };
-        let named = record.prefix_and_key().filter(|(prefix, key)| folder.entry(prefix, key) == entry);
+    for entry in Directory::entries(shard)? {
+        let Some((state, _, record)) = read_held(directory, &entry)? else { continue };
+        let named = record.prefix_and_key().filter(|(prefix, key)| directory.entry(prefix, key) == entry);
         match named.map(|(prefix, key)| (prefix, LockKey::new(key))) {
-            Some((prefix, Ok(key))) => keys.extend((prefix == folder.options.prefix).then_some(key)),
+            Some((prefix, Ok(key))) => keys.extend((prefix == directory.options.prefix).then_some(key)),
             _ => return Err(Failure::foreign(&entry.file(&state))),
         }
     }
@@ -142,26 +148,31 @@ enum Step<T> {
 }
 
 /// Passes the state and the time to `attempt`, until it is done.
-fn settle<T>(folder: &Folder, entry: &Entry, attempt: impl Fn(Option<State>, Time) -> Result<Step<T>>) -> Result<T> {
+fn retry<T>(
+    directory: &Directory,
+    entry: &Entry,
+    attempt: impl Fn(Option<State>, Time) -> Result<Step<T>>,
+) -> Result<T> {
     for _ in 0..ATTEMPTS {
-        // In this order. A date from before the listing could be below a token that a clean-up has removed since.
+        // List first, and then read the clock. A date from before the listing could be below a token that a clean-up
+        // has removed since.
         let state = entry.state()?;
-        if let Step::Done(answer) = attempt(state, folder.clock.now()?)? {
+        if let Step::Done(answer) = attempt(state, directory.clock.now()?)? {
             return Ok(answer);
         }
     }
-    Err(Failure::unsteady(&entry.0))
+    Err(Failure::contended(&entry.0))
 }
 
 /// Returns the state of a held lock, with its remaining time and the content of its file.
-fn read_held(folder: &Folder, entry: &Entry) -> Result<Option<(State, Duration, Record)>> {
-    settle(folder, entry, |state, now| {
+fn read_held(directory: &Directory, entry: &Entry) -> Result<Option<(State, Duration, Record)>> {
+    retry(directory, entry, |state, now| {
         let Some(state) = state.filter(|state| state.hold.is_some()) else { return Ok(Step::Done(None)) };
         let Some(record) = entry.read(&state)? else { return Ok(Step::Again) };
         Ok(Step::Done(state.remaining(now).map(|remaining| (state, remaining, record))))
     })
 }
 
-pub(crate) fn entry_of(folder: &Folder, key: &LockKey) -> Entry {
-    folder.entry(&folder.options.prefix, key.as_str())
+pub(crate) fn entry_of(directory: &Directory, key: &LockKey) -> Entry {
+    directory.entry(&directory.options.prefix, key.as_str())
 }

@@ -1,4 +1,5 @@
-//! The content of a state's file: what people want to know of a lock. No decision of the protocol depends on it.
+//! The content of a state's file: the key and the label, for `list` and `inspect`. No decision of the protocol depends
+//! on it.
 
 /// The prefix and the key, each on a line. If the holder has a label, its token, the label's length in bytes and the
 /// label follow, separated by spaces. Each grant overwrites the file from its start, so older bytes may follow.

@@ -13,7 +13,7 @@ const VERSION: u32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
-    /// Random for each state, so that a name never returns.
+    /// Random for each state, so that a name is never used twice.
     nonce: u64,
     /// The fencing token of the last grant. Before the first grant it is the date of the key's creation.
     pub(crate) token: u64,
@@ -36,18 +36,18 @@ impl State {
         Self { nonce: random(), token, hold: Some(Hold { claim, end }) }
     }
 
-    /// Reads the state that is the file `name` in `folder`.
-    pub(crate) fn parse(folder: &Path, name: &str) -> Result<Self> {
+    /// Reads the state that is the file `name` in `directory`.
+    pub(crate) fn parse(directory: &Path, name: &str) -> Result<Self> {
         let version = name.split_once('.').and_then(|(version, _)| version.strip_prefix('v')?.parse::<u32>().ok());
         if let Some(version) = version.filter(|version| *version != VERSION) {
             let message = format!(
                 "the lock in `{}` has format {version}, but this program knows only format {VERSION}; update it",
-                folder.display()
+                directory.display()
             );
             return Err(Failure::new(ErrorKind::Backend, message));
         }
         let state = Self::from_fields(name).filter(|state| state.to_string() == name);
-        state.ok_or_else(|| Failure::foreign(&folder.join(name)))
+        state.ok_or_else(|| Failure::foreign(&directory.join(name)))
     }
 
     /// Returns how long the lock stays held, or `None` if it is free.

@@ -1,4 +1,4 @@
-//! What the store needs of Linux: its clock, the user's home, and the rights and the file system of a folder.
+//! What the store needs of Linux: its clock, the user's home, and the permissions and the file system of a directory.
 
 mod acl;
 
@@ -36,7 +36,7 @@ pub(crate) fn try_lock_shared(file: &File) -> bool {
     flock(file, FlockOperation::NonBlockingLockShared).is_ok()
 }
 
-/// Whether somebody else has a `flock`. If not, the caller has one until it closes the file.
+/// Whether another open file has a `flock`. If not, the caller has one until it closes the file.
 pub(crate) fn is_locked(file: &File) -> bool {
     flock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK)
 }
@@ -87,7 +87,7 @@ pub(crate) fn home() -> Result<PathBuf> {
         Ok(_) => "the user database has no home for it".to_owned(),
         Err(error) => format!("the user database cannot be read: {error}"),
     };
-    let message = format!("user {user} has no default folder for locks, because {cause}; name a folder instead");
+    let message = format!("user {user} has no default directory for locks, because {cause}; name a directory instead");
     Err(Failure::new(ErrorKind::Rejected, message))
 }
 
@@ -96,21 +96,25 @@ pub(crate) fn open(options: &mut OpenOptions, path: &Path) -> io::Result<File> {
     options.custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits()).open(path)
 }
 
-/// Creates the folder of a store if it is missing, and checks that it can keep locks.
-pub(crate) fn prepare(folder: &Path, is_private: bool) -> Result<Rights> {
-    let failed = |action, error| Failure::io(action, folder, error);
-    let refused = |reason| Err(Failure::new(ErrorKind::Rejected, format!("`{}` {reason}", folder.display())));
-    DirBuilder::new().recursive(true).mode(0o700).create(folder).map_err(|error| failed("create the folder", error))?;
+/// Creates the directory of a store if it is missing, and checks that it can keep locks.
+pub(crate) fn prepare(directory: &Path, is_private: bool) -> Result<Access> {
+    let failed = |action, error| Failure::io(action, directory, error);
+    let refused = |reason| Err(Failure::new(ErrorKind::Rejected, format!("`{}` {reason}", directory.display())));
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory)
+        .map_err(|error| failed("create the directory", error))?;
 
-    let number = statfs(folder).map_err(|error| failed("examine", error.into()))?.filesystem_type().0 as u32;
+    let number = statfs(directory).map_err(|error| failed("examine", error.into()))?.filesystem_type().0 as u32;
     if FILE_SYSTEMS.iter().all(|(_, known)| *known != number) {
         return refused(format!(
             "is on a network, FUSE or unknown file system (type {number:#x}), where a lock could have two holders; use \
-             a folder on one of {}, or a store with a server",
+             a directory on one of {}, or a store with a server",
             FILE_SYSTEMS.map(|(name, _)| name).join(", ")
         ));
     }
-    let found = fs::metadata(folder).map_err(|error| failed("examine", error))?;
+    let found = fs::metadata(directory).map_err(|error| failed("examine", error))?;
     if is_private && found.uid() != geteuid().as_raw() {
         return refused(format!("belongs to user {}, not to this user; change its owner with `chown`", found.uid()));
     }
@@ -118,30 +122,30 @@ pub(crate) fn prepare(folder: &Path, is_private: bool) -> Result<Rights> {
         return refused("can be changed by other users; make it private with `chmod 700`".to_owned());
     }
     if found.mode() & 0o1000 != 0 {
-        return refused("has the sticky bit, as a folder for temporary files does; use a folder of its own".to_owned());
+        return refused("has the sticky bit, like `/tmp`; give the locks their own directory".to_owned());
     }
     let all = AccessFlags::R_OK | AccessFlags::W_OK | AccessFlags::X_OK;
-    eaccess(folder, all).map_err(|error| failed("write to the folder", error.into()))?;
-    Ok(Rights { folder: folder.to_owned(), user: found.uid(), group: found.gid(), mode: found.mode() & 0o2777 })
+    eaccess(directory, all).map_err(|error| failed("write to the directory", error.into()))?;
+    Ok(Access { directory: directory.to_owned(), user: found.uid(), group: found.gid(), mode: found.mode() & 0o2777 })
 }
 
-/// The owner, the mode and the ACL of a store's folder. Everything in it gets the same, so that every user of the
-/// folder can change every lock, whatever the umask of its creator.
+/// The owner, the mode and the ACL of a store's directory. Everything in it gets the same, so that every user of the
+/// directory can change every lock, whatever the umask of its creator.
 #[derive(Debug)]
-pub(crate) struct Rights {
-    folder: PathBuf,
+pub(crate) struct Access {
+    directory: PathBuf,
     user: u32,
     group: u32,
     mode: u32,
 }
 
-impl Rights {
-    pub(crate) fn give(&self, file: &File) -> io::Result<()> {
+impl Access {
+    pub(crate) fn apply_to(&self, file: &File) -> io::Result<()> {
         let mut mode = if file.metadata()?.is_dir() { self.mode } else { self.mode & 0o666 };
         match fchown(file, geteuid().is_root().then_some(self.user), Some(self.group)) {
             Ok(()) => {}
-            // This process is not in the group, or its user namespace lacks it. The file keeps the group of the
-            // process, which gets only what all other users get.
+            // This process is not in the group, or its user namespace does not map the group. The file keeps the group
+            // of the process, which gets only what all other users get.
             Err(error) if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput) => {
                 let is_inherited = file.metadata()?.gid() == self.group;
                 mode = if is_inherited { mode } else { mode & 0o707 | (mode & 0o007) << 3 };
@@ -149,9 +153,10 @@ impl Rights {
             Err(error) => return Err(error),
         }
         file.set_permissions(Permissions::from_mode(mode))?;
-        // The file system may lack ACLs, or the user namespace one of the ids. This user can still use the lock.
-        if let Err(error) = acl::copy(&self.folder, file) {
-            tracing::debug!(%error, "a new lock gets no ACL, so some users of its folder may lack access");
+        // The file system may lack ACLs, or the user namespace may not map one of the ids. This user can still use the
+        // lock.
+        if let Err(error) = acl::copy(&self.directory, file) {
+            tracing::debug!(%error, "a new lock gets no ACL, so some users of its directory may lack access");
         }
         Ok(())
     }

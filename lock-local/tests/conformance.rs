@@ -1,4 +1,4 @@
-//! Runs the conformance suite on a disk and in memory, because file systems list a folder in different ways.
+//! Runs the conformance suite on a disk and in memory, because file systems list a directory in different ways.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use lock_testkit::suite::{self, Clock, Fixture, REQUEST_LIMIT};
 
 struct LocalFixture {
     name: &'static str,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 #[async_trait]
@@ -28,17 +28,17 @@ impl Fixture for LocalFixture {
 
     async fn connect(&self) -> Arc<dyn Backend> {
         let options = Options::new().with_request_limit(REQUEST_LIMIT);
-        Arc::new(Local::open_with(&self.folder, options).await.expect("the folder can keep locks"))
+        Arc::new(Local::open_with(&self.directory, options).await.expect("the directory can keep locks"))
     }
 }
 
 fn main() {
-    let folders = [("local", std::env::temp_dir()), ("local on tmpfs", "/dev/shm".into())]
-        .map(|(name, parent)| (name, tempfile::tempdir_in(parent).expect("a temporary folder can be created")));
-    let [on_disk, on_tmpfs] = folders.each_ref().map(|(name, folder)| -> Arc<dyn Fixture> {
-        Arc::new(LocalFixture { name, folder: folder.path().to_owned() })
+    let directories = [("local", std::env::temp_dir()), ("local on tmpfs", "/dev/shm".into())]
+        .map(|(name, parent)| (name, tempfile::tempdir_in(parent).expect("a temporary directory can be created")));
+    let [on_disk, on_tmpfs] = directories.each_ref().map(|(name, directory)| -> Arc<dyn Fixture> {
+        Arc::new(LocalFixture { name, directory: directory.path().to_owned() })
     });
     let conclusion = suite::run_with_variants([on_disk], [on_tmpfs]);
-    drop(folders);
+    drop(directories);
     conclusion.exit();
 }

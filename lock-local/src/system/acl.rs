@@ -1,5 +1,5 @@
-//! Access control lists (acl(5)). Only root can give a file to another user, or to a group of which it is no member.
-//! With a list, every user can give them the same access.
+//! Access control lists (acl(5)). Only root can give a file to another user, or to a group that the caller is not in.
+//! With an ACL, any user can grant that user or group the same access instead.
 
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
@@ -10,7 +10,7 @@ use std::path::Path;
 use rustix::fs::{XattrFlags, fsetxattr, getxattr};
 use rustix::io::Errno;
 
-/// Its value is [`VERSION`], and then the tag, the rights and the id of each entry (`linux/posix_acl_xattr.h`).
+/// Its value is [`VERSION`], and then the tag, the permissions and the id of each entry (`linux/posix_acl_xattr.h`).
 const ATTRIBUTE: &str = "system.posix_acl_access";
 const VERSION: [u8; 4] = 2_u32.to_le_bytes();
 const MAX_SIZE: usize = 65_536;
@@ -25,10 +25,10 @@ const NAMED_GROUP: u16 = 0x08;
 const MASK: Subject = (0x10, u32::MAX);
 const OTHERS: Subject = (0x20, u32::MAX);
 
-/// Gives `file` a list with the access that `folder` allows, unless a mode can express that.
-pub(super) fn copy(folder: &Path, file: &File) -> io::Result<()> {
-    let (from, to) = (folder.metadata()?, file.metadata()?);
-    let mut list = read(folder, &from)?;
+/// Gives `file` a list with the access that `directory` allows, unless a mode can express that.
+pub(super) fn copy(directory: &Path, file: &File) -> io::Result<()> {
+    let (from, to) = (directory.metadata()?, file.metadata()?);
+    let mut list = read(directory, &from)?;
     let [owner, group, others] = [OWNER, GROUP, OTHERS].map(|subject| list[&subject]);
     if to.uid() != from.uid() && from.uid() != 0 {
         list.insert((NAMED_USER, from.uid()), owner);
@@ -40,34 +40,34 @@ pub(super) fn copy(folder: &Path, file: &File) -> io::Result<()> {
     if list.keys().eq(&[OWNER, GROUP, OTHERS]) {
         return Ok(());
     }
-    let mask = list.iter().filter(|(subject, _)| is_masked(**subject)).fold(0, |mask, (_, rights)| mask | rights);
+    let mask = list.iter().filter(|(subject, _)| is_masked(**subject)).fold(0, |mask, (_, bits)| mask | bits);
     list.insert(MASK, mask);
 
     let mut value = VERSION.to_vec();
-    for ((tag, id), rights) in list {
+    for ((tag, id), bits) in list {
         value.extend(tag.to_le_bytes());
-        value.extend(if to.is_dir() { rights } else { rights & 0o6 }.to_le_bytes());
+        value.extend(if to.is_dir() { bits } else { bits & 0o6 }.to_le_bytes());
         value.extend(id.to_le_bytes());
     }
     Ok(fsetxattr(file, ATTRIBUTE, &value, XattrFlags::empty())?)
 }
 
-/// Returns the rights that each subject has in effect, so the result needs no mask.
-fn read(folder: &Path, found: &Metadata) -> io::Result<BTreeMap<Subject, u16>> {
+/// Returns the permissions that each subject has in effect, so the result needs no mask.
+fn read(directory: &Path, found: &Metadata) -> io::Result<BTreeMap<Subject, u16>> {
     let mode = found.mode() as u16;
     let mut list = BTreeMap::from([(OWNER, (mode >> 6) & 0o7), (GROUP, (mode >> 3) & 0o7), (OTHERS, mode & 0o7)]);
     let mut value = vec![0; MAX_SIZE];
-    let size = match getxattr(folder, ATTRIBUTE, &mut value[..]) {
+    let size = match getxattr(directory, ATTRIBUTE, &mut value[..]) {
         Err(Errno::NODATA | Errno::NOTSUP) => return Ok(list),
         size => size?,
     };
     let (entries, _) = value[..size].strip_prefix(&VERSION).ok_or(io::ErrorKind::InvalidData)?.as_chunks::<8>();
-    // Tags and rights use only the first of their two bytes.
-    for &[tag, _, rights, _, ref id @ ..] in entries {
-        list.insert((tag.into(), u32::from_le_bytes(*id)), rights.into());
+    // Tags and permissions use only the first of their two bytes.
+    for &[tag, _, bits, _, ref id @ ..] in entries {
+        list.insert((tag.into(), u32::from_le_bytes(*id)), bits.into());
     }
     let mask = list.remove(&MASK).unwrap_or(0o7);
-    list.iter_mut().filter(|(subject, _)| is_masked(**subject)).for_each(|(_, rights)| *rights &= mask);
+    list.iter_mut().filter(|(subject, _)| is_masked(**subject)).for_each(|(_, bits)| *bits &= mask);
     Ok(list)
 }
 

@@ -37,15 +37,15 @@ pub(crate) fn open(_: &mut OpenOptions, _: &Path) -> io::Result<File> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-pub(crate) fn prepare(_: &Path, _is_private: bool) -> Result<Rights> {
+pub(crate) fn prepare(_: &Path, _is_private: bool) -> Result<Access> {
     unsupported()
 }
 
 #[derive(Debug)]
-pub(crate) enum Rights {}
+pub(crate) enum Access {}
 
-impl Rights {
-    pub(crate) fn give(&self, _: &File) -> io::Result<()> {
+impl Access {
+    pub(crate) fn apply_to(&self, _: &File) -> io::Result<()> {
         match *self {}
     }
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::*;
-use crate::folder::EXAMINED;
+use crate::directory::EXAMINED;
 
 #[test]
 fn a_new_key_removes_old_states_but_no_recent_or_held_one() {
@@ -88,7 +88,8 @@ fn the_draft_of_a_stopped_creator_is_removed_and_the_creator_starts_again() {
     let (other, mut has_state) = (Rc::clone(&store), Some(false));
     let hook = move |action: &str| {
         if has_state.take_if(|has_state| *has_state).is_some() {
-            let drafts = || tree(&other.folder.path).iter().any(|path| path.to_str().unwrap().contains(".hasp-new-"));
+            let drafts =
+                || tree(&other.directory.path).iter().any(|path| path.to_str().unwrap().contains(".hasp-new-"));
             assert!(drafts());
             pass(DAY * 2);
             other.hold(&neighbours[1]);

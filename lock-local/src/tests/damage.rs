@@ -1,4 +1,4 @@
-//! The disk is full, or another program changes the folder.
+//! The disk is full, or another program changes the directory.
 
 use std::os::unix::fs::symlink;
 
@@ -19,8 +19,8 @@ fn a_disk_that_is_full_from_any_write_on_gives_an_error_and_leaves_no_draft() {
         let error = failure.during("acquire");
         assert_eq!((error.kind(), error.is_temporary()), (ErrorKind::Rejected, true));
         let text = error.to_string();
-        assert!(text.contains(store.folder.path.to_str().unwrap()) && text.contains("free some space"), "{text}");
-        assert!(tree(&store.folder.path).iter().all(|path| !path.to_str().unwrap().contains(".hasp-new-")));
+        assert!(text.contains(store.directory.path.to_str().unwrap()) && text.contains("free some space"), "{text}");
+        assert!(tree(&store.directory.path).iter().all(|path| !path.to_str().unwrap().contains(".hasp-new-")));
         assert_eq!(store.remaining("key").is_some(), error.effect() == Effect::Unknown, "{text}");
         effects.push(error.effect());
     }
@@ -55,7 +55,7 @@ fn a_link_in_the_place_of_a_state_a_key_or_a_shard_is_not_followed() {
         let store = Store::new();
         store.release(&store.hold("key"));
         let file = store.entry("key").file(&store.state("key").unwrap());
-        let (link, target) = (file.ancestors().nth(level).unwrap(), store.folder.path.join("elsewhere"));
+        let (link, target) = (file.ancestors().nth(level).unwrap(), store.directory.path.join("elsewhere"));
         fs::rename(link, &target).unwrap();
         symlink(&target, link).unwrap();
         let error = error_of(store.acquire("key"));
@@ -64,28 +64,28 @@ fn a_link_in_the_place_of_a_state_a_key_or_a_shard_is_not_followed() {
 }
 
 #[test]
-fn other_files_in_the_folder_are_left_alone() {
+fn other_files_in_the_directory_are_left_alone() {
     let store = Store::new();
     let shard = store.entry("key").0.parent().unwrap().to_owned();
-    for folder in [store.folder.path.join("empty"), shard.join("empty")] {
-        fs::create_dir_all(folder).unwrap();
+    for directory in [store.directory.path.join("empty"), shard.join("empty")] {
+        fs::create_dir_all(directory).unwrap();
     }
-    fs::write(store.folder.path.join("notes.txt"), "").unwrap();
-    let before = tree(&store.folder.path);
+    fs::write(store.directory.path.join("notes.txt"), "").unwrap();
+    let before = tree(&store.directory.path);
     let held = [store.hold("key"), store.hold("in another shard")];
     assert!(before.iter().all(|path| path.exists()));
-    assert_eq!(protocol::list(&store.folder, &shard).unwrap(), [held[0].claim.key.clone()]);
+    assert_eq!(protocol::list(&store.directory, &shard).unwrap(), [held[0].claim.key.clone()]);
 }
 
 #[test]
-fn after_the_folder_is_deleted_the_holder_has_lost_and_all_clients_agree_again() {
+fn after_the_directory_is_deleted_the_holder_has_lost_and_all_clients_agree_again() {
     let store = Store::new();
     let first = store.hold("key");
-    fs::remove_dir_all(&store.folder.path).unwrap();
+    fs::remove_dir_all(&store.directory.path).unwrap();
     pass(Duration::from_millis(1));
     assert!(store.hold("key").token > first.token);
     assert!(!store.renew(&first, TTL));
-    let new_client = Folder::open(&store.folder.path, false, Options::new()).unwrap();
+    let new_client = Directory::open(&store.directory.path, false, Options::new()).unwrap();
     assert_eq!(protocol::acquire(&new_client, &first.claim, TTL).unwrap().ok(), None);
 }
 
@@ -96,5 +96,5 @@ fn the_next_grant_repairs_a_file_that_a_power_failure_has_emptied() {
     let entry = store.entry("key");
     fs::write(entry.file(&store.state("key").unwrap()), "").unwrap();
     let held = store.hold("key");
-    assert_eq!(protocol::list(&store.folder, entry.0.parent().unwrap()).unwrap(), [held.claim.key]);
+    assert_eq!(protocol::list(&store.directory, entry.0.parent().unwrap()).unwrap(), [held.claim.key]);
 }

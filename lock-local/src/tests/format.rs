@@ -15,7 +15,7 @@ const CLAIM: u128 = 0x0123_4567_89ab_cdef_0123_4567_89ab_cdef;
 
 fn store_with(name: &str, content: &str) -> Store {
     let store = Store::new();
-    let entry = store.folder.path.join(ENTRY);
+    let entry = store.directory.path.join(ENTRY);
     fs::create_dir_all(&entry).unwrap();
     fs::write(entry.join(name), content).unwrap();
     store
@@ -25,11 +25,11 @@ fn store_with(name: &str, content: &str) -> Store {
 fn a_held_lock_of_format_1_is_read() {
     let (store, key) =
         (store_with(HELD, &format!("{CONTENT}the rest of a longer label\n")), LockKey::new(KEY).unwrap());
-    let seen = protocol::inspect(&store.folder, &key).unwrap();
+    let seen = protocol::inspect(&store.directory, &key).unwrap();
     assert_eq!(seen.holder.as_deref(), Some("0123456789abcdef0123456789abcdef"));
     assert_eq!(seen.label.as_deref(), Some("büro, pid 77"));
     assert_eq!((seen.fencing_token, seen.remaining), (Some(FencingToken::new(1_800_000_000_000_000)), Some(TTL)));
-    assert_eq!(protocol::list(&store.folder, &store.folder.shards().unwrap()[0]).unwrap(), [key]);
+    assert_eq!(protocol::list(&store.directory, &store.directory.shards().unwrap()[0]).unwrap(), [key]);
     assert!(store.acquire(KEY).unwrap().is_none());
 }
 
@@ -38,7 +38,7 @@ fn a_free_lock_of_format_1_keeps_its_token_but_not_its_label() {
     let store = store_with(FREE, CONTENT);
     let held = store.hold(KEY);
     assert_eq!(held.token, 1_900_000_000_000_001);
-    assert_eq!(protocol::inspect(&store.folder, &held.claim.key).unwrap().label, None);
+    assert_eq!(protocol::inspect(&store.directory, &held.claim.key).unwrap().label, None);
 }
 
 #[test]
@@ -47,14 +47,14 @@ fn a_lock_is_written_in_format_1() {
     let mut claim = fixed_claim(KEY, TTL).with_label("büro, pid 77");
     claim.id = ClaimId::from_bits(CLAIM);
     let stored = || {
-        let [file] = &tree(&store.folder.path.join(ENTRY))[..] else { panic!("a key has one file") };
+        let [file] = &tree(&store.directory.path.join(ENTRY))[..] else { panic!("a key has one file") };
         let mut name = file.file_name().unwrap().to_str().unwrap().to_owned();
         name.replace_range(3..19, "00c0ffee00c0ffee");
         (name, fs::read_to_string(file).unwrap())
     };
-    protocol::acquire(&store.folder, &claim, TTL).unwrap().unwrap();
+    protocol::acquire(&store.directory, &claim, TTL).unwrap().unwrap();
     assert_eq!(stored(), (HELD.to_owned(), CONTENT.to_owned()));
-    protocol::release(&store.folder, &claim.key, Holder::Claim(claim.id.bits())).unwrap();
+    protocol::release(&store.directory, &claim.key, Holder::Claim(claim.id.bits())).unwrap();
     assert_eq!(stored().0, "v1.00c0ffee00c0ffee.1800000000000000.free");
 }
 
@@ -66,5 +66,5 @@ fn a_later_format_is_refused_and_never_cleaned_up() {
     assert!(error.to_string().contains("has format 2, but this program knows only format 1"), "{error}");
     pass(DAY * 2);
     store.hold(&store.neighbours(KEY).next().unwrap());
-    assert!(store.folder.path.join(ENTRY).join("v2.anything").exists());
+    assert!(store.directory.path.join(ENTRY).join("v2.anything").exists());
 }

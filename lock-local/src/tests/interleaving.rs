@@ -57,13 +57,13 @@ impl World {
     }
 
     fn act(&self, act: Act) {
-        let (folder, key, sent_at) = (&self.store.folder, &self.a.key, now());
+        let (directory, key, sent_at) = (&self.store.directory, &self.a.key, now());
         let a = Held { claim: self.a.clone(), token: self.token_of_a.get() };
         let rely = |held, ttl| self.leases.borrow_mut().push((held, sent_at.plus(ttl).uptime));
         self.a_is_done.set(self.a_is_done.get() || matches!(act, ReleaseLater | Free | Abandon));
         match act {
             Acquire => {
-                if let Ok(token) = protocol::acquire(folder, &self.a, TTL).unwrap() {
+                if let Ok(token) = protocol::acquire(directory, &self.a, TTL).unwrap() {
                     self.token_of_a.set(token);
                     rely(Held { token, ..a }, TTL);
                 }
@@ -74,9 +74,9 @@ impl World {
                     rely(a, ttl);
                 }
             }
-            ReleaseLater => drop(protocol::renew(folder, key, a.holder(), TTL / 2, true).unwrap()),
+            ReleaseLater => drop(protocol::renew(directory, key, a.holder(), TTL / 2, true).unwrap()),
             Free => drop(self.store.release(&a)),
-            Abandon => drop(protocol::release(folder, key, Holder::Claim(self.a.id.bits())).unwrap()),
+            Abandon => drop(protocol::release(directory, key, Holder::Claim(self.a.id.bits())).unwrap()),
             Other => self.store.acquire(KEY).unwrap().into_iter().for_each(|held| rely(held, TTL)),
             OtherAndFree => {
                 if let Some(held) = self.store.acquire(KEY).unwrap() {
@@ -86,8 +86,8 @@ impl World {
             }
             Force => {
                 self.forced.set(self.last.get().0);
-                if let Some(grant) = protocol::last_grant(folder, key).unwrap() {
-                    protocol::release(folder, key, grant).unwrap();
+                if let Some(grant) = protocol::last_grant(directory, key).unwrap() {
+                    protocol::release(directory, key, grant).unwrap();
                 }
             }
             LeaseEnds => pass(TTL),
@@ -204,8 +204,8 @@ fn a_stopped_renewal_does_not_revive_a_lock_after_a_forced_release() {
     let key = held.claim.key.clone();
     let force = move || {
         pass(TTL);
-        let grant = protocol::last_grant(&administrator.folder, &key).unwrap().unwrap();
-        assert_eq!(protocol::release(&administrator.folder, &key, grant).unwrap(), Release::NotHeld);
+        let grant = protocol::last_grant(&administrator.directory, &key).unwrap().unwrap();
+        assert_eq!(protocol::release(&administrator.directory, &key, grant).unwrap(), Release::NotHeld);
     };
     assert!(!stopped_before("rename", force, || store.renew(&held, TTL * 3)));
     assert_eq!(store.remaining(KEY), None);
@@ -216,7 +216,7 @@ fn a_late_release_leaves_the_next_grant_of_its_claim_alone() {
     let store = Store::new();
     let first = store.hold(KEY);
     pass(TTL);
-    assert!(protocol::acquire(&store.folder, &first.claim, TTL).unwrap().ok() > Some(first.token));
+    assert!(protocol::acquire(&store.directory, &first.claim, TTL).unwrap().ok() > Some(first.token));
     assert_eq!(store.release(&first), Release::NotHeld);
     assert_eq!(store.remaining(KEY), Some(TTL));
 }
@@ -239,7 +239,7 @@ fn a_listing_with_no_state_or_with_two_is_repeated() {
         let store = Store::new();
         let held = store.hold(KEY);
         let file = store.entry(KEY).file(&store.state(KEY).unwrap());
-        let (away, second) = (store.folder.path.join("away"), store.entry(KEY).file(&State::free(1)));
+        let (away, second) = (store.directory.path.join("away"), store.entry(KEY).file(&State::free(1)));
         let mut steps = 0;
         let hook = move |action: &str| {
             steps += usize::from(steps > 0 || action == "list");

@@ -6,7 +6,7 @@ mod damage;
 mod format;
 mod interleaving;
 mod mark;
-mod rights;
+mod permissions;
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
@@ -19,9 +19,9 @@ use lock_testkit::support::fixed_claim;
 use tempfile::TempDir;
 
 use crate::clock::Time;
+use crate::directory::Directory;
 use crate::entry::Entry;
 use crate::error::Result;
-use crate::folder::Folder;
 use crate::protocol::{self, Holder};
 use crate::{Options, state::State};
 
@@ -80,7 +80,7 @@ fn pass(time: Duration) {
 
 /// A new store, whose clock stands at [`START`].
 struct Store {
-    folder: Folder,
+    directory: Directory,
     _temporary: TempDir,
 }
 
@@ -88,11 +88,11 @@ impl Store {
     fn new() -> Self {
         TIME.set(Some(START));
         let temporary = tempfile::tempdir_in("/dev/shm").unwrap();
-        Self { folder: Folder::open(temporary.path(), false, Options::new()).unwrap(), _temporary: temporary }
+        Self { directory: Directory::open(temporary.path(), false, Options::new()).unwrap(), _temporary: temporary }
     }
 
     fn entry(&self, key: &str) -> Entry {
-        self.folder.entry("hasp", key)
+        self.directory.entry("hasp", key)
     }
 
     fn state(&self, key: &str) -> Option<State> {
@@ -102,7 +102,7 @@ impl Store {
     /// Tries with a new claim, and returns the grant.
     fn acquire(&self, key: &str) -> Result<Option<Held>> {
         let claim = fixed_claim(key, TTL);
-        Ok(protocol::acquire(&self.folder, &claim, TTL)?.ok().map(|token| Held { claim, token }))
+        Ok(protocol::acquire(&self.directory, &claim, TTL)?.ok().map(|token| Held { claim, token }))
     }
 
     fn hold(&self, key: &str) -> Held {
@@ -110,15 +110,15 @@ impl Store {
     }
 
     fn renew(&self, held: &Held, ttl: Duration) -> bool {
-        protocol::renew(&self.folder, &held.claim.key, held.holder(), ttl, false).unwrap().is_some()
+        protocol::renew(&self.directory, &held.claim.key, held.holder(), ttl, false).unwrap().is_some()
     }
 
     fn release(&self, held: &Held) -> Release {
-        protocol::release(&self.folder, &held.claim.key, held.holder()).unwrap()
+        protocol::release(&self.directory, &held.claim.key, held.holder()).unwrap()
     }
 
     fn remaining(&self, key: &str) -> Option<Duration> {
-        protocol::inspect(&self.folder, &LockKey::new(key).unwrap()).unwrap().remaining
+        protocol::inspect(&self.directory, &LockKey::new(key).unwrap()).unwrap().remaining
     }
 
     /// Other keys in the shard of `key`. Creating one cleans that shard.
@@ -144,8 +144,8 @@ fn error_of<T: std::fmt::Debug>(result: Result<T>) -> Error {
     result.unwrap_err().during("test")
 }
 
-/// Everything below `folder`.
-fn tree(folder: &Path) -> Vec<PathBuf> {
-    let children = fs::read_dir(folder).into_iter().flatten().map(|child| child.unwrap().path());
+/// Everything below `directory`.
+fn tree(directory: &Path) -> Vec<PathBuf> {
+    let children = fs::read_dir(directory).into_iter().flatten().map(|child| child.unwrap().path());
     children.flat_map(|child| tree(&child).into_iter().chain([child])).collect()
 }

@@ -29,8 +29,8 @@ pub(crate) struct Contender {
 }
 
 impl Contender {
-    pub(crate) fn start(folder: &Path, history: &Arc<Mutex<Vec<Event>>>) -> Self {
-        let process = crate::this_program().arg("--contend").arg(folder).stdout(Stdio::piped()).spawn();
+    pub(crate) fn start(directory: &Path, history: &Arc<Mutex<Vec<Event>>>) -> Self {
+        let process = crate::this_program().arg("--contend").arg(directory).stdout(Stdio::piped()).spawn();
         let mut process = process.expect("the process starts");
         let (output, history) = (process.stdout.take().expect("its output is a pipe"), Arc::clone(history));
         let reader = thread::spawn(move || {
@@ -67,9 +67,9 @@ impl Contender {
 }
 
 /// The program of the process. It ends with the thread of the test, even if it is stopped then.
-pub(crate) async fn contend(folder: &Path) {
+pub(crate) async fn contend(directory: &Path) {
     set_pdeathsig(Signal::SIGKILL).expect("Linux has this call");
-    let local = crate::open(folder).await.expect("the folder can keep locks");
+    let local = crate::open(directory).await.expect("the directory can keep locks");
     let ttl = u64::try_from(TTL.as_nanos()).expect("the ttl is short");
     loop {
         let (claim, asked) = (fixed_claim(&format!("contended/{}", fastrand::u64(..KEYS)), TTL), uptime());

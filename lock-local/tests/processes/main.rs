@@ -35,9 +35,9 @@ use self::contender::{Contender, KEYS, uptime};
 fn main() {
     let arguments: Vec<_> = env::args().collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[1..] {
-        ["--contend", folder] => block_on(contender::contend(Path::new(folder))),
-        ["--release-later", folder] => block_on(release_later(folder)),
-        ["--default-folder"] => print!("{:?}", Local::default_folder()),
+        ["--contend", directory] => block_on(contender::contend(Path::new(directory))),
+        ["--release-later", directory] => block_on(release_later(directory)),
+        ["--default-directory"] => print!("{:?}", Local::default_folder()),
         _ => libtest_mimic::run(&Arguments::from_args(), trials()).exit(),
     }
 }
@@ -46,7 +46,7 @@ fn trials() -> Vec<Trial> {
     let tests: [(&str, fn()); 3] = [
         ("scale::eight_processes_that_are_stopped_and_killed_exclude_each_other", stops_and_kills),
         ("a_lock_that_is_released_with_a_delay_outlives_its_process", delayed_release),
-        ("the_default_folder_does_not_depend_on_the_environment", default_folder),
+        ("the_default_directory_does_not_depend_on_the_environment", default_directory),
     ];
     let trial = |(name, test): (&str, fn())| {
         Trial::test(name, move || {
@@ -61,11 +61,11 @@ fn trials() -> Vec<Trial> {
 fn stops_and_kills() {
     let grants = quick_or_full(3_000, 20_000);
     let grants = env::var("HASP_GRANTS").map_or(grants, |grants| grants.parse().expect("HASP_GRANTS is a number"));
-    let folder = tempfile::tempdir().expect("a temporary folder can be created");
-    let local = block_on(open(folder.path())).expect("the folder can keep locks");
+    let directory = tempfile::tempdir().expect("a temporary directory can be created");
+    let local = block_on(open(directory.path())).expect("the directory can keep locks");
     let history = Arc::new(Mutex::new(Vec::<Event>::new()));
     let seen = || history.lock().expect("no thread panics with the history");
-    let mut contenders: Vec<_> = (0..8).map(|_| Contender::start(folder.path(), &history)).collect();
+    let mut contenders: Vec<_> = (0..8).map(|_| Contender::start(directory.path(), &history)).collect();
     // A request is reported only when it has been granted.
     let is_grant = |event: &&Event| (event.op, event.phase) == (Op::Acquire, Phase::Invoke);
     let granted = || seen().iter().filter(is_grant).count();
@@ -78,7 +78,7 @@ fn stops_and_kills() {
         thread::sleep(Duration::from_micros(fastrand::u64(..2_000)));
         if fastrand::u8(..5) == 0 {
             victim.kill();
-            *victim = Contender::start(folder.path(), &history);
+            *victim = Contender::start(directory.path(), &history);
             kills += 1;
             continue;
         }
@@ -107,36 +107,36 @@ fn stops_and_kills() {
 }
 
 fn delayed_release() {
-    let folder = tempfile::tempdir().expect("a temporary folder can be created");
-    let status = this_program().arg("--release-later").arg(folder.path()).status().expect("the process starts");
+    let directory = tempfile::tempdir().expect("a temporary directory can be created");
+    let status = this_program().arg("--release-later").arg(directory.path()).status().expect("the process starts");
     assert_eq!(status.signal(), Some(Signal::SIGKILL as i32));
-    let inspect = async { open(folder.path()).await?.inspect(&"job".parse()?).await };
+    let inspect = async { open(directory.path()).await?.inspect(&"job".parse()?).await };
     let seen = block_on(inspect).expect("the lock can be inspected");
     assert!(seen.remaining > Some(TEST_LIMIT * 30), "{seen:?}");
     assert_eq!(seen.label.as_deref(), Some("the nightly job"));
 }
 
-async fn release_later(folder: &str) {
+async fn release_later(directory: &str) {
     let hold = async {
         let options = lock_core::Options::new().with_label("the nightly job");
-        let locks = Locks::with_options(open(Path::new(folder)).await?, options);
+        let locks = Locks::with_options(open(Path::new(directory)).await?, options);
         locks.lock("job")?.acquire().await?.release_after(TEST_LIMIT * 60).await
     };
     hold.await.expect("the lock is free");
     raise(Signal::SIGKILL).expect("a process can end itself");
 }
 
-fn default_folder() {
+fn default_directory() {
     let elsewhere = ["HOME", "TMPDIR", "XDG_RUNTIME_DIR", "XDG_STATE_HOME", "USER"].map(|name| (name, "/elsewhere"));
     for variables in [&elsewhere[..], &[]] {
-        let output = this_program().arg("--default-folder").env_clear().envs(variables.iter().copied()).output();
+        let output = this_program().arg("--default-directory").env_clear().envs(variables.iter().copied()).output();
         let printed = output.expect("the process starts").stdout;
         assert_eq!(String::from_utf8_lossy(&printed), format!("{:?}", Local::default_folder()));
     }
 }
 
-async fn open(folder: &Path) -> lock_core::Result<Local> {
-    Local::open_with(folder, Options::new().with_request_limit(TEST_LIMIT)).await
+async fn open(directory: &Path) -> lock_core::Result<Local> {
+    Local::open_with(directory, Options::new().with_request_limit(TEST_LIMIT)).await
 }
 
 fn this_program() -> Command {

@@ -1,6 +1,6 @@
-//! The folder of a store: where a key is, how a key is created, and how old keys are removed.
+//! The directory of a store: where a key is, how a key is created, and how old keys are removed.
 //!
-//! The folder has up to 256 *shards*, and each shard has the entries of the keys whose hash begins with its name.
+//! The directory has up to 256 *shards*, and each shard has the entries of the keys whose hash begins with its name.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,42 +16,44 @@ use crate::error::{Failure, Result, step};
 use crate::options::Options;
 use crate::record::Record;
 use crate::state::{State, random};
-use crate::system::{self, Rights};
+use crate::system::{self, Access};
 
-/// The beginning of the name of a folder that is being prepared.
+/// The beginning of the name of a *draft*: a directory that is being prepared.
 const DRAFT: &str = ".hasp-new-";
 
 /// How many names a clean-up reads at most.
-const LISTED: usize = 1_024;
+const MAX_LISTED: usize = 1_024;
 
 /// How many names are read for each new key, on average.
 const LISTED_PER_KEY: usize = 32;
 
-/// How many entries are examined for each new key, on average. So about a quarter of all entries are overdue.
+/// How many entries are examined for each new key, on average. So about a quarter of all entries are past their
+/// retention.
 pub(crate) const EXAMINED: usize = 4;
 
 #[derive(Debug)]
-pub(crate) struct Folder {
+pub(crate) struct Directory {
     pub(crate) path: PathBuf,
     pub(crate) options: Options,
     pub(crate) clock: Clock,
-    pub(crate) limit: RequestLimit,
-    /// Each mark of a waiter has a clone.
+    /// Lengthens the request timeout while the disk is slow.
+    pub(crate) growth: RequestLimit,
+    /// Counts the marks of waiters: each mark holds a clone.
     pub(crate) marks: Arc<()>,
-    /// Whether it must belong to this user alone.
+    /// Whether the directory must belong to this user alone.
     is_private: bool,
     /// How many names the last clean-up of a shard has found. All shards have about the same size.
     shard_size: AtomicUsize,
 }
 
-impl Folder {
+impl Directory {
     pub(crate) fn open(path: &Path, is_private: bool, options: Options) -> Result<Self> {
         let clock = Clock::new()?;
         // The process may change its working directory later.
-        let path = std::path::absolute(path).map_err(|error| Failure::io("find the folder", path, error))?;
+        let path = std::path::absolute(path).map_err(|error| Failure::io("find the directory", path, error))?;
         system::prepare(&path, is_private)?;
-        let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
-        Ok(Self { path, options, clock, limit, marks: Arc::default(), is_private, shard_size: AtomicUsize::new(0) })
+        let growth = RequestLimit::new(options.request_limit, options.has_default_request_timeout());
+        Ok(Self { path, options, clock, growth, marks: Arc::default(), is_private, shard_size: AtomicUsize::new(0) })
     }
 
     pub(crate) fn entry(&self, prefix: &str, key: &str) -> Entry {
@@ -71,22 +73,22 @@ impl Folder {
 
     /// Gives a key its first state, unless another process is faster or interferes. The caller reads the state again.
     ///
-    /// That state is free. A process that is stopped here could otherwise install an old token, after the key was
-    /// created, used and removed by others.
+    /// The first state is always free. If it were held, a process that is paused here could later install a grant with
+    /// an old token, after others have created, used and removed the key.
     pub(crate) fn create(&self, entry: &Entry, key: &str) -> Result<()> {
-        let rights = system::prepare(&self.path, self.is_private)?;
+        let access = system::prepare(&self.path, self.is_private)?;
         let shard = entry.0.parent().unwrap_or(&self.path);
         if step("examine", shard, || fs::symlink_metadata(shard))?.is_none() {
             self.clean(&self.path, EXAMINED, is_draft);
-            install(shard, &rights, None)?;
+            install(shard, &access, None)?;
         }
         self.clean_sometimes(shard);
         let state = State::free(self.clock.now()?.date);
-        install(&entry.0, &rights, Some((&state, &Record::new(&self.options.prefix, key, state.token, None))))
+        install(&entry.0, &access, Some((&state, &Record::new(&self.options.prefix, key, state.token, None))))
     }
 
     /// A large shard is cleaned less often and more thoroughly, so that the cost of a new key does not grow with the
-    /// store. Chance decides, because a short process would never reach a count.
+    /// store. The choice is random, because a counter would never reach its threshold in a short-lived process.
     fn clean_sometimes(&self, shard: &Path) {
         let one_in = self.shard_size.load(Ordering::Relaxed).div_ceil(LISTED_PER_KEY).max(1);
         if (random() as usize).is_multiple_of(one_in) {
@@ -99,7 +101,7 @@ impl Folder {
     /// many it has listed. A failure here must not keep another key from being created.
     fn clean(&self, parent: &Path, count: usize, wanted: fn(&str) -> bool) -> usize {
         let report = |failure: Failure| tracing::debug!(error = %failure.during("clean up"), "an old lock stays");
-        let mut paths = children(parent, LISTED, wanted).map_err(report).unwrap_or_default();
+        let mut paths = children(parent, MAX_LISTED, wanted).map_err(report).unwrap_or_default();
         let listed = paths.len();
         paths.rotate_left((random() as usize).checked_rem(listed).unwrap_or(0));
         for path in paths.into_iter().take(count) {
@@ -108,7 +110,8 @@ impl Folder {
         listed
     }
 
-    /// The next token of a removed key is the date, so the date must be far beyond its last token.
+    /// Removes a free key after its retention. The key's next token will be the date, so the date must be far beyond
+    /// its last token.
     fn remove_if_old(&self, entry: &Entry) -> Result<()> {
         let Some(state) = entry.state()? else { return Ok(()) };
         let now = self.clock.now()?;
@@ -117,17 +120,19 @@ impl Folder {
     }
 }
 
-/// Prepares a folder under another name and renames it to `target`, so that it appears with its rights and its content.
-/// The rename fails if `target` has content.
-fn install(target: &Path, rights: &Rights, content: Option<(&State, &Record)>) -> Result<()> {
+/// Prepares a directory under another name and renames it to `target`, so that it appears with its permissions and its
+/// content. The rename fails if `target` has content.
+fn install(target: &Path, access: &Access, content: Option<(&State, &Record)>) -> Result<()> {
     let draft = Entry(target.with_file_name(format!("{DRAFT}{:016x}", random())));
     let attempt = || {
         step("create", target, || fs::create_dir(&draft.0))?;
-        step("set the rights of", target, || rights.give(&system::open(File::options().read(true), &draft.0)?))?;
+        step("set the permissions of", target, || {
+            access.apply_to(&system::open(File::options().read(true), &draft.0)?)
+        })?;
         if let Some((state, record)) = content {
             step("create the state in", target, || {
                 let mut file = File::create_new(draft.file(state))?;
-                rights.give(&file)?;
+                access.apply_to(&file)?;
                 file.write_all(&record.0)
             })?;
         }
