@@ -29,19 +29,19 @@ impl Answer {
         Self { code: head.status, date, body, sent_at, took: Moment::now().saturating_duration_since(sent_at), effect }
     }
 
-    /// The 404 of a proxy must not make a lock look free.
+    /// Whether the API server says that the Lease does not exist. The 404 of a proxy must not make a lock look free.
     pub(crate) fn is_missing(&self) -> bool {
         self.code == StatusCode::NOT_FOUND && kind_in(&self.body).as_deref() == Some("leases")
     }
 
-    /// A quota answers 409 too, if its own counter has changed.
+    /// Whether another writer has changed the Lease. A ResourceQuota also causes a 409, if its own counter has changed.
     pub(crate) fn is_conflict(&self) -> bool {
         let group = status_in(&self.body).and_then(|status| status.details?.group);
         self.code == StatusCode::CONFLICT && group.as_deref() == Some("coordination.k8s.io")
     }
 }
 
-/// The body contains a key and its holder.
+/// Omits the body, which contains a key and its holder.
 impl fmt::Debug for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Answer").field("code", &self.code).finish_non_exhaustive()

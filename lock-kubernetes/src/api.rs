@@ -13,23 +13,23 @@ use lock_core::{Effect, ErrorKind, Moment};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::allowed::AllowedRequests;
 use crate::answer::Answer;
 use crate::client::{Client, Events};
 use crate::options::KubernetesOptions;
 use crate::problem::{Problem, status_in};
 use crate::record::{MANAGER, Record};
-use crate::worked::Worked;
 
-/// The first version of Kubernetes that notes the time of every write.
-const NOTES_EACH_WRITE: (u32, u32) = (1, 25);
+/// The first version of Kubernetes that records the time of every write.
+const RECORDS_EACH_WRITE: (u32, u32) = (1, 25);
 
-/// The API server, as one namespace sees it.
+/// The Lease API of one namespace.
 #[derive(Debug)]
 pub(crate) struct Api {
     pub(crate) client: Client,
     pub(crate) namespace: String,
     may_delete: AtomicBool,
-    worked: Worked,
+    allowed: AllowedRequests,
     /// The server's version, which is asked only when it matters.
     version: OnceLock<(u32, u32)>,
     version_warning: Once,
@@ -41,11 +41,10 @@ pub(crate) struct Written {
     pub(crate) sent_at: Moment,
 }
 
-/// A part of a list.
 pub(crate) struct Page {
     pub(crate) records: Vec<Record>,
     pub(crate) version: String,
-    /// Where the next part begins.
+    /// The token with which the list continues, unless this is the last page.
     pub(crate) next: Option<String>,
 }
 
@@ -55,13 +54,13 @@ impl Api {
             client: Client::connect(options).await?,
             namespace: namespace.to_owned(),
             may_delete: AtomicBool::new(true),
-            worked: Worked::default(),
+            allowed: AllowedRequests::default(),
             version: OnceLock::new(),
             version_warning: Once::new(),
         };
-        match api.check(options.first_request_limit()).await {
-            // A webhook that is down may stop all writes. Reads still work, and a candidate can wait. A missing
-            // namespace is refused before the webhooks.
+        match api.check(options.first_request_timeout()).await {
+            // A webhook that is down may block all writes. If reads work, connect anyway, so that a candidate can wait.
+            // This hides no missing namespace, because the server checks that before it calls the webhooks.
             Err(problem) if problem.may_be_webhook && api.answers_reads().await => Ok(api),
             Err(problem) => Err(problem.with_effect(Effect::None)),
             Ok(()) => Ok(api),
@@ -72,17 +71,18 @@ impl Api {
         &self.client.server
     }
 
-    /// Checks the address, the login and the namespace, by a write that the server does not store. A read would not
-    /// tell a missing namespace from a free lock.
-    async fn check(&self, limit: Duration) -> Result<(), Problem> {
+    /// Checks the address, the login and the namespace, by a dry run of a write. A read would not tell a missing
+    /// namespace from a free lock.
+    async fn check(&self, max_wait: Duration) -> Result<(), Problem> {
         let lease = json!({ "metadata": { "name": "hasp.test", "resourceVersion": "1" } }).to_string();
         let path = format!("{}/hasp.test?dryRun=All", self.leases());
-        let mut answer = self.client.send_first(&path, &lease, limit).await?;
+        let mut answer = self.client.send_first(&path, &lease, max_wait).await?;
         if self.needs_second_try(&answer).await? {
-            answer = self.client.send_first(&path, &lease, limit).await?;
+            answer = self.client.send_first(&path, &lease, max_wait).await?;
         }
         let Err(problem) = self.read::<Lease>(&answer) else { return Ok(()) };
-        // The client may have rights for some names only, or only read. A policy or a quota may refuse this Lease.
+        // A refusal of this test Lease is not an error. The client may have permissions only for some names or only for
+        // reading, and a policy or a quota may forbid the Lease.
         let is_about_lease = matches!(answer.code.as_u16(), 400 | 403 | 409 | 422) && status_in(&answer.body).is_some();
         let is_anonymous = String::from_utf8_lossy(&answer.body).contains("system:anonymous");
         let is_full = problem.kind == ErrorKind::Rejected && answer.code.is_server_error();
@@ -98,12 +98,13 @@ impl Api {
     pub(crate) async fn get(&self, name: &str) -> Result<Option<Record>, Problem> {
         let path = format!("{}/{name}", self.leases());
         let answer = self.send(Method::GET, &path, "").await?;
-        let record = if answer.is_missing() { None } else { Some(self.dated(self.record(&answer)?).await?) };
-        self.worked.note_read(path);
+        let record =
+            if answer.is_missing() { None } else { Some(self.drop_unreliable_time(self.record(&answer)?).await?) };
+        self.allowed.note_read(path);
         Ok(record)
     }
 
-    /// Writes a Lease. None if it is no longer at the version that it names.
+    /// Writes a Lease. Returns `None` if the stored Lease no longer has the resource version of `lease`.
     pub(crate) async fn put(&self, lease: &Lease) -> Result<Option<Written>, Problem> {
         let name = lease.metadata.name.as_deref().unwrap_or_default();
         let body = serde_json::to_string(lease).expect("a Lease has only strings as keys");
@@ -127,7 +128,7 @@ impl Api {
         }
     }
 
-    /// Deletes a Lease. False if it has changed since this record.
+    /// Deletes a Lease. Returns `false` if it has changed since `record` was read.
     pub(crate) async fn delete(&self, record: &Record) -> Result<bool, Problem> {
         let options = json!({ "preconditions": { "uid": record.uid(), "resourceVersion": record.version() } });
         let path = format!("{}/{}", self.leases(), record.name());
@@ -138,16 +139,17 @@ impl Api {
         self.read::<serde::de::IgnoredAny>(&answer).map(|_| true)
     }
 
-    /// Frees a lock: deletes a temporary Lease, and clears another. False if it has changed since this record.
+    /// Frees a lock: deletes a temporary Lease, or clears the holder of any other Lease. Returns `false` if the Lease
+    /// has changed since `record` was read.
     pub(crate) async fn free(&self, record: &Record) -> Result<bool, Problem> {
         if record.is_temporary() && self.may_delete.load(Ordering::Relaxed) {
             match self.delete(record).await {
-                // A policy may refuse it, too.
+                // If a permission is missing or a policy forbids the deletion, clear the holder instead.
                 Err(problem) if problem.kind == ErrorKind::Rejected && problem.effect == Effect::None => {
                     if problem.is_forbidden && self.may_delete.swap(false, Ordering::Relaxed) {
                         tracing::warn!(
                             name: NO_DANGER,
-                            "the right `delete` on Leases is missing, so the Leases of free locks stay"
+                            "the permission `delete` on Leases is missing, so the Leases of free locks stay"
                         );
                     }
                 }
@@ -157,7 +159,7 @@ impl Api {
         Ok(self.put(&record.cleared()).await?.is_some())
     }
 
-    /// Reads the part of a list that begins at `next`.
+    /// Reads the page of a list that begins at `next`.
     pub(crate) async fn list(&self, selection: &ListParams, next: Option<String>) -> Result<Page, Problem> {
         let selection = ListParams { continue_token: next, limit: Some(500), ..selection.clone() };
         let request = kube::core::Request::new(self.leases()).list(&selection).expect("the selection is valid");
@@ -165,7 +167,7 @@ impl Api {
         let List { items, metadata } = self.read::<List<Lease>>(&answer)?;
         let mut records = Vec::with_capacity(items.len());
         for lease in items {
-            records.push(self.dated(Record::new(lease, answer.date)).await?);
+            records.push(self.drop_unreliable_time(Record::new(lease, answer.date)).await?);
         }
         Ok(Page {
             records,
@@ -185,30 +187,31 @@ impl Api {
     /// Sends a request, and reads its reply. Fails if the server refuses what it has allowed before.
     pub(crate) async fn send(&self, method: Method, path: &str, body: &str) -> Result<Answer, Problem> {
         let mut answer = self.client.send(method.clone(), path, body).await?;
-        let mut has_worked = self.worked.contains(&method, path);
+        let mut was_allowed = self.allowed.contains(&method, path);
         if self.needs_second_try(&answer).await? {
-            has_worked = has_worked || self.refusal(&answer).is_forbidden && self.has_lost_rights().await?;
+            was_allowed = was_allowed || self.refusal(&answer).is_forbidden && self.has_lost_permissions().await?;
             answer = self.client.send(method.clone(), path, body).await?;
         }
         if answer.code.is_success() || answer.is_missing() || answer.is_conflict() {
-            self.worked.note(&method, path);
-        } else if has_worked {
+            self.allowed.note(&method, path);
+        } else if was_allowed {
             let refusal = self.refusal(&answer);
             if refusal.is_forbidden {
-                self.worked.warn();
+                self.allowed.warn();
             }
             return Err(refusal.after_success());
         }
         Ok(answer)
     }
 
-    /// A server that is starting refuses every request until it has read the Roles. This fails while it is, and
-    /// returns whether it may have been when it answered.
+    /// Whether to repeat a request that got a 403. A server that is starting refuses every request until it has read
+    /// the Roles. This fails if the server is not ready. If it is ready now, it may still have been starting when it
+    /// refused.
     async fn needs_second_try(&self, answer: &Answer) -> Result<bool, Problem> {
         if answer.code != StatusCode::FORBIDDEN {
             return Ok(false);
         }
-        // Everybody may ask this, once the server has read the Roles.
+        // Every user may read this path once the server has read the Roles.
         let readiness = self.client.send(Method::GET, "/readyz", "").await?.code;
         if readiness.is_server_error() || readiness == StatusCode::FORBIDDEN {
             return Err(self.refusal(answer).while_unready(self.server()));
@@ -216,20 +219,22 @@ impl Api {
         Ok(true)
     }
 
-    /// Whether the server refuses a read that it has allowed. That explains the refusal of a request that is new.
-    async fn has_lost_rights(&self) -> Result<bool, Problem> {
-        let Some(path) = self.worked.last_read() else { return Ok(false) };
+    /// Repeats the last successful read, and returns whether the server refuses it now. If so, a lost permission also
+    /// explains the refusal of a request that this client has never sent before.
+    async fn has_lost_permissions(&self) -> Result<bool, Problem> {
+        let Some(path) = self.allowed.last_read() else { return Ok(false) };
         Ok(self.client.send(Method::GET, &path, "").await?.code == StatusCode::FORBIDDEN)
     }
 
-    /// Keeps the server's time in a record only if it cannot make a renewed lease look over.
-    async fn dated(&self, record: Record) -> Result<Record, Problem> {
+    /// Removes the server's time from a record if it could make a renewed lease look expired. Old servers do not record
+    /// the time of every renewal.
+    async fn drop_unreliable_time(&self, record: Record) -> Result<Record, Problem> {
         if !record.end_depends_on_server() {
             return Ok(record);
         }
         let (version, looks_renewed) = (self.version().await?, record.looks_renewed());
         // During an upgrade, the holder's API server may be one version behind.
-        if version > Some(NOTES_EACH_WRITE) || version == Some(NOTES_EACH_WRITE) && !looks_renewed {
+        if version > Some(RECORDS_EACH_WRITE) || version == Some(RECORDS_EACH_WRITE) && !looks_renewed {
             return Ok(record);
         }
         if !looks_renewed {
@@ -240,19 +245,19 @@ impl Api {
                 );
             });
         }
-        Ok(record.undated())
+        Ok(record.without_server_time())
     }
 
-    /// None if the server does not tell it.
+    /// The server's major and minor version, or `None` if it does not report them.
     async fn version(&self) -> Result<Option<(u32, u32)>, Problem> {
         if let Some(version) = self.version.get() {
             return Ok(Some(*version));
         }
-        let told = match self.read::<Value>(&self.client.send(Method::GET, "/version", "").await?) {
+        let reported = match self.read::<Value>(&self.client.send(Method::GET, "/version", "").await?) {
             Err(problem) if problem.kind == ErrorKind::Unavailable => return Err(problem),
-            told => told.unwrap_or_default(),
+            reported => reported.unwrap_or_default(),
         };
-        let mut numbers = told["gitVersion"].as_str().unwrap_or_default().trim_start_matches('v').split('.');
+        let mut numbers = reported["gitVersion"].as_str().unwrap_or_default().trim_start_matches('v').split('.');
         let mut number = || numbers.next()?.parse().ok();
         Ok(number().zip(number()).map(|version| *self.version.get_or_init(|| version)))
     }

@@ -1,7 +1,7 @@
 //! Sends HTTP requests to the API server.
 //!
-//! A request needs a [login](logins), a [connection](pool) and a reply. It waits for each of them only briefly, but all
-//! three go on without it, so that the next request can use them.
+//! A request needs a [login](logins), a [connection](pool) and a reply. It waits for each of them only briefly. If it
+//! times out, they continue in the background, so that a later request can use the result.
 
 mod dialer;
 mod login;
@@ -24,7 +24,7 @@ use lock_core::{Effect, Moment};
 use tokio::sync::watch;
 
 use self::login::Login;
-use self::logins::Logins;
+use self::logins::LoginCache;
 use self::pool::{Connection, Pool};
 use crate::answer::Answer;
 use crate::kubeconfig;
@@ -34,26 +34,27 @@ use crate::problem::Problem;
 /// How many late replies to writes are kept.
 const LATE_WRITES: usize = 16;
 
-/// The seconds that a write is expected to take before the first one, and at most.
-const FIRST_WRITE: u64 = 5;
-const SLOWEST_WRITE: u64 = 8;
+/// How long a write is assumed to take until one has been measured.
+const FIRST_WRITE_SECS: u64 = 5;
+/// The most extra time that a write gets.
+const SLOWEST_WRITE_SECS: u64 = 8;
 
-/// The way to one cluster.
+/// The HTTP client for one cluster.
 pub(crate) struct Client {
     /// The URL without a login, for messages.
     pub(crate) server: String,
-    logins: Logins,
+    logins: LoginCache,
     pool: Arc<Pool>,
     pub(crate) request_limit: Duration,
-    limit: RequestLimit,
-    /// How many seconds the last write took; none if the limit is set. The next one gets this much more time, whatever
-    /// the reads in between have shown, because a webhook or a slow disk delays only writes.
+    /// Lengthens the request timeout while the server is slow.
+    growth: RequestLimit,
+    /// How many seconds the last write took, or `None` if the user has set the request timeout. The next write gets
+    /// this much extra time even if reads are quick, because a webhook or a slow disk delays only writes.
     last_write: Option<Arc<AtomicU64>>,
     /// The last replies that have arrived after their writes had timed out, newest first.
     pub(crate) late_writes: watch::Sender<VecDeque<Answer>>,
 }
 
-/// What a request expects.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Expected {
     Answer,
@@ -62,7 +63,6 @@ enum Expected {
     Events,
 }
 
-/// A reply, and the connection on which it has arrived.
 struct Reply {
     answer: Answer,
     /// The body of a watch that has started.
@@ -87,46 +87,47 @@ impl Client {
         };
         let server = format!("{scheme}://{host}{}", url.port().map(|port| format!(":{port}")).unwrap_or_default());
         let proxy = config.proxy_url.as_ref().and_then(Uri::host).map(|host| format!(" through the proxy {host}"));
-        let logins = Logins::new(config, options.login_limit()).await?;
-        let pool = Pool::new(format!("{server}{}", proxy.unwrap_or_default()), options.handshake_limit());
+        let logins = LoginCache::new(config, options.login_timeout()).await?;
+        let pool = Pool::new(format!("{server}{}", proxy.unwrap_or_default()), options.handshake_timeout());
         pool.open_first(&logins.last().dialer, options.request_limit).await?;
-        let (request_limit, may_grow) = (options.request_limit, options.has_default_request_limit());
-        let limit = RequestLimit::new(request_limit, may_grow);
-        let last_write = may_grow.then(|| Arc::new(AtomicU64::new(FIRST_WRITE)));
-        Ok(Self { server, logins, pool, request_limit, limit, last_write, late_writes: watch::Sender::default() })
+        let (request_limit, may_grow) = (options.request_limit, options.has_default_request_timeout());
+        let growth = RequestLimit::new(request_limit, may_grow);
+        let last_write = may_grow.then(|| Arc::new(AtomicU64::new(FIRST_WRITE_SECS)));
+        Ok(Self { server, logins, pool, request_limit, growth, last_write, late_writes: watch::Sender::default() })
     }
 
     /// The longest that the reply to a read may take now.
-    pub(crate) fn read_limit(&self) -> Duration {
-        self.limit.grown().unwrap_or(self.request_limit)
+    pub(crate) fn read_timeout(&self) -> Duration {
+        self.growth.grown().unwrap_or(self.request_limit)
     }
 
-    fn write_limit(&self) -> Duration {
+    fn write_timeout(&self) -> Duration {
         let last = self.last_write.as_ref().map_or(0, |seconds| seconds.load(Ordering::Relaxed));
-        self.request_limit.saturating_add(Duration::from_secs(last.min(SLOWEST_WRITE)))
+        self.request_limit.saturating_add(Duration::from_secs(last.min(SLOWEST_WRITE_SECS)))
     }
 
     /// The longest that the next request may take, if it needs a new connection.
     pub(crate) fn longest_request(&self) -> Duration {
         let login = Some(self.logins.last()).filter(|login| login.due_at <= Moment::now()).map(|login| login.took);
-        self.read_limit().saturating_add(self.pool.last_handshake() + login.unwrap_or_default())
+        self.read_timeout().saturating_add(self.pool.last_handshake() + login.unwrap_or_default())
     }
 
-    /// That time, while it is above the default limit. The driver and `hasp` then wait longer, too.
-    pub(crate) fn grown_limit(&self) -> Option<Duration> {
+    /// [`Self::longest_request`], if it exceeds the default timeout. The driver and `hasp` then wait longer, too.
+    pub(crate) fn grown_timeout(&self) -> Option<Duration> {
         self.last_write.as_ref().map(|_| self.longest_request()).filter(|longest| *longest > self.request_limit)
     }
 
     /// Sends a request, and reads its reply.
     pub(crate) async fn send(&self, method: Method, path: &str, body: &str) -> Result<Answer, Problem> {
-        Ok(self.logged_in(self.request(method, path, body)?, Expected::Answer).await?.0)
+        Ok(self.send_with_login(self.request(method, path, body)?, Expected::Answer).await?.0)
     }
 
-    /// Sends a dry run, which may take `limit`, and so finds out how slow the server is.
-    pub(crate) async fn send_first(&self, path: &str, body: &str, limit: Duration) -> Result<Answer, Problem> {
-        let (answer, _) = self.logged_in(self.request(Method::PUT, path, body)?, Expected::First(limit)).await?;
-        self.limit.note_login(answer.took);
-        // It can be quicker than a real write, but not slower.
+    /// Sends a dry run, which may take `max_wait`, and so finds out how slow the server is.
+    pub(crate) async fn send_first(&self, path: &str, body: &str, max_wait: Duration) -> Result<Answer, Problem> {
+        let (answer, _) =
+            self.send_with_login(self.request(Method::PUT, path, body)?, Expected::First(max_wait)).await?;
+        self.growth.note_login(answer.took);
+        // A dry run can be quicker than a real write, but not slower.
         if let Some(seconds) = &self.last_write {
             seconds.fetch_max(answer.took.as_secs(), Ordering::Relaxed);
         }
@@ -135,22 +136,22 @@ impl Client {
 
     /// Starts a watch. Returns the answer if the server refuses it.
     pub(crate) async fn watch(&self, path: &str) -> Result<Result<Events, Answer>, Problem> {
-        let (answer, events) = self.logged_in(self.request(Method::GET, path, "")?, Expected::Events).await?;
+        let (answer, events) = self.send_with_login(self.request(Method::GET, path, "")?, Expected::Events).await?;
         Ok(events.ok_or(answer))
     }
 
     /// If the server refuses the login, this logs in again and repeats the request. The token may have been rotated.
-    async fn logged_in(
+    async fn send_with_login(
         &self,
         request: Request<String>,
         expected: Expected,
     ) -> Result<(Answer, Option<Events>), Problem> {
-        let login = self.logins.current(self.read_limit()).await;
+        let login = self.logins.current(self.read_timeout()).await;
         let mut reply = self.exchange(&login, &request, expected).await?;
         if reply.answer.code == StatusCode::UNAUTHORIZED {
-            // Its connection is closed, so that the client can get away from a server that cannot check tokens.
+            // Close the connection, so that the next one may reach another server if this one cannot check tokens.
             drop(reply);
-            let login = self.logins.replace(&login, self.read_limit()).await?;
+            let login = self.logins.replace(&login, self.read_timeout()).await?;
             reply = self.exchange(&login, &request, expected).await?;
         }
         let Reply { answer, events, connection } = reply;
@@ -164,45 +165,47 @@ impl Client {
     /// Sends a request at most once.
     async fn exchange(&self, login: &Login, request: &Request<String>, expected: Expected) -> Result<Reply, Problem> {
         let began = Moment::now();
-        let patience = if let Expected::First(limit) = expected { limit } else { self.read_limit() };
-        // In a box, because the future of every call has room for several of these.
+        let base_timeout = if let Expected::First(max_wait) = expected { max_wait } else { self.read_timeout() };
+        // Boxed, because the future of every call would otherwise contain several futures of this size.
         let outcome = Box::pin(async {
-            let limit = patience.saturating_add(login.took);
-            let request = timeout(limit, login.complete(request.clone())).await;
-            let request = request.map_err(|_| Problem::slow_login(limit))??;
+            let max_wait = base_timeout.saturating_add(login.took);
+            let request = timeout(max_wait, login.complete(request.clone())).await;
+            let request = request.map_err(|_| Problem::slow_login(max_wait))??;
             loop {
-                let limit = patience.saturating_add(self.pool.last_handshake());
-                let connection = timeout(limit, self.pool.take(&login.dialer)).await;
-                let connection = connection.map_err(|_| Problem::no_connection(&self.server, limit))??;
-                if let Some(reply) = self.limited(connection, request.clone(), expected).await? {
+                let max_wait = base_timeout.saturating_add(self.pool.last_handshake());
+                let connection = timeout(max_wait, self.pool.take(&login.dialer)).await;
+                let connection = connection.map_err(|_| Problem::no_connection(&self.server, max_wait))??;
+                if let Some(reply) = self.send_on(connection, request.clone(), expected).await? {
                     return Ok(reply);
                 }
             }
         });
         outcome.await.inspect_err(|problem: &Problem| {
             self.pool.close_older(began);
-            // A certificate or its authority may have been rotated.
+            // A certificate or its CA may have been rotated.
             if problem.is_about_tls() {
                 self.logins.refresh();
             }
         })
     }
 
-    /// Waits for the reply within the limit. None if the connection was closed while it was idle, so nothing was sent.
-    async fn limited(
+    /// Sends the request, and waits for the reply until the timeout. Returns `None` if nothing was sent, because the
+    /// connection was closed while it was idle.
+    async fn send_on(
         &self,
         connection: Connection,
         request: Request<String>,
         expected: Expected,
     ) -> Result<Option<Reply>, Problem> {
         let (effect, is_put) = (effect_of(&request), request.method() == Method::PUT);
-        let limit = match expected {
-            Expected::First(limit) => limit,
+        let max_wait = match expected {
+            Expected::First(max_wait) => max_wait,
             _ if effect == Effect::None => self.request_limit,
-            _ => self.write_limit(),
+            _ => self.write_timeout(),
         };
         let last_write = self.last_write.clone().filter(|_| is_put && expected == Expected::Answer);
-        // A refusal may not have reached the webhooks or the disk. Silence shows no slow server.
+        // Measure only successful writes, because a refused write may not have reached the webhooks or the disk. A
+        // timeout resets the extra time, because a silent server may be dead and not slow.
         let note_write = move |answer: Option<&Answer>| {
             if let Some(seconds) = last_write.as_ref().filter(|_| answer.is_none_or(|answer| answer.code.is_success()))
             {
@@ -210,9 +213,9 @@ impl Client {
             }
         };
         let mut reply = Box::pin(Reply::to(request, connection, expected));
-        let waited = match self.limit.timeout(limit, &mut reply).await {
+        let waited = match self.growth.timeout(max_wait, &mut reply).await {
             Ok(Ok(Some(reply))) if expected == Expected::Answer => {
-                self.limit.note_delay(reply.answer.took);
+                self.growth.note_delay(reply.answer.took);
                 note_write(Some(&reply.answer));
                 return Ok(Some(reply));
             }
@@ -221,7 +224,7 @@ impl Client {
         };
         note_write(None);
         let (pool, late_writes) = (Arc::downgrade(&self.pool), self.late_writes.clone());
-        self.limit.await_late_reply(waited, async move {
+        self.growth.await_late_reply(waited, async move {
             let Ok(Some(Reply { answer, events, connection })) = reply.await else { return false };
             if let (Some(pool), None) = (pool.upgrade(), events) {
                 pool.put_late(connection);
@@ -274,7 +277,7 @@ impl Reply {
 }
 
 impl Events {
-    /// The next piece, or none at the end.
+    /// The next chunk of the body, or `None` at its end.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Problem> {
         let frame = self.body.frame().await.transpose();
         let frame = frame.map_err(|_| Problem::unavailable("the watch has lost its connection"))?;

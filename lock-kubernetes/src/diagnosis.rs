@@ -9,7 +9,7 @@ use crate::problem::Problem;
 /// The verbs on Leases that Hasp uses.
 const VERBS: [&str; 6] = ["get", "create", "update", "delete", "list", "watch"];
 
-/// What an API server tells about itself and about a client's rights. [`Kubernetes::diagnose`] returns it.
+/// What an API server reports about itself and about a client's permissions. [`Kubernetes::diagnose`] returns it.
 ///
 /// [`Kubernetes::diagnose`]: crate::Kubernetes::diagnose
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Diagnosis {
     pub time: Option<SystemTime>,
     /// The verbs that Hasp uses, and that the client may not use on every Lease of the namespace.
     pub missing_verbs: Vec<&'static str>,
-    /// A Role that grants all of these verbs, as one line of JSON for `kubectl apply`.
+    /// A Role that grants all verbs that Hasp uses, as one line of JSON for `kubectl apply`.
     pub role: String,
 }
 

@@ -14,7 +14,8 @@ use crate::options::{KubernetesOptions, Source};
 use crate::problem::Problem;
 
 /// Uses the named kubeconfig, those in `KUBECONFIG`, `~/.kube/config`, or else the pod's service account.
-/// `Config::infer` would also go on to the service account if a kubeconfig is broken, and so to another cluster.
+/// `Config::infer` is unsuitable: if a kubeconfig is broken, it falls back to the service account, and so perhaps to
+/// another cluster.
 pub(crate) async fn find(options: &KubernetesOptions) -> Result<Config, Problem> {
     let named = env::var_os("KUBECONFIG").unwrap_or_default();
     let named: Vec<_> = env::split_paths(&named).filter(|path| !path.as_os_str().is_empty()).collect();
@@ -37,7 +38,7 @@ pub(crate) async fn find(options: &KubernetesOptions) -> Result<Config, Problem>
     let names_proxy = kubeconfig.clusters.iter().flat_map(|named| &named.cluster).any(|at| at.proxy_url.is_some());
     let chosen = KubeConfigOptions { context: options.context.clone(), ..KubeConfigOptions::default() };
     let mut config = Config::from_custom_kubeconfig(kubeconfig, &chosen).await.map_err(|error| unreadable(&error))?;
-    // As in kubectl, `HTTPS_PROXY` does not apply to this machine.
+    // As in kubectl, `HTTPS_PROXY` does not apply to a loopback address.
     if !names_proxy && config.cluster_url.host().is_some_and(is_loopback) {
         config.proxy_url = None;
     }
@@ -65,7 +66,7 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
 
-/// Files that do not exist are left out, unless that leaves none.
+/// Merges the files, and skips those that do not exist. Fails if none exists.
 fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
     let has_one = paths.iter().any(|path| path.exists());
     let mut paths = paths.iter().filter(|path| !has_one || path.try_exists().unwrap_or(true));
@@ -78,10 +79,10 @@ fn read(path: &Path) -> Result<Kubeconfig, KubeconfigError> {
     parse(&text, path.parent().unwrap_or(&path))
 }
 
-/// `folder` is where relative paths begin.
-fn parse(text: &str, folder: &Path) -> Result<Kubeconfig, KubeconfigError> {
+/// Relative paths are resolved against `directory`.
+fn parse(text: &str, directory: &Path) -> Result<Kubeconfig, KubeconfigError> {
     let mut kubeconfig = Kubeconfig::from_yaml(text).or_else(|error| parse_leniently(text).ok_or(error))?;
-    correct(&mut kubeconfig, folder);
+    normalise(&mut kubeconfig, directory);
     Ok(kubeconfig)
 }
 
@@ -110,7 +111,7 @@ fn remove_nulls(value: &mut Value) {
             items.iter_mut().for_each(remove_nulls);
         }
         Value::Object(fields) => {
-            // An extension belongs to another program, and must be present.
+            // Keep a null `extension`: it belongs to another program, and kube requires the field.
             fields.retain(|name, value| name == "extension" || !value.is_null());
             fields.values_mut().for_each(remove_nulls);
         }
@@ -118,14 +119,15 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
-/// In kubectl, an empty field is a missing one, Base64 may have line breaks, and paths begin at the file.
-fn correct(kubeconfig: &mut Kubeconfig, folder: &Path) {
+/// Applies kubectl's rules: an empty field counts as missing, Base64 may have line breaks, and paths are relative to
+/// the kubeconfig.
+fn normalise(kubeconfig: &mut Kubeconfig, directory: &Path) {
     let text = |field: &mut Option<String>| drop(field.take_if(|text| text.is_empty()));
     let unwrapped = |data: &str| Some(data.split_whitespace().collect::<String>()).filter(|data| !data.is_empty());
     let data = |field: &mut Option<String>| *field = field.as_deref().and_then(unwrapped);
     let path = |field: &mut Option<String>| {
         text(field);
-        *field = field.take().map(|path| folder.join(&path).into_os_string().into_string().unwrap_or(path));
+        *field = field.take().map(|path| directory.join(&path).into_os_string().into_string().unwrap_or(path));
     };
     if kubeconfig.contexts.iter().all(|context| !context.name.is_empty()) {
         text(&mut kubeconfig.current_context);
@@ -143,7 +145,7 @@ fn correct(kubeconfig: &mut Kubeconfig, folder: &Path) {
         let key = user.client_key_data.take().and_then(|key| unwrapped(key.expose_secret()));
         user.client_key_data = key.map(SecretString::from);
         user.token.take_if(|token| token.expose_secret().trim().is_empty());
-        // A command without a folder is on PATH.
+        // A command without a directory is on PATH.
         let command = user.exec.as_mut().map(|exec| &mut exec.command);
         if let Some(command) = command.filter(|command| command.iter().any(|at| at.contains(path::MAIN_SEPARATOR))) {
             path(command);

@@ -5,9 +5,9 @@
 //!
 //! 1. **Acquire.** Read the Lease. If it is missing, has no holder, or its lease has ended, write the claim into it.
 //! 2. **A lease has ended** if this client has seen no renewal for a whole ttl. A client that has only just arrived
-//!    goes by the server's record of the last write instead, plus a margin. It compares the time in `managedFields`
-//!    with the header `Date`. `inspect`, `list` and `force_release` do the same.
-//! 3. **Renew.** Write the Lease again, which makes the other clients count from zero.
+//!    uses the server's record of the last write instead, plus a margin. It compares the time in `managedFields` with
+//!    the header `Date`. `inspect`, `list` and `force_release` do the same.
+//! 3. **Renew.** Write the Lease again, which restarts the other clients' timers.
 //! 4. **Release.** Delete a Lease that Hasp has created. In any other, clear the holder.
 
 use std::collections::HashMap;
@@ -26,18 +26,18 @@ use lock_core::{Effect, ErrorKind, FencingToken, LockKey, Release, Result};
 use tokio::sync::Notify;
 
 use crate::api::{Api, Written};
+use crate::cleanup::Cleanup;
 use crate::diagnosis::Diagnosis;
+use crate::limiter::Limiter;
 use crate::name;
 use crate::observation::Observation;
 use crate::options::KubernetesOptions;
 use crate::problem::{NAME, Problem};
 use crate::record::{Record, Terms};
-use crate::tidy::Tidy;
-use crate::turns::Turns;
 use crate::watch::Watch;
 
-/// How often a call reads and writes again after other writers have come first.
-const ROUNDS: usize = 5;
+/// How many times a call tries to write if its writes conflict with those of other clients.
+const ATTEMPTS: usize = 5;
 
 /// Locks that are Leases in one namespace of a Kubernetes cluster. Clones share their connections.
 ///
@@ -50,10 +50,10 @@ pub struct Kubernetes(Arc<Inner>);
 struct Inner {
     api: Arc<Api>,
     clock_margin: Duration,
-    calls: Turns,
+    calls: Limiter,
     /// Renewals never wait behind other calls.
-    renewals: Turns,
-    tidy: Tidy,
+    renewals: Limiter,
+    cleanup: Cleanup,
     watch_warning: Once,
 }
 
@@ -81,7 +81,7 @@ impl Kubernetes {
         outlives_client: true,
         min_ttl: Duration::from_secs(1),
         ttl_step: Duration::from_secs(1),
-        request_limit: KubernetesOptions::REQUEST_LIMIT,
+        request_limit: KubernetesOptions::REQUEST_TIMEOUT,
     };
 
     /// Connects as `kubectl` does: with the kubeconfig in `KUBECONFIG` or `~/.kube/config`, or else with the service
@@ -90,7 +90,8 @@ impl Kubernetes {
     /// # Errors
     ///
     /// `InvalidInput` for an invalid namespace or kubeconfig, `Rejected` if the login is refused or the namespace does
-    /// not exist, and `Unavailable` if the server cannot be reached. The first lock finds missing rights.
+    /// not exist, and `Unavailable` if the server cannot be reached. A missing permission shows only when a lock needs
+    /// it.
     ///
     /// # Cancel safety
     ///
@@ -103,7 +104,7 @@ impl Kubernetes {
     ///
     /// # Errors
     ///
-    /// As for `connect`; `InvalidInput` if a limit is zero.
+    /// As for `connect`; `InvalidInput` if a timeout is zero.
     ///
     /// # Cancel safety
     ///
@@ -111,23 +112,24 @@ impl Kubernetes {
     pub async fn connect_with(namespace: &str, options: KubernetesOptions) -> Result<Self> {
         let api = async {
             if !name::is_namespace(namespace) {
-                let message = format!("{namespace:?} is no namespace; use up to 63 lower-case letters, digits and `-`");
+                let message =
+                    format!("{namespace:?} is not a valid namespace; use up to 63 lower-case letters, digits and `-`");
                 return Err(Problem::invalid(message));
             }
             if options.request_limit.is_zero() {
-                return Err(Problem::invalid("the request limit must be longer than zero"));
+                return Err(Problem::invalid("the request timeout must be longer than zero"));
             }
             if options.connect_limit.is_zero() {
-                return Err(Problem::invalid("the connect limit must be longer than zero"));
+                return Err(Problem::invalid("the connect timeout must be longer than zero"));
             }
             Box::pin(Api::connect(namespace, &options)).await
         };
         Ok(Self(Arc::new(Inner {
             api: Arc::new(api.await.map_err(|problem| problem.into_error("connect", None))?),
             clock_margin: options.clock_margin,
-            calls: Turns::new(),
-            renewals: Turns::new(),
-            tidy: Tidy::new(),
+            calls: Limiter::new(),
+            renewals: Limiter::new(),
+            cleanup: Cleanup::new(),
             watch_warning: Once::new(),
         })))
     }
@@ -149,11 +151,11 @@ impl Kubernetes {
         name::of(key)
     }
 
-    /// Asks the server for its version and time, and for the rights of this client.
+    /// Asks the server for its version and time, and for the permissions of this client.
     ///
     /// # Errors
     ///
-    /// If the server does not answer, or refuses the questions.
+    /// If the server does not answer, or refuses the requests.
     ///
     /// # Cancel safety
     ///
@@ -166,10 +168,10 @@ impl Kubernetes {
     async fn attempt(&self, claim: &Claim, watch: &Watch) -> Result<Attempt> {
         claim.mode.check(self, "acquire").map_err(|error| error.with_key(&claim.key))?;
         let ttl = round_ttl(claim.lease.ttl(), "acquire", &claim.key)?;
-        let Inner { api, clock_margin, tidy, .. } = &*self.0;
+        let Inner { api, clock_margin, cleanup, .. } = &*self.0;
         self.call("acquire", &claim.key, async {
             let name = name::of(&claim.key);
-            for _ in 0..ROUNDS {
+            for _ in 0..ATTEMPTS {
                 let lease = match api.get(&name).await?.map(|record| watch.observe(record)) {
                     None => Record::created(claim, ttl),
                     // The reply to an earlier request of this claim was lost.
@@ -177,7 +179,7 @@ impl Kubernetes {
                         record.renewed(claim, Terms::held(ttl), token_for(&record, claim)?)
                     }
                     Some(seen) => match seen.wait(*clock_margin) {
-                        // It would vanish under its holder.
+                        // The Lease could disappear while this claim holds it.
                         Duration::ZERO if seen.record.is_being_deleted() => {
                             let message = "the Lease is being deleted; wait, or remove its finalizers";
                             return Err(Problem::new(ErrorKind::Rejected, message).temporary());
@@ -188,7 +190,7 @@ impl Kubernetes {
                 };
                 if let Some(written) = api.put(&lease).await? {
                     if lease.metadata.uid.is_none() {
-                        tidy.start(api, *clock_margin);
+                        cleanup.start(api, *clock_margin);
                     }
                     return grant(claim, written, ttl).map(Attempt::Granted);
                 }
@@ -204,8 +206,9 @@ impl Kubernetes {
         let error = |problem: Problem| problem.into_error("renew", Some(&grant.claim.key));
         let held = Held::of(grant).map_err(error)?;
         let (seen, terms) = (held.seen().clone(), Terms { ttl, is_released: last });
-        // After a timeout, a new write needs a new connection, a conflict and a read first. So the late reply to the
-        // earlier write counts instead. It proves less time, which is enough only if further renewals follow.
+        // After a timeout, a new write needs a new connection, a conflict and a read first. So accept the late reply to
+        // the earlier write if it arrives sooner. That write gives an earlier deadline, which is enough only if further
+        // renewals follow.
         let late =
             self.0.api.late_write(seen.since, |record| record.has_grant_of(&seen.record) && record.has_terms(terms));
         let write = self.write_renewal(&grant.claim, held, terms);
@@ -224,9 +227,9 @@ impl Kubernetes {
     /// Returns `None` if the lock is lost.
     async fn write_renewal(&self, claim: &Claim, held: &Held, terms: Terms) -> Result<Option<Written>, Problem> {
         let (api, mut seen) = (&self.0.api, held.seen().clone());
-        for _ in 0..ROUNDS {
+        for _ in 0..ATTEMPTS {
             if seen.remaining().is_zero() {
-                // Newcomers would see the end only after the clock margin.
+                // The lease has expired. Free it, because a new client would otherwise wait for the clock margin.
                 if api.free(&seen.record).await? {
                     return Ok(None);
                 }
@@ -240,9 +243,9 @@ impl Kubernetes {
         Err(busy_lease())
     }
 
-    /// Ends the grant that was seen, also if it has been renewed since. Answers `NotHeld` if its lease had ended.
+    /// Ends the grant that was seen, even if it has been renewed since. Returns `NotHeld` if its lease had ended.
     async fn end(&self, mut seen: Observation) -> Result<Release, Problem> {
-        for _ in 0..ROUNDS {
+        for _ in 0..ATTEMPTS {
             let has_ended = seen.remaining().is_zero();
             if self.0.api.free(&seen.record).await? {
                 return Ok(if has_ended { Release::NotHeld } else { Release::Released });
@@ -255,7 +258,7 @@ impl Kubernetes {
     }
 
     /// Reads a Lease after a conflict, and returns whether it still has the same grant. The other write may have been a
-    /// renewal whose reply was lost, or somebody's new label.
+    /// renewal whose reply was lost, or another program may have added a label.
     async fn read_again(&self, seen: &mut Observation) -> Result<bool, Problem> {
         let record = self.0.api.get(seen.record.name()).await?.filter(|record| record.has_grant_of(&seen.record));
         Ok(record.map(|record| seen.update(record)).is_some())
@@ -291,7 +294,7 @@ impl Backend for Kubernetes {
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.0.api.client.grown_limit()
+        self.0.api.client.grown_timeout()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -332,7 +335,7 @@ impl Backend for Kubernetes {
     }
 
     async fn release(&self, grant: &Grant) -> Result<Release> {
-        /// The server does not tell who watches a Lease. So a busy client always steps back, as if this many waited.
+        /// The server does not report who watches a Lease. So a busy client always steps back, as if this many waited.
         const WAITERS: u64 = 5;
         /// A waiter reads the Lease before it writes it.
         const REQUESTS: u8 = 2;
@@ -382,7 +385,7 @@ impl Backend for Kubernetes {
     }
 
     async fn close(&self) -> Result<()> {
-        self.0.tidy.finish(self.0.api.client.request_limit).await;
+        self.0.cleanup.finish(self.0.api.client.request_limit).await;
         Ok(())
     }
 }
@@ -401,7 +404,7 @@ impl Held {
 fn grant(claim: &Claim, Written { record, sent_at }: Written, ttl: Duration) -> Result<Grant, Problem> {
     // An admission webhook can change what was written.
     if !record.is_held_by(claim) {
-        let message = "the server has stored another holder than the one that was sent; check its admission webhooks";
+        let message = "the server has stored a different holder from the one sent; check its admission webhooks";
         return Err(Problem::new(ErrorKind::Backend, message).with_effect(Effect::Unknown));
     }
     let token = token_for(&record, claim).map_err(|problem| problem.with_effect(Effect::Unknown))?;
@@ -412,7 +415,7 @@ fn grant(claim: &Claim, Written { record, sent_at }: Written, ttl: Duration) -> 
 fn token_for(record: &Record, claim: &Claim) -> Result<FencingToken, Problem> {
     record.token_for(claim).ok_or_else(|| {
         let message =
-            format!("the resource version {:?} is no number below 2^63, so it gives no token", record.version());
+            format!("the resource version {:?} is not a number below 2^63, as a token must be", record.version());
         Problem::new(ErrorKind::Unsupported, message)
     })
 }

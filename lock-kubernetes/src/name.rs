@@ -11,7 +11,7 @@ const HASHED: &str = "hasp.";
 /// Lease. Otherwise it is `hasp.<readable part>.<SHA-256 of the key>`.
 pub(crate) fn of(key: &LockKey) -> String {
     let key = key.as_str();
-    if key.len() <= 253 && key.split('.').all(is_word) && !is_hashed(key) {
+    if key.len() <= 253 && key.split('.').all(is_dns_label) && !is_hashed(key) {
         return key.to_owned();
     }
     let words = key.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
@@ -32,11 +32,11 @@ pub(crate) fn is_hashed(name: &str) -> bool {
 }
 
 pub(crate) fn is_namespace(name: &str) -> bool {
-    name.len() <= 63 && is_word(name)
+    name.len() <= 63 && is_dns_label(name)
 }
 
 /// Lower-case letters, digits and inner hyphens.
-fn is_word(word: &str) -> bool {
+fn is_dns_label(word: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     !word.is_empty() && word.bytes().all(is_allowed) && !word.starts_with('-') && !word.ends_with('-')
 }
@@ -67,7 +67,7 @@ mod tests {
         #[test]
         fn each_name_is_valid_and_no_key_can_imitate_a_hash(key in "[-._/aA1é]{1,120}|[a.]{250,256}") {
             let first = name(&key);
-            prop_assert!(first.len() <= 253 && first.split('.').all(is_word), "{first}");
+            prop_assert!(first.len() <= 253 && first.split('.').all(is_dns_label), "{first}");
             prop_assert_eq!(name(&first) == first, first == key);
         }
     }

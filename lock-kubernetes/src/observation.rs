@@ -4,8 +4,8 @@ use lock_core::Moment;
 
 use crate::record::Record;
 
-/// A Lease, and since when this client has seen no renewal of it. The holder sent its last one before that moment, so
-/// its deadline is less than a ttl later, whatever any wall clock shows.
+/// A Lease, and since when this client has seen no renewal of it. The holder sent its last renewal before that moment.
+/// So the holder's deadline is less than a ttl after it, whatever any wall clock shows.
 #[derive(Clone, Debug)]
 pub(crate) struct Observation {
     pub(crate) record: Record,
@@ -22,7 +22,7 @@ impl Observation {
         Self { ends_at: since.saturating_add(record.ttl()), record, since, has_changed: false }
     }
 
-    /// Goes on with a record that has just arrived.
+    /// Updates the observation with a record that has just arrived.
     pub(crate) fn update(&mut self, record: Record) {
         if !record.has_write_of(&self.record) {
             (self.since, self.has_changed) = (Moment::now(), true);
@@ -38,8 +38,8 @@ impl Observation {
         self.ends_at.remaining()
     }
 
-    /// How long a candidate must still wait. The server's clock counts only for a write that is older than the
-    /// observation, so a wrong clock cannot mislead a candidate that has seen the holder at work.
+    /// How long a candidate must still wait. The server's clock is used only until this client sees a write. So a wrong
+    /// clock cannot mislead a candidate that has seen the holder renew.
     pub(crate) fn wait(&self, clock_margin: Duration) -> Duration {
         if self.record.holder().is_none() {
             return Duration::ZERO;

@@ -19,19 +19,19 @@ pub struct KubernetesOptions {
     /// The longest that one request may take before it fails as `Unavailable`; 2 s unless set. Keep it well below a
     /// third of the ttl.
     ///
-    /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow, and the first
-    /// write has 5 s more.
+    /// The default [grows](lock_core::backend::RequestLimit) while the store is slow, and the first write has 5 s more.
     pub request_limit: Duration,
-    is_request_limit_set: bool,
-    /// The longest that it may take to open a connection, and to log in. Both go on if their request gives up. Unless
-    /// it is set, it is 10 s, and 30 s for a credential plug-in. It is never shorter than the request limit.
+    is_request_timeout_set: bool,
+    /// The longest that it may take to open a connection, and to log in. Both continue after their request has timed
+    /// out. The default is 10 s, and 30 s for a credential plug-in. It is never shorter than the request timeout.
     pub connect_limit: Duration,
-    is_connect_limit_set: bool,
+    is_connect_timeout_set: bool,
     /// How far the clocks of the API servers may differ or jump; 5 s unless set. This includes a proxy that writes the
     /// header `Date`.
     ///
-    /// A client that has just arrived cannot know for how long a holder has been silent, so it asks these clocks. It
-    /// waits this much longer than they say, except after a delayed release, when nobody works under the lock.
+    /// A client that has just arrived cannot know for how long a holder has been silent, so it relies on these clocks,
+    /// and adds this margin to the lease. It adds no margin after a delayed release, because then nobody works under
+    /// the lock.
     ///
     /// With [`Duration::MAX`] no clock is trusted: only a waiter can then take over from a crashed holder, and Leases
     /// that have ended are neither seen as free nor deleted.
@@ -40,20 +40,20 @@ pub struct KubernetesOptions {
 }
 
 impl KubernetesOptions {
-    pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(2);
-    const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+    pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+    const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
     /// A plug-in may ask its own servers, or the user.
-    const LOGIN_LIMIT: Duration = Duration::from_secs(30);
+    const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Returns the default options.
     #[must_use]
     pub const fn new() -> Self {
         Self {
             context: None,
-            request_limit: Self::REQUEST_LIMIT,
-            is_request_limit_set: false,
-            connect_limit: Self::CONNECT_LIMIT,
-            is_connect_limit_set: false,
+            request_limit: Self::REQUEST_TIMEOUT,
+            is_request_timeout_set: false,
+            connect_limit: Self::CONNECT_TIMEOUT,
+            is_connect_timeout_set: false,
             clock_margin: Duration::from_secs(5),
             kubeconfig: None,
         }
@@ -80,11 +80,11 @@ impl KubernetesOptions {
         self
     }
 
-    /// Sets the limit per request.
+    /// Sets the request timeout.
     #[must_use]
     pub const fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
-        self.is_request_limit_set = true;
+        self.is_request_timeout_set = true;
         self
     }
 
@@ -92,7 +92,7 @@ impl KubernetesOptions {
     #[must_use]
     pub const fn with_connect_limit(mut self, limit: Duration) -> Self {
         self.connect_limit = limit;
-        self.is_connect_limit_set = true;
+        self.is_connect_timeout_set = true;
         self
     }
 
@@ -103,27 +103,27 @@ impl KubernetesOptions {
         self
     }
 
-    pub(crate) fn has_default_request_limit(&self) -> bool {
-        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
+    pub(crate) fn has_default_request_timeout(&self) -> bool {
+        !self.is_request_timeout_set && self.request_limit == Self::REQUEST_TIMEOUT
     }
 
-    fn has_default_connect_limit(&self) -> bool {
-        !self.is_connect_limit_set && self.connect_limit == Self::CONNECT_LIMIT
+    fn has_default_connect_timeout(&self) -> bool {
+        !self.is_connect_timeout_set && self.connect_limit == Self::CONNECT_TIMEOUT
     }
 
-    pub(crate) fn handshake_limit(&self) -> Duration {
+    pub(crate) fn handshake_timeout(&self) -> Duration {
         self.connect_limit.max(self.request_limit)
     }
 
-    pub(crate) fn login_limit(&self) -> Duration {
-        let limit = self.handshake_limit();
-        if self.has_default_connect_limit() { limit.max(Self::LOGIN_LIMIT) } else { limit }
+    pub(crate) fn login_timeout(&self) -> Duration {
+        let limit = self.handshake_timeout();
+        if self.has_default_connect_timeout() { limit.max(Self::LOGIN_TIMEOUT) } else { limit }
     }
 
-    /// The server checks the login with the first request, so that is a part of connecting.
-    pub(crate) fn first_request_limit(&self) -> Duration {
-        let is_only_request_set = self.has_default_connect_limit() && !self.has_default_request_limit();
-        if is_only_request_set { self.request_limit } else { self.handshake_limit() }
+    /// The server checks the login with the first request, so that request counts as part of connecting.
+    pub(crate) fn first_request_timeout(&self) -> Duration {
+        let is_only_request_set = self.has_default_connect_timeout() && !self.has_default_request_timeout();
+        if is_only_request_set { self.request_limit } else { self.handshake_timeout() }
     }
 }
 
@@ -133,7 +133,6 @@ impl Default for KubernetesOptions {
     }
 }
 
-/// Where a kubeconfig comes from.
 #[derive(Clone)]
 pub(crate) enum Source {
     File(PathBuf),
@@ -144,7 +143,7 @@ impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(path) => path.fmt(f),
-            // It contains the login.
+            // The text contains credentials.
             Self::Text(_) => f.write_str("<text>"),
         }
     }

@@ -23,13 +23,14 @@ pub(crate) const NAME: &str = "kubernetes";
 pub(crate) struct Problem {
     pub(crate) kind: ErrorKind,
     pub(crate) effect: Effect,
-    /// Whether the server has said that the user lacks a right.
+    /// Whether the server has said that the user lacks a permission.
     pub(crate) is_forbidden: bool,
     /// Whether the request has timed out, or the server could not reach a webhook.
     pub(crate) may_be_webhook: bool,
     /// Whether the cause can end without a change to the client, provided that it has connected before.
     is_temporary: bool,
-    /// Whether the login has failed, or a right has gone. Once the client has connected, that counts as an outage.
+    /// Whether the login has failed, or a permission was revoked. Once the client has connected, that counts as an
+    /// outage.
     is_about_access: bool,
     message: String,
     source: Option<Arc<dyn StdError + Send + Sync>>,
@@ -59,7 +60,8 @@ impl Problem {
         Self::new(ErrorKind::InvalidInput, message)
     }
 
-    /// The files of a login may be in the middle of a rotation.
+    /// An unusable kubeconfig. Once connected, this counts as an outage, because its files may be in the middle of a
+    /// rotation.
     pub(crate) fn unusable(cause: impl Display) -> Self {
         Self { is_about_access: true, ..Self::invalid(format!("the kubeconfig cannot be used: {cause}")) }
     }
@@ -74,16 +76,18 @@ impl Problem {
         self
     }
 
-    pub(crate) fn no_answer(server: &str, limit: Duration) -> Self {
-        let message = format!("{server} did not answer within {limit:?}; check the API server and the network");
+    pub(crate) fn no_answer(server: &str, max_wait: Duration) -> Self {
+        let message = format!("{server} did not answer within {max_wait:?}; check the API server and the network");
         Self { may_be_webhook: true, ..Self::unavailable(message) }
     }
 
-    pub(crate) fn no_connection(server: &str, limit: Duration) -> Self {
-        Self::unavailable(format!("cannot connect to {server} within {limit:?}; check the API server and the network"))
+    pub(crate) fn no_connection(server: &str, max_wait: Duration) -> Self {
+        Self::unavailable(format!(
+            "cannot connect to {server} within {max_wait:?}; check the API server and the network"
+        ))
     }
 
-    /// The same refusal of a request that has worked before.
+    /// Makes a refusal temporary, because the same request has succeeded before.
     pub(crate) fn after_success(self) -> Self {
         Self {
             is_about_access: self.is_about_access || self.is_forbidden,
@@ -93,16 +97,16 @@ impl Problem {
         }
     }
 
-    /// The same refusal by a server that is starting or lacks its etcd, and so may refuse anything.
+    /// Turns a refusal into an outage. A server that is starting or cannot reach its etcd may refuse any request.
     pub(crate) fn while_unready(&self, server: &str) -> Self {
-        Self::unavailable(format!("{server} does not say that it is ready, so this may pass: {}", self.message))
+        Self::unavailable(format!("{server} does not say that it is ready, so this may be temporary: {}", self.message))
     }
 
-    pub(crate) fn slow_login(limit: Duration) -> Self {
-        Self::unavailable(format!("the login of the kubeconfig took more than {limit:?}; check its plug-in"))
+    pub(crate) fn slow_login(max_wait: Duration) -> Self {
+        Self::unavailable(format!("the login of the kubeconfig took more than {max_wait:?}; check its plug-in"))
     }
 
-    /// After the first connection, this is usually a proxy that has lost its route.
+    /// A reply that no API server would send. Once connected, the usual cause is a proxy that has lost its route.
     pub(crate) fn unexpected(server: &str, what: &str) -> Self {
         Self::new(
             ErrorKind::Backend,
@@ -113,7 +117,7 @@ impl Problem {
 
     /// No connection could be opened, so nothing was sent.
     pub(crate) fn of_handshake(error: BoxError, server: &str) -> Self {
-        let cause = first_cause(&*error);
+        let cause = root_cause(&*error);
         let problem = if let Some(tls) = causes(&*error).find_map(|cause| cause.downcast_ref()) {
             Self::new(ErrorKind::Rejected, format!("TLS with {server} failed ({cause}); {}", remedy(tls))).temporary()
         } else {
@@ -123,7 +127,7 @@ impl Problem {
     }
 
     pub(crate) fn of_connection(error: hyper::Error, server: &str) -> Self {
-        let message = format!("the connection to {server} was lost ({})", first_cause(&error));
+        let message = format!("the connection to {server} was lost ({})", root_cause(&error));
         Self { source: Some(Arc::new(error)), ..Self::unavailable(message) }
     }
 
@@ -140,7 +144,7 @@ impl Problem {
     }
 
     /// The errors of kube quote what the command of an `auth-provider` has printed, which may be a token. So they are
-    /// no source.
+    /// not kept as the error's source.
     pub(crate) fn of_provider(error: &(dyn StdError + 'static)) -> Self {
         match error.downcast_ref() {
             Some(AuthError::AuthExecRun { out, .. }) => Self::failed_plug_in(out.status, &out.stderr),
@@ -152,7 +156,7 @@ impl Problem {
         Self::failed_login(format!("its plug-in ended with {status}")).quoting(stderr)
     }
 
-    /// Adds what a plug-in has told its user.
+    /// Appends the standard error of a plug-in.
     pub(crate) fn quoting(self, stderr: &[u8]) -> Self {
         match String::from_utf8_lossy(stderr).trim() {
             "" => self,
@@ -172,7 +176,7 @@ impl Problem {
         Self { is_about_access: true, ..Self::new(ErrorKind::Rejected, message) }
     }
 
-    /// The server has answered a request with an error. `if_sent` is its effect if it may have been applied.
+    /// The server has answered a request with an error. `if_sent` is the effect if the request may have been applied.
     pub(crate) fn of_answer(code: StatusCode, body: &[u8], server: &str, namespace: &str, if_sent: Effect) -> Self {
         let status = status_in(body);
         let said = status.as_ref().and_then(|status| status.message.as_deref());
@@ -188,7 +192,8 @@ impl Problem {
             }
             403 if let Some(verb) = missing_verb(said) => {
                 let role = role(namespace);
-                let message = format!("the right `{verb}` is missing ({said}); bind this Role to the user: {role}");
+                let message =
+                    format!("the permission `{verb}` is missing ({said}); bind this Role to the user: {role}");
                 Self { is_forbidden: true, ..rejected(message) }
             }
             404 if kind_in(body).as_deref() == Some("namespaces") => {
@@ -211,7 +216,7 @@ impl Problem {
     }
 
     pub(crate) fn into_error(self, operation: &'static str, key: Option<&LockKey>) -> Error {
-        // At the start, the same answers mean a wrong address or login, for which no candidate should wait.
+        // While connecting, these failures mean a wrong address or login, so a candidate must not wait for them to end.
         let has_connected = operation != "connect";
         let kind = if self.is_about_access && has_connected { ErrorKind::Unavailable } else { self.kind };
         let mut error = Error::new(kind, self.effect, NAME, operation, self.message);
@@ -225,7 +230,7 @@ impl Problem {
     }
 }
 
-/// What the API server says in an error. None if the body is something else, such as the page of a proxy.
+/// What the API server says in an error. `None` if the body is something else, such as the page of a proxy.
 pub(crate) fn status_in(body: &[u8]) -> Option<Status> {
     serde_json::from_slice(body).ok().filter(|status: &Status| status.code.is_some())
 }
@@ -246,10 +251,10 @@ fn missing_verb(said: &str) -> Option<&str> {
 
 /// What to do about a failure of TLS. rustls refuses some certificates that kubectl accepts.
 fn remedy(error: &rustls::Error) -> &'static str {
-    // rustls has no variant for the first one.
+    // rustls has no variant for `CaUsedAsEndEntity`, so match the `Debug` output.
     let name = format!("{error:?}");
     if name.contains("CaUsedAsEndEntity") {
-        "the certificate is an authority itself, so name it in `certificate-authority`, or issue it again with CA:FALSE"
+        "the certificate is itself a CA, so name it in `certificate-authority`, or issue it again with CA:FALSE"
     } else if name.contains("UnsupportedSignatureAlgorithm") || name.contains("HandshakeFailure") {
         "rustls needs TLS 1.2 or later, and certificates with RSA from 2048 bits, P-256, P-384 or Ed25519"
     } else if name.contains("UnknownIssuer") {
@@ -259,7 +264,7 @@ fn remedy(error: &rustls::Error) -> &'static str {
     }
 }
 
-fn first_cause(error: &(dyn StdError + 'static)) -> String {
+fn root_cause(error: &(dyn StdError + 'static)) -> String {
     causes(error).last().map(ToString::to_string).unwrap_or_default()
 }
 

@@ -25,7 +25,7 @@ const KEY: &str = "hasp/key";
 const CLAIM: &str = "hasp/claim";
 const TOKEN: &str = "hasp/token";
 
-/// Who writes, in the managed fields of a Lease.
+/// Hasp's name as a field manager, in the `managedFields` of a Lease.
 pub(crate) const MANAGER: &str = "hasp";
 
 /// A Lease as the server has sent it.
@@ -65,7 +65,7 @@ impl Record {
         self.spec.holder_identity.as_deref().filter(|holder| !holder.is_empty())
     }
 
-    /// The holder's claim id, unless it is another program.
+    /// The holder's claim id, or `None` if the holder is not a Hasp client.
     fn claim(&self) -> Option<&str> {
         self.annotation(CLAIM).filter(|claim| claim.len() == 32 && self.holder().is_some_and(|at| at.ends_with(claim)))
     }
@@ -88,20 +88,21 @@ impl Record {
         self.terms().map_or_else(|| self.ttl_in_spec(), |(_, terms)| terms.ttl)
     }
 
-    /// The ttl that a write has got. An admission webhook may have shortened the one that other clients read.
+    /// The ttl that the holder may rely on. An admission webhook may have shortened the ttl in the spec, which other
+    /// clients read.
     pub(crate) fn granted_ttl(&self) -> Duration {
         self.ttl().min(self.ttl_in_spec())
     }
 
-    /// As in client-go, a holder without one has no lease.
+    /// `leaseDurationSeconds`. As in client-go, a missing value counts as zero.
     fn ttl_in_spec(&self) -> Duration {
         Duration::from_secs(self.spec.lease_duration_seconds.and_then(|seconds| seconds.try_into().ok()).unwrap_or(0))
     }
 
-    /// The holder's token, if the Lease tells it.
+    /// The holder's token, if the Lease shows it.
     ///
-    /// The token of a new Lease is its first version, which only the next write can save. Until then it is the present
-    /// version, unless another program has written since.
+    /// The token of a new Lease is its first version, which only the next write can save. Until then the token is the
+    /// present version, unless another program has written since.
     fn token(&self) -> Option<FencingToken> {
         self.claim()?;
         let is_first_version = matches!(self.managed_fields(), [only] if age::is_ours(only));
@@ -113,7 +114,7 @@ impl Record {
         token_from(self.annotation(TOKEN)?, 0)
     }
 
-    /// The token for a claim that holds or takes this Lease. None if the version is no suitable number.
+    /// The token for a claim that holds or takes this Lease. `None` if the version is not a suitable number.
     ///
     /// A write succeeds only on this version, and gets a greater one. So one more than this version is greater than
     /// every earlier token, and less than every later one. Versions grow across the whole cluster. Kubernetes promises
@@ -126,8 +127,8 @@ impl Record {
         }
     }
 
-    /// Whether both show the same grant, which may have been renewed in between. After a forced release, a late request
-    /// can create the Lease again with the same holder.
+    /// Whether both records show the same grant, which may have been renewed in between. After a forced release, a late
+    /// request can create the Lease again with the same holder.
     pub(crate) fn has_grant_of(&self, earlier: &Self) -> bool {
         let (now, before) = (&self.spec, &earlier.spec);
         // A manifest may have reset a field of the spec.
@@ -170,7 +171,8 @@ impl Record {
         seen
     }
 
-    /// Whether a release deletes the Lease. With a finalizer, it would stay with its holder.
+    /// Whether a release deletes the Lease. A Lease with a finalizer would outlast its deletion, and still name its
+    /// holder.
     pub(crate) fn is_temporary(&self) -> bool {
         self.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(TEMPORARY))
             && self.metadata.finalizers.as_ref().is_none_or(Vec::is_empty)
@@ -188,7 +190,8 @@ impl Record {
             annotations: name::is_hashed(&name).then(|| [(KEY.to_owned(), claim.key.to_string())].into()),
             labels: Some([(TEMPORARY.to_owned(), "true".to_owned())].into()),
             name: Some(name),
-            // No Lease has this version, so the PUT can only create. Unlike a POST, a Role can limit it to a name.
+            // No Lease has this version, so the PUT can only create. A Role can restrict a PUT to one name, but not a
+            // POST.
             resource_version: Some("1".to_owned()),
             ..ObjectMeta::default()
         };
@@ -229,8 +232,8 @@ impl Record {
 
     /// A copy for the next write. It has the version and the uid, so the server refuses it if anything has changed.
     fn next(&self) -> Lease {
-        // The server keeps its entries if a write has none. But it notes no times on a Lease without entries, such as
-        // one that was created empty, until a write brings the first.
+        // If a write has no `managedFields`, the server keeps the stored ones. But it records no times for a Lease that
+        // has none, such as a Lease that was created empty. So in that case the write adds the first entry.
         let first = || ManagedFieldsEntry {
             api_version: Some("coordination.k8s.io/v1".to_owned()),
             fields_type: Some("FieldsV1".to_owned()),

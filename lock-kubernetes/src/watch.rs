@@ -30,14 +30,13 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// Notes a record that has just arrived.
     pub(crate) fn observe(&self, record: Record) -> Observation {
         observe(&mut self.observation(), record).clone()
     }
 
-    /// Follows the Lease from its last record on. While it cannot, the waiter polls.
+    /// Watches the Lease, from the last version seen. While the watch fails, the waiter polls.
     pub(crate) async fn follow(&self, api: &Api, name: &str, refused: &Once) -> Infallible {
-        /// The pause after the server has said that a right is missing.
+        /// The pause after the server has said that a permission is missing.
         const AFTER_REFUSAL: Duration = Duration::from_secs(60);
 
         let mut version = self.observation().as_ref().map(|seen| seen.record.version().to_owned());
@@ -47,11 +46,12 @@ impl Watch {
                 Ok(Some(last)) => version = Some(last),
                 // The server no longer has the changes since that version (410). The list shows what was missed.
                 Ok(None) if is_resumed => continue,
-                // A server that is starting refuses a watch too, which the list finds out.
+                // A server that is starting also refuses a watch. So trust a refusal only after a list, which checks
+                // for that case.
                 Err(problem) if problem.is_forbidden && !is_resumed => {
-                    refused.call_once(
-                        || tracing::warn!(name: NO_DANGER, "the right `watch` or `list` is missing, so waiters poll"),
-                    );
+                    refused.call_once(|| {
+                        tracing::warn!(name: NO_DANGER, "the permission `watch` or `list` is missing, so waiters poll");
+                    });
                     sleep(AFTER_REFUSAL).await;
                 }
                 Ok(None) | Err(_) => self.signal.doubt(),
@@ -60,7 +60,7 @@ impl Watch {
         }
     }
 
-    /// One watch. Returns the version at which the next one begins, or none if the server has ended it with an error.
+    /// One watch. Returns the version at which the next one begins, or `None` if the server has ended it with an error.
     async fn round(&self, api: &Api, name: &str, version: Option<String>) -> Result<Option<String>, Problem> {
         let version = match version {
             Some(version) => version,
@@ -72,10 +72,10 @@ impl Watch {
         };
         let sent_at = Moment::now();
         let events = api.watch(name, &version, PROOF_INTERVAL).await?;
-        self.signal.prove(sent_at, api.client.read_limit());
-        let limit = PROOF_INTERVAL.saturating_add(api.client.read_limit());
-        let read = timeout(limit, self.read(api, events, version)).await;
-        read.map_err(|_| Problem::no_answer(api.server(), limit))?
+        self.signal.prove(sent_at, api.client.read_timeout());
+        let max_wait = PROOF_INTERVAL.saturating_add(api.client.read_timeout());
+        let read = timeout(max_wait, self.read(api, events, version)).await;
+        read.map_err(|_| Problem::no_answer(api.server(), max_wait))?
     }
 
     async fn read(&self, api: &Api, mut events: Events, mut version: String) -> Result<Option<String>, Problem> {
@@ -105,7 +105,7 @@ impl Watch {
         version
     }
 
-    /// Wakes the waiter if the lock is free, or may end before the waiter's timer. A renewal needs no request.
+    /// Wakes the waiter if the lock is free, or may expire before the waiter's timer. A renewal does not wake it.
     fn changed(&self, record: Option<Record>) {
         let mut observation = self.observation();
         let before = observation.as_ref().map(|seen| seen.record.ttl());

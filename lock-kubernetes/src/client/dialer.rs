@@ -45,11 +45,11 @@ impl Dialer {
         if !config.proxy_url.iter().all(is_known) {
             return Err(Problem::invalid("the URL of the proxy must begin with http, https or socks5"));
         }
-        // kube panics if the program enables two providers of rustls and chooses none. There is always ring.
+        // kube panics if the program enables two providers of rustls and chooses none. Ring is always available.
         let _has_provider = lock_core::tls::install_provider();
         config.auth_info = AuthInfo::default();
         let mut tls = config.rustls_client_config().map_err(|error| Problem::of_configuration(&error))?;
-        // In a pod, kube has a verifier that reads the authority again.
+        // In a pod, keep kube's own verifier, which reloads the CA certificate.
         let named = config.root_cert.filter(|_| !config.accept_invalid_certs && config.root_cert_file.is_none());
         if let Some(verifier) = lock_core::tls::verifier(named.into_iter().flatten().map(Into::into).collect()) {
             tls.dangerous().set_certificate_verifier(verifier);
@@ -60,19 +60,19 @@ impl Dialer {
         }
         let name: Arc<dyn ResolveServerName + Send + Sync> = match config.tls_server_name.map(TryInto::try_into) {
             Some(Ok(name)) => Arc::new(FixedServerNameResolver::new(name)),
-            Some(Err(_)) => return Err(Problem::unusable("`tls-server-name` is no host name")),
+            Some(Err(_)) => return Err(Problem::unusable("`tls-server-name` is not a host name")),
             None => Arc::new(DefaultServerNameResolver::default()),
         };
         let certificate = identity.map(|identity| identity.chain.into());
         Ok(Self { url: config.cluster_url, proxy: config.proxy_url, tls: Arc::new(tls), name, certificate })
     }
 
-    /// The addresses of a name share `limit`.
-    pub(super) async fn dial(&self, limit: Duration) -> Result<SendRequest<String>, BoxError> {
+    /// Connects. If the host has several addresses, `max_wait` is divided among them.
+    pub(super) async fn dial(&self, max_wait: Duration) -> Result<SendRequest<String>, BoxError> {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(limit));
+        tcp.set_connect_timeout(Some(max_wait));
         let url = self.url.clone();
         let stream: Box<dyn Stream> = match &self.proxy {
             None => Box::new(self.secure(tcp).oneshot(url).await?),
@@ -86,7 +86,7 @@ impl Dialer {
             }
             Some(proxy) => {
                 let socks = SocksV5::new(proxy.clone(), tcp);
-                // hyper offers a proxy only one way to log in, and it may want no password.
+                // hyper offers the proxy only one login method at a time, so try without the password first.
                 Box::new(match (self.secure(socks.clone()).oneshot(url.clone()).await, login_in(proxy)) {
                     (Err(_), Some((user, password))) => {
                         self.secure(socks.with_auth(user.try_into()?, password.try_into()?)).oneshot(url).await?
@@ -96,7 +96,7 @@ impl Dialer {
             }
         };
         let (sender, connection) = http1::handshake(stream).await?;
-        // It ends with its sender, or when a request is dropped.
+        // The task ends when the sender or a running request is dropped.
         tokio::spawn(connection);
         Ok(sender)
     }
@@ -108,8 +108,8 @@ impl Dialer {
 }
 
 impl Identity {
-    /// The usual way of rustls refuses a certificate that it cannot parse, such as one of X.509 version 1. But only the
-    /// server has to.
+    /// Avoids the usual constructor of rustls, which refuses a certificate that it cannot parse, such as X.509 version
+    /// 1. Only the server needs to parse a client certificate.
     fn certified_key(&self, provider: &CryptoProvider) -> Result<CertifiedKey, &'static str> {
         let chain = CertificateDer::pem_slice_iter(&self.chain).collect::<Result<Vec<_>, _>>().ok();
         let chain = chain.filter(|chain| !chain.is_empty()).ok_or("the client certificate is not in PEM")?;

@@ -22,33 +22,33 @@ use super::plug_in::{self, Credential};
 use crate::kubeconfig::read_text;
 use crate::problem::Problem;
 
-/// How often files are read again, and how long before its end the credential of a plug-in is replaced.
-const MINUTE: Duration = Duration::from_secs(60);
+/// How often files are read again, and how long before its expiry a plug-in's credential is replaced.
+const REFRESH_TIME: Duration = Duration::from_secs(60);
 
-/// The credentials at one time.
+/// One set of credentials, which is used until the next login replaces it.
 pub(super) struct Login {
     pub(super) dialer: Dialer,
     base: BaseUriLayer,
     authorization: Option<AuthLayer>,
     impersonation: ExtraHeadersLayer,
-    /// How long it took to get them, rounded down to a second.
+    /// How long the login took, rounded down to a second.
     pub(super) took: Duration,
-    /// From when the next login is made in the background.
+    /// When to start the next login in the background.
     pub(super) due_at: Moment,
-    /// From when requests wait for the next one.
-    pub(super) ends_at: Moment,
+    /// When the credentials expire. From then on, requests wait for the next login.
+    pub(super) expires_at: Moment,
 }
 
 impl Login {
     /// Reads the files, or runs the plug-in. This blocks its thread.
-    pub(super) async fn new(mut config: Config, limit: Duration) -> Result<Self, Problem> {
+    pub(super) async fn new(mut config: Config, max_wait: Duration) -> Result<Self, Problem> {
         let (began, user) = (Moment::now(), &mut config.auth_info);
-        // kube takes care of these itself.
+        // kube itself handles an `auth-provider`, and a user name with a password.
         let has_other = user.auth_provider.is_some() || user.username.is_some() && user.password.is_some();
         let stored = if has_other { None } else { stored_token(user)? };
         let plug_in = user.exec.take().filter(|_| !has_other && stored.is_none());
         let credential = match &plug_in {
-            Some(plug_in) => plug_in::run(plug_in, limit).await?,
+            Some(plug_in) => plug_in::run(plug_in, max_wait).await?,
             None => Credential { token: stored, ..Credential::default() },
         };
         user.token =
@@ -60,14 +60,14 @@ impl Login {
             Some((chain, key)) if !chain.is_empty() => Some(Identity { chain: chain.into(), key: key.into() }),
             _ => stored_identity(user)?,
         };
-        // Some plug-ins write the end of the year 9999, which is no `Timestamp`.
-        let (due, life) = match credential.expiration_timestamp.and_then(|end| end.parse::<Timestamp>().ok()) {
+        // Some plug-ins write the end of the year 9999, which a `Timestamp` cannot hold. That counts as no expiry.
+        let (due, lifetime) = match credential.expiration_timestamp.and_then(|end| end.parse::<Timestamp>().ok()) {
             Some(end) => {
-                let life = Duration::try_from(end.duration_since(Timestamp::now())).unwrap_or_default();
-                (life.saturating_sub(MINUTE).max(life / 2), life)
+                let lifetime = Duration::try_from(end.duration_since(Timestamp::now())).unwrap_or_default();
+                (lifetime.saturating_sub(REFRESH_TIME).max(lifetime / 2), lifetime)
             }
             None if has_other || plug_in.is_some() => (Duration::MAX, Duration::MAX),
-            None => (MINUTE, MINUTE),
+            None => (REFRESH_TIME, REFRESH_TIME),
         };
         Ok(Self {
             dialer: Dialer::new(config.clone(), identity)?,
@@ -76,7 +76,7 @@ impl Login {
             impersonation: config.extra_headers_layer().map_err(|error| Problem::of_configuration(&error))?,
             took: Duration::from_secs(Moment::now().saturating_duration_since(began).as_secs()),
             due_at: Moment::now().saturating_add(due),
-            ends_at: Moment::now().saturating_add(life),
+            expires_at: Moment::now().saturating_add(lifetime),
         })
     }
 
@@ -96,7 +96,7 @@ impl Login {
     }
 }
 
-/// As in kubectl, the file wins over a token beside it, unless it cannot be read.
+/// As in kubectl, `tokenFile` takes precedence over `token`, unless the file is empty or cannot be read.
 fn stored_token(user: &mut AuthInfo) -> Result<Option<String>, Problem> {
     let inline = user.token.as_ref().map(|token| token.expose_secret().to_owned());
     let Some(file) = user.token_file.take() else { return Ok(inline) };
@@ -108,7 +108,7 @@ fn stored_token(user: &mut AuthInfo) -> Result<Option<String>, Problem> {
     }
 }
 
-/// Removes what editors add to a token. kube panics if it is no valid header.
+/// Removes byte order marks and line breaks from a token. kube panics if the token is not a valid header value.
 fn clean(token: &str) -> Result<String, Problem> {
     let token: String = token.split(['\u{feff}', '\r', '\n']).map(str::trim).collect();
     match HeaderValue::from_str(&token) {

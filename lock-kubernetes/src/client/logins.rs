@@ -1,4 +1,4 @@
-//! Keeps a login, and replaces it before it ends.
+//! Keeps a login, and replaces it before it expires.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -15,51 +15,51 @@ use tokio::sync::oneshot;
 use super::login::Login;
 use crate::problem::Problem;
 
-/// The shortest time between two logins that nobody waits for, and the pause after one has failed.
-const PAUSE: Duration = Duration::from_secs(5);
+/// The shortest time between two background logins, and the pause after a failed login.
+const MIN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The time that a login gets after its limit to kill its plug-in.
-const KILL: Duration = Duration::from_secs(1);
+/// The extra time in which a login that has timed out can kill its plug-in.
+const KILL_GRACE: Duration = Duration::from_secs(1);
 
-/// A login that is being made. All that wait for it share the work, and none of them can cancel it.
-type Next = Shared<BoxFuture<'static, Result<Arc<Login>, Problem>>>;
+/// A login in progress. All requests that wait for it share it, and none of them can cancel it.
+type PendingLogin = Shared<BoxFuture<'static, Result<Arc<Login>, Problem>>>;
 
-pub(super) struct Logins {
+pub(super) struct LoginCache {
     /// Read once. If the kubeconfig led to another cluster later, a lock could have a holder in each.
     config: Config,
-    limit: Duration,
+    max_wait: Duration,
     state: Mutex<State>,
 }
 
 struct State {
     current: Arc<Login>,
-    next: Option<Next>,
-    /// When the next login began, or else when the last one was seen to have ended.
+    next: Option<PendingLogin>,
+    /// When the pending login began. Without one, when the result of the last login was collected.
     changed_at: Moment,
     has_failed: bool,
 }
 
-impl Logins {
-    /// Logs in for the first time. Each login may take `limit`.
-    pub(super) async fn new(config: Config, limit: Duration) -> Result<Self, Problem> {
-        let first = timeout(limit.saturating_add(KILL), log_in(config.clone(), limit));
-        let current = first.await.map_err(|_| Problem::slow_login(limit))??;
+impl LoginCache {
+    /// Logs in for the first time. Each login may take `max_wait`.
+    pub(super) async fn new(config: Config, max_wait: Duration) -> Result<Self, Problem> {
+        let first = timeout(max_wait.saturating_add(KILL_GRACE), log_in(config.clone(), max_wait));
+        let current = first.await.map_err(|_| Problem::slow_login(max_wait))??;
         let state = State { current, next: None, changed_at: Moment::now(), has_failed: false };
-        Ok(Self { config, limit, state: Mutex::new(state) })
+        Ok(Self { config, max_wait, state: Mutex::new(state) })
     }
 
     pub(super) fn last(&self) -> Arc<Login> {
         Arc::clone(&self.state().current)
     }
 
-    /// The login for a request. If one that has ended cannot be replaced, the server decides whether it still counts.
-    pub(super) async fn current(&self, patience: Duration) -> Arc<Login> {
+    /// The login for a request. If an expired login cannot be replaced, it is used anyway, and the server decides.
+    pub(super) async fn current(&self, extra_wait: Duration) -> Arc<Login> {
         let (login, has_just_failed) = {
             let state = self.state();
-            (Arc::clone(&state.current), state.has_failed && !state.has_paused())
+            (Arc::clone(&state.current), state.has_failed && !state.may_refresh())
         };
-        if login.ends_at <= Moment::now() && !has_just_failed {
-            return self.replace(&login, patience).await.unwrap_or(login);
+        if login.expires_at <= Moment::now() && !has_just_failed {
+            return self.replace(&login, extra_wait).await.unwrap_or(login);
         }
         if login.due_at <= Moment::now() {
             self.refresh();
@@ -70,13 +70,13 @@ impl Logins {
     /// Logs in again in the background, unless that has just happened.
     pub(super) fn refresh(&self) {
         let mut state = self.state();
-        if state.has_paused() {
+        if state.may_refresh() {
             drop(self.next(&mut state));
         }
     }
 
-    /// Returns a later login than `used`. Waits for it as long as that one took, plus `patience`.
-    pub(super) async fn replace(&self, used: &Arc<Login>, patience: Duration) -> Result<Arc<Login>, Problem> {
+    /// Returns a newer login than `used`. Waits for as long as `used` took, plus `extra_wait`.
+    pub(super) async fn replace(&self, used: &Arc<Login>, extra_wait: Duration) -> Result<Arc<Login>, Problem> {
         let next = {
             let mut state = self.state();
             if !Arc::ptr_eq(&state.current, used) {
@@ -84,19 +84,19 @@ impl Logins {
             }
             self.next(&mut state)
         };
-        let limit = patience.saturating_add(used.took);
-        timeout(limit, next).await.map_err(|_| Problem::slow_login(limit))?
+        let max_wait = extra_wait.saturating_add(used.took);
+        timeout(max_wait, next).await.map_err(|_| Problem::slow_login(max_wait))?
     }
 
-    fn next(&self, state: &mut State) -> Next {
+    fn next(&self, state: &mut State) -> PendingLogin {
         let start = || {
             state.changed_at = Moment::now();
-            log_in(self.config.clone(), self.limit)
+            log_in(self.config.clone(), self.max_wait)
         };
         state.next.get_or_insert_with(start).clone()
     }
 
-    /// The state, with the outcome of a login that has ended meanwhile.
+    /// Locks the state, and collects the result of a login that has finished.
     fn state(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(outcome) = state.next.clone().and_then(FutureExt::now_or_never) {
@@ -104,8 +104,8 @@ impl Logins {
             if let Ok(login) = outcome {
                 state.current = login;
             }
-        } else if state.changed_at.saturating_add(self.limit).saturating_add(KILL) <= Moment::now() {
-            // It hangs, for example on a file.
+        } else if state.changed_at.saturating_add(self.max_wait).saturating_add(KILL_GRACE) <= Moment::now() {
+            // Give up a login that hangs, for example while it reads a file.
             state.next = None;
         }
         state
@@ -113,18 +113,18 @@ impl Logins {
 }
 
 impl State {
-    fn has_paused(&self) -> bool {
-        self.changed_at.saturating_add(PAUSE) <= Moment::now()
+    fn may_refresh(&self) -> bool {
+        self.changed_at.saturating_add(MIN_INTERVAL) <= Moment::now()
     }
 }
 
-/// The login has its own thread, so it goes on if its caller gives up or that runtime ends. `hasp run` also tells a
-/// plug-in from its command by the thread that has started it.
-fn log_in(config: Config, limit: Duration) -> Next {
+/// Logs in on a new thread, so that the login continues if its caller gives up or the caller's runtime ends. `hasp run`
+/// also relies on this: it distinguishes a plug-in from the user's command by the thread that started it.
+fn log_in(config: Config, max_wait: Duration) -> PendingLogin {
     let (sender, outcome) = oneshot::channel();
     let started = thread::Builder::new().name("hasp-login".to_owned()).spawn(move || {
         let runtime = Builder::new_current_thread().enable_all().build().map_err(Problem::unstarted_login);
-        drop(sender.send(runtime.and_then(|runtime| runtime.block_on(Login::new(config, limit)))));
+        drop(sender.send(runtime.and_then(|runtime| runtime.block_on(Login::new(config, max_wait)))));
     });
     let login = async move {
         started.map_err(Problem::unstarted_login)?;

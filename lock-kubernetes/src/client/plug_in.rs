@@ -1,4 +1,4 @@
-//! Runs the credential plug-in of a kubeconfig. kube would run it three times for each client, and without a limit.
+//! Runs the credential plug-in of a kubeconfig. kube would run it three times for each client, and without a timeout.
 
 use std::io::{self, IsTerminal};
 use std::process::{ExitStatus, Stdio};
@@ -25,12 +25,12 @@ pub(super) struct Credential {
 }
 
 #[derive(Deserialize)]
-struct Printed {
+struct ExecCredential {
     status: Credential,
 }
 
-/// Kills a plug-in that takes longer than `limit`. No error quotes its arguments or its standard output.
-pub(super) async fn run(plug_in: &ExecConfig, limit: Duration) -> Result<Credential, Problem> {
+/// Kills a plug-in that takes longer than `max_wait`. No error quotes its arguments or its standard output.
+pub(super) async fn run(plug_in: &ExecConfig, max_wait: Duration) -> Result<Credential, Problem> {
     let program = plug_in.command.as_deref().ok_or_else(|| Problem::failed_login("its plug-in has no `command`"))?;
     let not_run = |cause: io::Error| {
         let hint = plug_in.install_hint.as_deref().filter(|hint| !hint.is_empty()).unwrap_or("check its `command`");
@@ -39,22 +39,22 @@ pub(super) async fn run(plug_in: &ExecConfig, limit: Duration) -> Result<Credent
     };
     let mut child = command(program, plug_in).spawn().map_err(not_run)?;
     let mut stderr = Vec::new();
-    let Ok(output) = timeout(limit, output_of(&mut child, &mut stderr)).await else {
+    let Ok(output) = timeout(max_wait, output_of(&mut child, &mut stderr)).await else {
         if child.start_kill().is_ok() {
-            drop(end_of(&mut child).await);
+            drop(wait_for_exit(&mut child).await);
         }
-        // It may have asked the user to do something.
-        return Err(Problem::slow_login(limit).quoting(&stderr));
+        // Quote the plug-in's messages, because it may have asked the user to do something.
+        return Err(Problem::slow_login(max_wait).quoting(&stderr));
     };
     let (status, stdout) = output.map_err(not_run)?;
     if !status.success() {
         return Err(Problem::failed_plug_in(status, &stderr));
     }
-    let printed = serde_saphyr::from_slice::<Printed>(&stdout);
+    let printed = serde_saphyr::from_slice::<ExecCredential>(&stdout);
     printed.map(|printed| printed.status).map_err(|_| Problem::failed_login("its plug-in printed no ExecCredential"))
 }
 
-/// Does not wait for the end of the standard error, which a helper of the plug-in may keep open.
+/// Does not wait for the end of the standard error, which a child process of the plug-in may keep open.
 async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<(ExitStatus, Vec<u8>)> {
     let pipe = child.stderr.take();
     let messages = async {
@@ -66,7 +66,7 @@ async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<(ExitS
     let output = async {
         let mut stdout = Vec::new();
         child.stdout.take().expect("it is a pipe").read_to_end(&mut stdout).await?;
-        Ok((end_of(child).await?, stdout))
+        Ok((wait_for_exit(child).await?, stdout))
     };
     tokio::select! {
         biased;
@@ -75,8 +75,8 @@ async fn output_of(child: &mut Child, stderr: &mut Vec<u8>) -> io::Result<(ExitS
     }
 }
 
-/// Before Linux 5.10, tokio's own wait needs SIGCHLD, which a program may block or handle itself.
-async fn end_of(child: &mut Child) -> io::Result<ExitStatus> {
+/// Polls for the exit. Before Linux 5.10, tokio's own wait needs SIGCHLD, which a program may block or handle itself.
+async fn wait_for_exit(child: &mut Child) -> io::Result<ExitStatus> {
     loop {
         if let Some(status) = child.try_wait()? {
             return Ok(status);
@@ -86,20 +86,20 @@ async fn end_of(child: &mut Child) -> io::Result<ExitStatus> {
 }
 
 fn command(program: &str, plug_in: &ExecConfig) -> Command {
-    // Otherwise the plug-in could read the input of this program.
+    // Pass on the standard input only if it is a terminal, so that the plug-in cannot consume this program's input.
     let is_interactive = plug_in.interactive_mode != Some(ExecInteractiveMode::Never) && io::stdin().is_terminal();
     let mut spec = json!({ "interactive": is_interactive });
     if let Some(cluster) = &plug_in.cluster {
         spec["cluster"] = json!(cluster);
     }
-    let question = json!({ "apiVersion": plug_in.api_version, "kind": "ExecCredential", "spec": spec });
+    let exec_info = json!({ "apiVersion": plug_in.api_version, "kind": "ExecCredential", "spec": spec });
     let variables = plug_in
         .env
         .iter()
         .flatten()
         .filter_map(|variable| Some((variable.get("name")?, variable.get("value").map_or("", String::as_str))));
     let mut command = Command::new(program);
-    command.args(plug_in.args.iter().flatten()).envs(variables).env("KUBERNETES_EXEC_INFO", question.to_string());
+    command.args(plug_in.args.iter().flatten()).envs(variables).env("KUBERNETES_EXEC_INFO", exec_info.to_string());
     command.stdout(Stdio::piped());
     if !is_interactive {
         command.stdin(Stdio::null()).stderr(Stdio::piped());

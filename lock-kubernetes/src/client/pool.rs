@@ -22,11 +22,11 @@ use crate::problem::Problem;
 const LONGEST_IDLE: Duration = Duration::from_secs(80);
 
 /// How many handshakes can outlast their requests.
-const HANDSHAKES: usize = 32;
+const MAX_HANDSHAKES: usize = 32;
 
 pub(super) struct Pool {
     server: String,
-    connect_limit: Duration,
+    connect_timeout: Duration,
     state: Mutex<State>,
     has_idle: Notify,
 }
@@ -43,13 +43,13 @@ pub(super) struct Connection {
     pub(super) sender: SendRequest<String>,
     certificate: Option<Arc<[u8]>>,
     opened_at: Moment,
-    /// None if it has never been in the pool.
+    /// `None` if the connection has never been in the pool.
     pub(super) idle_since: Option<Moment>,
 }
 
 impl Pool {
-    pub(super) fn new(server: String, connect_limit: Duration) -> Arc<Self> {
-        Arc::new(Self { server, connect_limit, state: Mutex::default(), has_idle: Notify::new() })
+    pub(super) fn new(server: String, connect_timeout: Duration) -> Arc<Self> {
+        Arc::new(Self { server, connect_timeout, state: Mutex::default(), has_idle: Notify::new() })
     }
 
     /// How long it took to open the last connection, rounded down to a second.
@@ -57,7 +57,7 @@ impl Pool {
         Duration::from_secs(self.state().last_handshake.as_secs())
     }
 
-    /// Opens a connection within the connect limit. A load balancer may choose a dead server, so another handshake
+    /// Opens a connection within the connect timeout. A load balancer may choose a dead server, so another handshake
     /// begins after each `pause`.
     pub(super) async fn open_first(self: &Arc<Self>, dialer: &Dialer, pause: Duration) -> Result<(), Problem> {
         let further = async {
@@ -100,13 +100,14 @@ impl Pool {
         self.has_idle.notify_waiters();
     }
 
-    /// A connection that was too late for its request is used last, because another may lead to a quicker server.
+    /// Adds a connection that was too late for its request. It is used last, because the others may lead to a quicker
+    /// server.
     pub(super) fn put_late(&self, connection: Connection) {
         self.state().idle.push_front(Connection { idle_since: Some(Moment::now()), ..connection });
         self.has_idle.notify_waiters();
     }
 
-    /// Closes the idle connections that were open when a request began that has failed. They are probably dead as well.
+    /// Closes the idle connections that are older than a failed request, because they are probably dead as well.
     pub(super) fn close_older(&self, than: Moment) {
         self.state().idle.retain(|idle| idle.opened_at > than);
     }
@@ -118,15 +119,15 @@ impl Pool {
         idle.pop_back()
     }
 
-    /// If the caller is gone, the connection goes into the pool.
+    /// Opens a connection. If the caller has given up, the connection goes into the pool.
     async fn open(self: &Arc<Self>, dialer: Dialer) -> Result<Connection, Problem> {
-        let (pool, server, limit) = (Arc::downgrade(self), self.server.clone(), self.connect_limit);
+        let (pool, server, max_wait) = (Arc::downgrade(self), self.server.clone(), self.connect_timeout);
         let (caller, opened) = oneshot::channel();
         let handshake = Box::pin(async move {
             let began = Moment::now();
-            let sender = match timeout(limit, dialer.dial(limit)).await {
+            let sender = match timeout(max_wait, dialer.dial(max_wait)).await {
                 Ok(sender) => sender.map_err(|error| Problem::of_handshake(error, &server)),
-                Err(_) => Err(Problem::no_connection(&server, limit)),
+                Err(_) => Err(Problem::no_connection(&server, max_wait)),
             };
             let (Some(pool), opened_at) = (pool.upgrade(), Moment::now()) else { return };
             let connection = sender.map(|sender| {
@@ -143,11 +144,11 @@ impl Pool {
         opened.await.unwrap_or_else(|_| Err(Problem::unavailable("the runtime has ended during a handshake")))
     }
 
-    /// Returns the handshake if too many are running.
+    /// Runs the handshake in a task. If too many are running, returns it for the caller to run.
     fn spawn<F: Future<Output = ()> + Send + 'static>(&self, handshake: F) -> Result<(), F> {
         let running = &mut self.state().handshakes;
         while running.try_join_next().is_some() {}
-        if running.len() >= HANDSHAKES {
+        if running.len() >= MAX_HANDSHAKES {
             return Err(handshake);
         }
         running.spawn(handshake);

@@ -1,7 +1,7 @@
 //! How long a lease still lasts by the server's clock, for a client that has not watched it.
 //!
-//! In `managedFields`, the server notes which fields each writer owns, and when it last changed one. That time and the
-//! header `Date` are rounded down to a second. `renewTime` itself comes from the writer's clock.
+//! In `managedFields`, the server records which fields each writer owns, and when it last changed one. That time and
+//! the header `Date` are rounded down to a second. `renewTime` itself comes from the writer's clock.
 
 use std::time::Duration;
 
@@ -18,18 +18,18 @@ const TTL: &str = "f:leaseDurationSeconds";
 
 const ROUNDING: Duration = Duration::from_secs(1);
 
-/// The least ttl of a holder without terms, if another program may have overwritten its own.
+/// The shortest ttl to assume for a holder without [`super::Terms`], if another program may have overwritten its ttl.
 const UNKNOWN_TTL: Duration = Duration::from_secs(3_600);
 
 impl Record {
-    /// How long a client that has just arrived had to wait when the server answered. None if the server does not tell.
+    /// How long a new client must wait, from the time of the reply. `None` if the server reports no times.
     pub(crate) fn remaining_by_server(&self, clock_margin: Duration) -> Option<Duration> {
-        Some(self.life(clock_margin).saturating_sub(self.age()?))
+        Some(self.lifetime(clock_margin).saturating_sub(self.age()?))
     }
 
-    /// Whether the lease had been over for this long.
+    /// Whether the lease had expired at least `ago` before the server answered.
     pub(crate) fn has_ended(&self, clock_margin: Duration, ago: Duration) -> bool {
-        self.age().is_some_and(|age| age >= self.life(clock_margin).saturating_add(ago))
+        self.age().is_some_and(|age| age >= self.lifetime(clock_margin).saturating_add(ago))
     }
 
     /// Whether the lock is held, as far as one reading can tell.
@@ -37,7 +37,7 @@ impl Record {
         self.holder().is_some() && !self.has_ended(clock_margin, Duration::ZERO)
     }
 
-    /// Whether the lease looks over, but only by a time that not every server moves with a renewal.
+    /// Whether the lease looks expired, but only by a timestamp that old servers do not update at a renewal.
     pub(crate) fn end_depends_on_server(&self) -> bool {
         self.holder().is_some() && self.terms_written_at().is_none() && self.has_ended(Duration::ZERO, Duration::ZERO)
     }
@@ -45,11 +45,11 @@ impl Record {
     /// Whether the lease was still running by its holder's clock.
     pub(crate) fn looks_renewed(&self) -> bool {
         let age = self.spec.renew_time.as_ref().and_then(|time| self.time_since(time.0));
-        age.is_none_or(|age| age < self.life(Duration::ZERO))
+        age.is_none_or(|age| age < self.lifetime(Duration::ZERO))
     }
 
     /// The same record without the server's time.
-    pub(crate) fn undated(self) -> Self {
+    pub(crate) fn without_server_time(self) -> Self {
         Self { answered_at: None, ..self }
     }
 
@@ -60,7 +60,8 @@ impl Record {
         Some(ttl.saturating_sub(age.saturating_sub(ROUNDING)))
     }
 
-    fn life(&self, clock_margin: Duration) -> Duration {
+    /// How long after the holder's last write the lock counts as held.
+    fn lifetime(&self, clock_margin: Duration) -> Duration {
         let terms = self.terms().map(|(_, terms)| terms);
         // client-go counts from the reply to its write, which may have taken almost a whole ttl.
         let ttl = if terms.is_some() || self.claim().is_some() { self.ttl() } else { self.ttl() * 2 };
@@ -94,7 +95,7 @@ impl Record {
         !is_own && self.last_write(TTL) >= self.spec_written_at()
     }
 
-    /// An apply that has changed nothing has no time.
+    /// When an owner of `field` last wrote. The server records no time for an apply that has changed nothing.
     fn last_write(&self, field: &str) -> Option<Timestamp> {
         self.owners(field).filter_map(time_of).max()
     }

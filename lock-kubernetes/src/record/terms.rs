@@ -1,8 +1,8 @@
 //! The annotation in which a holder states its lease: `hasp/lease.<version>: <claim id> <ttl> [released]`.
 //!
-//! A manifest may overwrite the ttl in the Lease's spec, but does not know this annotation. Its name has the version
-//! that the write has replaced, and so changes each time. Before Kubernetes 1.25, the server notes the time of a write
-//! only if it adds or removes a field.
+//! A manifest may overwrite the ttl in the Lease's spec, but does not know this annotation. The annotation's name
+//! contains the resource version before the write, so each write adds a new field. That matters before Kubernetes 1.25,
+//! where the server records the time of a write only if it adds or removes a field.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,18 +14,18 @@ const RELEASED: &str = "released";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Terms {
     pub(crate) ttl: Duration,
-    /// Whether it was a delayed release, after which nobody works under the lock.
+    /// Whether the write was a delayed release, after which nobody works under the lock.
     pub(crate) is_released: bool,
 }
 
 impl Terms {
-    /// The terms of a holder that is at work.
+    /// The terms of a holder that still works under the lock.
     pub(crate) const fn held(ttl: Duration) -> Self {
         Self { ttl, is_released: false }
     }
 
-    /// Finds the last terms of this holder, and the version in their name. Other clients keep those of earlier
-    /// holders, and an applied copy of the Lease may bring older ones back.
+    /// Finds the last terms of this holder, and the version in their name. There may be several annotations: other
+    /// programs keep those of earlier holders, and applying a saved copy of the Lease brings old ones back.
     pub(crate) fn read(annotations: &BTreeMap<String, String>, holder: &str) -> Option<(u64, Self)> {
         let all = annotations.iter().filter_map(|(name, text)| {
             let (version, mut words) = (name.strip_prefix(PREFIX)?.parse::<u64>().ok()?, text.split(' '));

@@ -1,4 +1,4 @@
-//! Kubeconfigs, logins, rights and limits, and what their errors say.
+//! Kubeconfigs, logins, permissions and timeouts, and what their errors say.
 
 use std::fs;
 
@@ -18,12 +18,12 @@ fn assert_says(error: &Error, kind: ErrorKind, part: &str) {
 }
 
 #[tokio::test]
-async fn a_missing_right_names_its_verb_and_a_role_that_grants_it() {
+async fn a_missing_permission_names_its_verb_and_a_role_that_grants_it() {
     let namespace = Namespace::new();
     for (verbs, missing) in [(&["list"][..], "get"), (&["get"], "update"), (&["get", "update"], "create")] {
         let backend = namespace.connect_with(namespace.options(&namespace.account(verbs))).await;
         let error = backend.try_acquire(&fixed_claim("a", LONG)).await.unwrap_err();
-        assert_says(&error, ErrorKind::Rejected, &format!("the right `{missing}` is missing"));
+        assert_says(&error, ErrorKind::Rejected, &format!("the permission `{missing}` is missing"));
         assert!(!error.is_temporary());
         let diagnosis = backend.diagnose().await.unwrap();
         assert!(diagnosis.missing_verbs.len() == 6 - verbs.len() && diagnosis.missing_verbs.contains(&missing));
@@ -37,7 +37,7 @@ async fn a_missing_right_names_its_verb_and_a_role_that_grants_it() {
 }
 
 #[tokio::test]
-async fn a_right_that_has_gone_is_an_outage_but_not_for_a_new_client() {
+async fn a_permission_that_has_gone_is_an_outage_but_not_for_a_new_client() {
     const VERBS: &[&str] = &["get", "create", "update", "delete"];
 
     let namespace = Namespace::new();
@@ -52,22 +52,30 @@ async fn a_right_that_has_gone_is_an_outage_but_not_for_a_new_client() {
 
     allow(&["get"]);
     eventually("writes are refused", async || renew(&backend, &grant).await.is_err()).await;
-    assert_says(&renew(&backend, &grant).await.unwrap_err(), ErrorKind::Unavailable, "the right `update` is missing");
+    assert_says(
+        &renew(&backend, &grant).await.unwrap_err(),
+        ErrorKind::Unavailable,
+        "the permission `update` is missing",
+    );
     allow(&["watch"]);
     eventually("reads are refused", async || backend.inspect(&grant.claim.key).await.is_err()).await;
     assert_says(&backend.release(&grant).await.unwrap_err(), ErrorKind::Unavailable, "is missing");
     let (other, newcomer) = (fixed_claim("b", LONG), namespace.connect_with(options).await);
-    assert_says(&backend.try_acquire(&other).await.unwrap_err(), ErrorKind::Unavailable, "the right `get` is missing");
+    assert_says(
+        &backend.try_acquire(&other).await.unwrap_err(),
+        ErrorKind::Unavailable,
+        "the permission `get` is missing",
+    );
     assert!(!newcomer.try_acquire(&other).await.unwrap_err().is_temporary());
 
     allow(VERBS);
-    eventually("the rights are back", async || renew(&backend, &grant).await.is_ok()).await;
+    eventually("the permissions are back", async || renew(&backend, &grant).await.is_ok()).await;
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     assert_eq!(namespace.names(), [""; 0]);
 }
 
 #[tokio::test]
-async fn with_three_rights_a_waiter_polls_and_a_free_lease_stays() {
+async fn with_three_permissions_a_waiter_polls_and_a_free_lease_stays() {
     let namespace = Namespace::new();
     let (backend, proxy) = namespace.through_proxy(&namespace.account(&["get", "create", "update"])).await;
     let mut grant = acquire(&backend, &fixed_claim("a", LONG)).await;
@@ -81,13 +89,13 @@ async fn with_three_rights_a_waiter_polls_and_a_free_lease_stays() {
     assert_eq!(backend.release(&grant).await.unwrap(), Release::Released);
     assert_eq!(namespace.lease("a")["spec"]["holderIdentity"], "");
     assert_eq!(proxy.count("delete"), 2, "one refusal is checked once, and then remembered");
-    assert_says(&backend.list("").await.unwrap_err(), ErrorKind::Rejected, "the right `list` is missing");
+    assert_says(&backend.list("").await.unwrap_err(), ErrorKind::Rejected, "the permission `list` is missing");
 }
 
 #[tokio::test]
 async fn a_rotated_token_is_read_at_once() {
-    let (namespace, folder) = (Namespace::new(), TempFolder::new("hasp-token-").unwrap());
-    let file = folder.path().join("token");
+    let (namespace, directory) = (Namespace::new(), TempFolder::new("hasp-token-").unwrap());
+    let file = directory.path().join("token");
     let rotate =
         |verbs, end| fs::write(&file, [namespace.account(verbs)["token"].as_str().unwrap(), end].concat()).unwrap();
     rotate(&["get", "create", "update"], "");
@@ -125,10 +133,10 @@ async fn a_plug_in_can_log_in_and_its_output_stays_secret() {
 async fn each_mistake_in_the_configuration_has_its_error() {
     use ErrorKind::{InvalidInput, Rejected, Unavailable};
 
-    let (namespace, folder) = (Namespace::new(), TempFolder::new("hasp-kubeconfig-").unwrap());
+    let (namespace, directory) = (Namespace::new(), TempFolder::new("hasp-kubeconfig-").unwrap());
     let (name, admin, url) = (&*namespace.name, namespace.admin(), namespace.cluster.servers()[0].url());
     let text = |text: &str| KubernetesOptions::new().with_kubeconfig_text(text);
-    let authority = folder.path().join("authority.crt");
+    let authority = directory.path().join("authority.crt");
     fs::write(&authority, Certificates::new().unwrap().authority()).unwrap();
     let mut untrusted: serde_json::Value = namespace.cluster.kubeconfig_text(&url, &admin).parse().unwrap();
     untrusted["clusters"][0]["cluster"]["certificate-authority"] = json!(authority);
@@ -137,13 +145,13 @@ async fn each_mistake_in_the_configuration_has_its_error() {
 
     for (name, options, kind, part) in [
         ("missing", namespace.options(&admin), Rejected, "the namespace `missing` does not exist"),
-        ("a/../b", namespace.options(&admin), InvalidInput, "\"a/../b\" is no namespace"),
+        ("a/../b", namespace.options(&admin), InvalidInput, "\"a/../b\" is not a valid namespace"),
         (name, namespace.options(&json!({ "token": "hunter2" })), Rejected, "does not accept the login"),
         (name, namespace.options(&json!({})), Rejected, "got no login"),
         (name, namespace.options(&admin).with_context("other"), InvalidInput, "has no context `other`"),
         (name, text("users:\n- user: {token: hunter2\n"), InvalidInput, "the kubeconfig has a mistake in line"),
         (name, text(""), InvalidInput, "has no `current-context`"),
-        (name, text("").with_kubeconfig(folder.path().join("none")), InvalidInput, "cannot read the kubeconfig"),
+        (name, text("").with_kubeconfig(directory.path().join("none")), InvalidInput, "cannot read the kubeconfig"),
         (name, namespace.options_at("127.0.0.1:1", &admin), InvalidInput, "must be a URL"),
         (name, text(&untrusted.to_string()), Rejected, "check `server` and `certificate-authority`"),
         (name, namespace.options_at(&format!("http://{}", closed.addr()), &admin), Unavailable, "cannot connect"),

@@ -17,26 +17,26 @@ const KEY: &str = "leader";
 /// A scheduler that stands for the Lease, and reads it five times a second.
 struct Scheduler {
     process: Process,
-    folder: TempFolder,
+    directory: TempFolder,
 }
 
 impl Scheduler {
     fn start(namespace: &Namespace<'_>, ttl: Duration) -> Self {
         let program = namespace.cluster.servers()[0].program().with_file_name("kube-scheduler");
         assert!(program.is_file(), "this test needs {}", program.display());
-        let (mut command, folder) = (Process::command(program), TempFolder::new("hasp-scheduler-").unwrap());
+        let (mut command, directory) = (Process::command(program), TempFolder::new("hasp-scheduler-").unwrap());
         command.arg("--kubeconfig").arg(namespace.cluster.kubeconfig()).args(["--secure-port=0", "-v=4"]);
         command.args(["--leader-elect-resource-name", KEY, "--leader-elect-resource-namespace", &namespace.name]);
         command.arg("--leader-elect-resource-lock=leases").args((namespace.minor_version() < 23).then_some("--port=0"));
         command.arg(format!("--leader-elect-lease-duration={}s", ttl.as_secs()));
         command.arg(format!("--leader-elect-renew-deadline={}s", ttl.as_secs() - 1));
-        command.arg("--leader-elect-retry-period=200ms").stderr(File::create(folder.path().join("log")).unwrap());
-        Self { process: Process::spawn(command).unwrap(), folder }
+        command.arg("--leader-elect-retry-period=200ms").stderr(File::create(directory.path().join("log")).unwrap());
+        Self { process: Process::spawn(command).unwrap(), directory }
     }
 
     /// How often its log has this text.
     fn said(&self, text: &str) -> usize {
-        fs::read_to_string(self.folder.path().join("log")).unwrap().to_lowercase().matches(text).count()
+        fs::read_to_string(self.directory.path().join("log")).unwrap().to_lowercase().matches(text).count()
     }
 
     fn leads(&self) -> bool {

@@ -35,9 +35,9 @@ pub(crate) static OLD_CERTIFICATE: LazyLock<(String, String)> = LazyLock::new(||
 
 /// The cluster of all tests that do not disturb their server. It ends with this process.
 pub(crate) static SHARED: LazyLock<KubernetesCluster> = LazyLock::new(|| {
-    static FOLDER: LazyLock<TempFolder> = LazyLock::new(|| TempFolder::new("hasp-clients-").unwrap());
+    static DIRECTORY: LazyLock<TempFolder> = LazyLock::new(|| TempFolder::new("hasp-clients-").unwrap());
 
-    let clients = FOLDER.path().join("clients.crt");
+    let clients = DIRECTORY.path().join("clients.crt");
     std::fs::write(&clients, &OLD_CERTIFICATE.0).unwrap();
     KubernetesCluster::builder().flag("client-ca-file", clients.to_str().unwrap()).start().unwrap()
 });

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::fixture::{OLD_CERTIFICATE, SHARED};
 
-/// A folder with a kubeconfig, whose paths are relative.
+/// A directory with a kubeconfig, whose paths are relative.
 struct Saved(TempFolder);
 
 impl Saved {
@@ -89,8 +89,8 @@ async fn each_login_reaches_the_server_or_fails_with_its_cause() {
     let printed = json!({ "status": { "clientCertificateData": certificate, "clientKeyData": key } }).to_string();
     let variables = json!([{ "name": "PRINTED", "value": printed }]);
     for (user, part) in [
-        // The server knows these users, but they have no rights.
-        (files("old", "key"), "the right `list` is missing"),
+        // The server knows these users, but they have no permissions.
+        (files("old", "key"), "the permission `list` is missing"),
         (json!({ "exec": { "command": "printenv", "args": ["PRINTED"], "env": variables } }), "`list` is missing"),
         (json!({ "token": SHARED.token(), "as": "guest" }), r#"User "guest" cannot list"#),
         (files("other", "key"), "does not belong to the client certificate"),

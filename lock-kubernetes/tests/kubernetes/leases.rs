@@ -145,13 +145,13 @@ async fn tokens_grow_where_versions_have_19_digits() {
     const FIRST: u64 = 1_798_750_334_313_845_518;
 
     // As `etcdutl snapshot restore --bump-revision`, which older releases lack: etcd begins at its last compaction.
-    let folder = TempFolder::new("hasp-revision-").unwrap();
-    let etcd = EtcdCluster::builder().quick().flag("data-dir", folder.path().to_str().unwrap()).start().unwrap();
+    let directory = TempFolder::new("hasp-revision-").unwrap();
+    let etcd = EtcdCluster::builder().quick().flag("data-dir", directory.path().to_str().unwrap()).start().unwrap();
     etcd.call("/v3/kv/put", &json!({ "key": "YQ==" })).unwrap();
     etcd.call("/v3/kv/compaction", &json!({ "revision": 2, "physical": true })).unwrap();
     etcd.member(0).kill().unwrap();
     let (file, mark) =
-        (folder.path().join("member/snap/db"), |at: u64| [&b"CompactRev"[..], &at.to_be_bytes()].concat());
+        (directory.path().join("member/snap/db"), |at: u64| [&b"CompactRev"[..], &at.to_be_bytes()].concat());
     let (mut data, old) = (fs::read(&file).unwrap(), mark(2));
     while let Some(at) = data.windows(old.len()).position(|part| part == old) {
         data.splice(at..at + old.len(), mark(FIRST));

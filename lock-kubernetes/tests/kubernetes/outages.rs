@@ -108,11 +108,11 @@ async fn the_late_reply_to_a_renewal_counts_once_and_only_for_its_own_lock_and_t
     let other = acquire(&patient, &renewed_claim("b", LONG)).await;
     let mut fixed = held.clone();
     fixed.claim.lease = Lease::fixed(LONG);
-    // On a busy machine, the default limit may end another request, or the wait for the late reply.
+    // On a busy machine, the default timeout may end another request, or the wait for the late reply.
     eventually("a renewal succeeds without a new request", async || {
         renew(&patient, &held).await.unwrap();
         let Ok(backend) = Kubernetes::connect_with(&namespace.name, options.clone()).await else { return false };
-        // The first write has a longer limit.
+        // The first write has a longer timeout.
         let Ok(_) = renew(&backend, &other).await else { return false };
         let late = proxy.when(Request::any()).every_time().hold_reply();
         assert_eq!(renew(&backend, &held).await.unwrap_err().kind(), ErrorKind::Unavailable);

@@ -55,7 +55,7 @@ impl PlugIn {
         fs::rename(self.0.path().join("next"), self.0.path().join("given")).unwrap();
     }
 
-    /// The folder in `/proc` of each run.
+    /// The directory in `/proc` of each run.
     fn runs(&self) -> Vec<PathBuf> {
         let runs = fs::read_to_string(self.0.path().join("runs")).unwrap_or_default();
         runs.lines().map(|id| format!("/proc/{id}").into()).collect()
@@ -99,7 +99,7 @@ async fn a_handshake_that_hangs_keeps_no_other_from_starting() {
 }
 
 #[tokio::test]
-async fn the_connect_limit_ends_a_handshake_and_a_plug_in() {
+async fn the_connect_timeout_ends_a_handshake_and_a_plug_in() {
     let (namespace, plug_in) = (Namespace::new(), PlugIn::new());
     let (proxy, url) = balancer(&namespace);
     proxy.black_hole();
@@ -145,7 +145,7 @@ async fn a_new_client_that_tries_once_waits_for_a_slow_write_after_quick_request
             write.release();
         }
     };
-    // On a busy machine, the default limit may end a read.
+    // On a busy machine, the default timeout may end a read.
     let granted = eventually("the first try succeeds", async || {
         let Ok(backend) = Kubernetes::connect_with(&namespace.name, options.clone()).await else { return false };
         backend.try_acquire(&claim).await.is_ok_and(|grant| grant.is_some()) && backend.grown_request_limit().is_some()

@@ -13,16 +13,16 @@ use crate::problem::Problem;
 use crate::record::TEMPORARY;
 
 /// For how long a Lease stays after its end, and the shortest pause between two passes.
-const MINUTE: Duration = Duration::from_secs(60);
+const RETENTION: Duration = Duration::from_secs(60);
 
 /// The pause grows by this for each Lease, so that a client never reads more than ten in a second on average.
 const PAUSE_PER_LEASE: Duration = Duration::from_millis(100);
 
-/// When the next pass is due; never, if the client lacks the rights. A pass keeps it locked.
+/// When the next pass is due; never, if the client lacks the permissions. A running pass holds the mutex.
 #[derive(Debug)]
-pub(crate) struct Tidy(Arc<Mutex<Option<Moment>>>);
+pub(crate) struct Cleanup(Arc<Mutex<Option<Moment>>>);
 
-impl Tidy {
+impl Cleanup {
     pub(crate) fn new() -> Self {
         Self(Arc::new(Mutex::new(Some(Moment::now()))))
     }
@@ -36,20 +36,20 @@ impl Tidy {
         let api = Arc::clone(api);
         tokio::spawn(async move {
             let pause = match pass(&api, clock_margin).await {
-                Ok(kept) => Some(MINUTE.max(PAUSE_PER_LEASE.saturating_mul(kept))),
+                Ok(kept) => Some(RETENTION.max(PAUSE_PER_LEASE.saturating_mul(kept))),
                 Err(problem) => {
                     tracing::debug!(kind = %problem.kind, "Leases that have ended could not be deleted");
-                    (!problem.is_forbidden).then_some(MINUTE)
+                    (!problem.is_forbidden).then_some(RETENTION)
                 }
             };
             *due = pause.map(|pause| Moment::now().saturating_add(pause));
         });
     }
 
-    /// Gives a running pass some time to end, so that programs that live for one job tidy up too.
-    pub(crate) async fn finish(&self, limit: Duration) {
-        // The next client goes on where this one has stopped.
-        drop(timeout(limit, self.0.lock()).await);
+    /// Gives a running pass some time to end, so that short-lived programs clean up too.
+    pub(crate) async fn finish(&self, max_wait: Duration) {
+        // If the pass does not finish, the next client deletes the rest.
+        drop(timeout(max_wait, self.0.lock()).await);
     }
 }
 
@@ -59,7 +59,7 @@ async fn pass(api: &Api, clock_margin: Duration) -> Result<u32, Problem> {
     loop {
         let page = api.list(&selection, next).await?;
         for record in page.records {
-            let has_ended = record.is_temporary() && record.has_ended(clock_margin, MINUTE);
+            let has_ended = record.is_temporary() && record.has_ended(clock_margin, RETENTION);
             if !(has_ended && api.delete(&record).await?) {
                 kept = kept.saturating_add(1);
             }

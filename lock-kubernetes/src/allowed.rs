@@ -11,7 +11,7 @@ use lock_core::cli::NO_DANGER;
 /// Which requests the server has allowed lately. If it refuses one of them, a deploy is probably replacing a Role or a
 /// policy. Any other refusal is a mistake in the set-up.
 #[derive(Default)]
-pub(crate) struct Worked(Mutex<State>);
+pub(crate) struct AllowedRequests(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -21,10 +21,9 @@ struct State {
     next_warning: Option<Moment>,
 }
 
-impl Worked {
+impl AllowedRequests {
     const REMEMBERED: usize = 4_096;
 
-    /// Notes a request that the server has allowed.
     pub(crate) fn note(&self, method: &Method, path: &str) {
         let mut state = self.state();
         if state.requests[0].len() >= Self::REMEMBERED {
@@ -42,19 +41,19 @@ impl Worked {
         self.state().last_read = Some(path);
     }
 
-    /// A request that is harmless to repeat, to see whether the client still has its rights.
+    /// A request that is harmless to repeat, to see whether the client still has its permissions.
     pub(crate) fn last_read(&self) -> Option<String> {
         self.state().last_read.clone()
     }
 
-    /// Warns of a right that has gone, at most once a minute.
+    /// Warns of a revoked permission, at most once a minute.
     pub(crate) fn warn(&self) {
         let next = &mut self.state().next_warning;
         if next.is_none_or(|next| next <= Moment::now()) {
             *next = Some(Moment::now().saturating_add(Duration::from_secs(60)));
             tracing::warn!(
                 name: NO_DANGER,
-                "this client has lost a right on Leases, which counts as an outage; check its RoleBinding"
+                "this client has lost a permission for Leases, which counts as an outage; check its RoleBinding"
             );
         }
     }
@@ -64,10 +63,10 @@ impl Worked {
     }
 }
 
-/// A path may contain a key.
-impl fmt::Debug for Worked {
+/// Omits the paths, which may contain a key.
+impl fmt::Debug for AllowedRequests {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Worked").finish_non_exhaustive()
+        f.debug_struct("AllowedRequests").finish_non_exhaustive()
     }
 }
 

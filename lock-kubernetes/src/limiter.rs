@@ -10,17 +10,17 @@ use crate::problem::Problem;
 /// Limits how many calls talk to the server at once. Each needs its own connection, and the server throttles a client
 /// that sends too much.
 #[derive(Debug)]
-pub(crate) struct Turns {
+pub(crate) struct Limiter {
     free: Semaphore,
     /// How many calls have succeeded.
     served: AtomicU64,
 }
 
-impl Turns {
-    const AT_ONCE: usize = 16;
+impl Limiter {
+    const MAX_CALLS: usize = 16;
 
     pub(crate) const fn new() -> Self {
-        Self { free: Semaphore::const_new(Self::AT_ONCE), served: AtomicU64::new(0) }
+        Self { free: Semaphore::const_new(Self::MAX_CALLS), served: AtomicU64::new(0) }
     }
 
     /// Runs a call in its turn. It waits for as long as the calls before it make progress.
