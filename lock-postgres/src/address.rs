@@ -1,7 +1,7 @@
-//! What a URL or a connection string of `psql` means, together with the variables `PG...`.
+//! Interprets a URL or a `psql` connection string, together with the `PG...` environment variables.
 //!
-//! Where sqlx 0.8 and `psql` would reach different locks, the reading of sqlx counts, because running clients hold
-//! their locks there.
+//! Where sqlx 0.8 and `psql` would reach different servers or tables, we follow sqlx. Clients that connect with sqlx
+//! may still be running, and all clients must find the same locks.
 
 pub(crate) mod file;
 pub(crate) mod hosts;
@@ -29,13 +29,13 @@ pub(crate) struct Address {
     pub(crate) password: Option<String>,
     pub(crate) passfiles: Passfiles,
     pub(crate) security: Security,
-    pub(crate) connect_limit: Duration,
+    pub(crate) connect_timeout: Duration,
     /// The settings that are the same for each host and login.
     pub(crate) config: Config,
 }
 
 impl Address {
-    /// Logs a warning for each setting that has no effect. No error contains a value, which may be part of a password.
+    /// Logs a warning for each setting that has no effect. Errors quote no values, which may be parts of a password.
     pub(crate) fn read(parameters: &Parameters) -> Result<Self, String> {
         unsupported::warn(parameters);
         let defaults = PgConnectOptions::new_without_pgpass();
@@ -45,7 +45,7 @@ impl Address {
             password: parameters.value("password", "PGPASSWORD"),
             passfiles: Passfiles::new(parameters, defaults.get_host()),
             security: Security::read(parameters, hosts.iter().all(Host::is_socket))?,
-            connect_limit: Duration::from_secs(parameters.positive("connect_timeout").unwrap_or(0).into()),
+            connect_timeout: Duration::from_secs(parameters.positive("connect_timeout").unwrap_or(0).into()),
             config: config(parameters, &hosts),
             hosts,
         })
@@ -61,7 +61,7 @@ fn config(parameters: &Parameters, hosts: &[Host]) -> Config {
     if let Some(name) = name.as_deref().or_else(|| parameters.written("fallback_application_name")) {
         config.application_name(name);
     }
-    // `psql` would drop the variable, but it may have the `search_path` with the tables of the locks.
+    // `psql` ignores PGOPTIONS if `options` is set. We keep it, because its `search_path` may select the lock tables.
     let variable = parameters.variable("PGOPTIONS");
     let options: Vec<_> = variable.as_deref().into_iter().chain(parameters.all("options")).collect();
     if variable.is_some() && options.len() > 1 {
@@ -72,14 +72,14 @@ fn config(parameters: &Parameters, hosts: &[Host]) -> Config {
     if !options.is_empty() {
         config.options(options.join(" "));
     }
-    // The search among several hosts must also see those that are read-only.
+    // With several hosts, the search for the primary must be able to log in to read-only hosts too.
     let target = parameters.word("target_session_attrs", "PGTARGETSESSIONATTRS");
     if hosts.len() == 1 && matches!(target.as_deref(), Some("read-write" | "primary")) {
         config.target_session_attrs(TargetSessionAttrs::ReadWrite);
     }
 
     config.keepalives(parameters.written("keepalives") != Some("0"));
-    // Linux refuses larger values, and with them the connection.
+    // Linux refuses larger values, which would make the connection fail.
     let seconds = |name| parameters.positive(name).map(|seconds| Duration::from_secs(seconds.min(32_767).into()));
     if let Some(idle) = seconds("keepalives_idle") {
         config.keepalives_idle(idle);

@@ -20,8 +20,7 @@ use crate::wire::server::{Server, Source};
 
 const NAME: &str = "postgres-advisory";
 
-/// The longest time that the answer to one request may take.
-const REQUEST_LIMIT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Uses PostgreSQL's session locks: `pg_try_advisory_lock`, with a hash of the name.
 ///
@@ -32,7 +31,7 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(1);
 /// | release | `SELECT pg_advisory_unlock(...)` |
 /// | wait | try again every 100 ms |
 ///
-/// Many programs use this lock, because it needs no table. For a lock that must hold, use [`Lease`](crate::Lease).
+/// Many programs use this lock, because it needs no table. It is only best effort, so prefer [`Lease`](crate::Lease).
 ///
 /// # What breaks it
 ///
@@ -40,12 +39,11 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(1);
 ///   renewal. A firewall, a restart of the server or `idle_session_timeout` is enough.
 /// - **A pooler in transaction mode**, such as PgBouncer. The lock belongs to the server's session, which the pooler
 ///   gives to another client after the statement. The holder may lose the lock then, and its release may reach
-///   another session. So the lock stays held, or that of another holder ends.
+///   another session. The release then has no effect, or frees another holder's lock.
 /// - **A failover.** Session locks are not replicated. If the former server keeps running, its holders and waiters
 ///   stay there.
 /// - **Two names with the same hash**, or another program that uses the same number. They exclude each other.
-/// - **A holder that is stopped** for a while, and then writes. There is no fencing token, and no transaction can check
-///   the lock.
+/// - **A holder that is paused**, and then writes. There is no fencing token and no fenced transaction.
 ///
 /// Each acquisition logs in, and keeps its connection until the release.
 ///
@@ -87,15 +85,15 @@ impl Advisory {
         outlives_client: false,
         min_ttl: Duration::from_millis(100),
         ttl_step: Duration::from_micros(1),
-        request_limit: REQUEST_LIMIT,
+        request_limit: REQUEST_TIMEOUT,
     };
 
     /// Connects to the server at `url`, such as `postgres://user:password@host:5432/database`.
     ///
     /// # Errors
     ///
-    /// `InvalidInput` if the URL is not valid; `Unavailable` if the server does not answer; `Rejected` if it refuses the
-    /// user, the password or the database.
+    /// `InvalidInput` if the URL is not valid; `Unavailable` if the server does not answer; `Rejected` if it refuses
+    /// the user, the password or the database.
     ///
     /// # Cancel safety
     ///
@@ -104,7 +102,7 @@ impl Advisory {
         Self::new(Source::parse(url, NAME)?).await
     }
 
-    /// Keeps locks on the server of a pool that the program already has, over connections of their own.
+    /// Connects to the same server as an existing pool. The locks open their own connections.
     ///
     /// # Errors
     ///
@@ -118,16 +116,16 @@ impl Advisory {
     }
 
     async fn new(source: Source) -> Result<Self> {
-        let server = Server::new(source, None, RequestLimit::new(REQUEST_LIMIT, true));
-        let locks = SessionLocks { server, request_limit: REQUEST_LIMIT };
+        let server = Server::new(source, None, RequestLimit::new(REQUEST_TIMEOUT, true));
+        let locks = SessionLocks { server, request_timeout: REQUEST_TIMEOUT };
         locks.open().await.map_err(|failure| error::explain_connect(failure, NAME, &locks.server))?;
         Ok(Self { locks })
     }
 
     #[cfg(feature = "lab")]
-    pub(crate) fn with_request_limit(mut self, limit: Duration) -> Self {
-        self.locks.request_limit = limit;
-        self.locks.server.limit = RequestLimit::new(limit, false);
+    pub(crate) fn with_request_limit(mut self, request_timeout: Duration) -> Self {
+        self.locks.request_timeout = request_timeout;
+        self.locks.server.adaptive_timeout = RequestLimit::new(request_timeout, false);
         self
     }
 }
@@ -139,11 +137,11 @@ impl Backend for Advisory {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Guarantees { request_limit: self.locks.request_limit, ..Self::GUARANTEES }
+        Guarantees { request_limit: self.locks.request_timeout, ..Self::GUARANTEES }
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.locks.server.limit.grown()
+        self.locks.server.adaptive_timeout.grown()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -180,7 +178,7 @@ impl Backend for Advisory {
         Err(Error::new(ErrorKind::Unsupported, Effect::None, NAME, "list", message))
     }
 
-    /// Ends the connection of the holder, as there is no other way.
+    /// Ends the holder's session, because the server has no other way to free another session's lock.
     async fn force_release(&self, key: &LockKey) -> Result<Release> {
         let end = async {
             let mut session = self.locks.open().await?;

@@ -19,25 +19,25 @@ pub async fn outdated(lease: &Lease) -> lock_core::Result<Vec<String>> {
     lease.outdated().await.map_err(|failure| explain(failure, crate::lease::NAME, "migrate"))
 }
 
-/// Ends the idle connections properly. PgBouncer, and a server with TLS, log an error for one that is just dropped.
-/// `close` leaves them open, because other locks may share the backend and need them for their renewals.
+/// Closes the idle connections cleanly, because PgBouncer and servers with TLS log an error for a dropped connection.
+/// `Backend::close` leaves them open, because other locks may share the backend and need them for their renewals.
 pub async fn log_out(lease: &Lease) {
     lease.table.connections.log_out().await;
 }
 
-/// A connection for the questions of `hasp doctor`.
+/// A connection for the queries of `hasp doctor`.
 pub struct Session(Client);
 
 impl Session {
-    /// Connects with the limits and secrets of `options`.
+    /// Connects with the timeouts and secrets of `options`.
     pub async fn connect(url: &str, options: &LeaseOptions) -> lock_core::Result<Self> {
         let server = Server::new(
             Source::parse(url, NAME)?,
             options.secrets.clone(),
             RequestLimit::new(options.request_limit, false),
         );
-        let limits = server.limits(options.request_limit, options.connect_limit);
-        let connected = server.log_in(&Profile::default(), limits).await;
+        let timeouts = server.timeouts(options.request_limit, options.connect_limit);
+        let connected = server.log_in(&Profile::default(), timeouts).await;
         connected.map(Self).map_err(|failure| explain_connect(failure, NAME, &server))
     }
 

@@ -11,7 +11,7 @@ pub(crate) use self::convert::{convert, unreplicated};
 pub(crate) use self::diagnosis::FENCE_LOST;
 use self::diagnosis::{Diagnosis, FULL_POOLER, INTERNAL, PROTOCOL, WRONG_DATABASE, diagnose};
 
-/// The name in the errors that concern no strategy.
+/// The backend name in errors that belong to neither strategy.
 pub(crate) const NAME: &str = "postgres";
 
 /// Why a request failed.
@@ -25,21 +25,21 @@ pub(crate) enum Failure {
     Shared(SharedFailure),
     /// The client or the server returned an error.
     Request(SqlError),
-    /// The same after a part of the request may have been committed.
+    /// As `Request`, but a part of the request may have been committed.
     Partial(SqlError),
-    /// There was no answer within the limit.
-    Limit(Duration),
-    /// The same through a pooler.
-    PoolerLimit(Duration),
-    /// All of our connections, as many as this, were in use for too long.
+    /// There was no answer within this time.
+    Timeout(Duration),
+    /// As `Timeout`, but behind a pooler.
+    PoolerTimeout(Duration),
+    /// All of our connections were in use for too long. The value is their number.
     AllInUse(usize),
-    /// A statement was repeated because its connection was lost, and the repetition failed or changed nothing. Perhaps
-    /// the first one did, or still will.
+    /// A statement was sent again because its connection was lost, and the second copy failed or changed nothing. The
+    /// first copy may have taken effect, or may still do so.
     Repeated(Option<Box<Self>>),
     /// Another transaction has locked the row of the lock.
     Locked,
-    /// Nobody holds the lock, but a transaction that has written its row has not ended within the limit.
-    Uncommitted { by: String, limit: Duration },
+    /// Nobody holds the lock, but a transaction that has written its row has not ended within the request timeout.
+    Uncommitted { by: String, max_wait: Duration },
     /// A transaction that blocks the lock cannot be ended.
     Blocked { by: String, remedy: String },
     /// The address belongs to a pooler.
@@ -48,11 +48,11 @@ pub(crate) enum Failure {
     Replica,
     /// Two of the hosts are different servers, and both accept writes.
     TwoPrimaries,
-    /// Beside a primary, this host refuses the login, and so may be a second one.
+    /// A primary was found, but this other host refuses the login, so it may be a second primary.
     UnknownRole(String, Box<Self>),
-    /// What is wrong with the client's certificate, its key, or the certificates of the authorities.
+    /// What is wrong with the client's certificate, its key, or the CA certificates.
     Certificates(String),
-    /// The server refuses a login or a role that has worked, and a new one may arrive. It counts as an outage.
+    /// The server refuses a login or role that worked before. This is an outage, because new credentials may arrive.
     Outdated(Box<Self>),
 }
 
@@ -70,7 +70,7 @@ impl From<Failure> for SharedFailure {
     }
 }
 
-/// Unless it is known that nothing was sent, an error of the client is one of the request.
+/// An error of the client library counts as a failed request by default, because the request may have been sent.
 impl From<SqlError> for Failure {
     fn from(error: SqlError) -> Self {
         Self::Request(error)
@@ -89,7 +89,7 @@ impl Failure {
         }
     }
 
-    /// Whether the error of a login has these words.
+    /// Whether this is a failed login whose error contains `words`.
     pub(crate) fn says(&self, words: &str) -> bool {
         matches!(self, Self::Connect(error) if error.to_string().contains(words))
     }
@@ -99,7 +99,7 @@ impl Failure {
     }
 
     /// Whether a login has found no server.
-    pub(crate) fn is_unreached(&self) -> bool {
+    pub(crate) fn is_unreachable(&self) -> bool {
         matches!(self, Self::Connect(SqlError::Io(_))) && self.diagnosis().kind == ErrorKind::Unavailable
     }
 
@@ -127,8 +127,8 @@ impl Failure {
         is_full || self.is_refused_secret() || self.says("shutting down")
     }
 
-    /// Whether the request may have failed for want of a right. Without the right to a schema, its tables are missing.
-    pub(crate) fn may_lack_right(&self) -> bool {
+    /// Whether a missing permission may be the cause. Without USAGE on a schema, its tables appear not to exist.
+    pub(crate) fn may_lack_permission(&self) -> bool {
         matches!(self, Self::Request(_))
             && matches!(self.sqlstate().as_deref(), Some("42501" | "42704" | "42P01" | "42883" | "3F000"))
     }
@@ -146,19 +146,18 @@ impl Failure {
         }
     }
 
-    /// Whether the transaction may not write. Its session may be from a time when the server accepted no writes.
+    /// Whether the transaction is read-only. Its session may date from a time when the server accepted no writes.
     pub(crate) fn is_read_only(&self) -> bool {
         self.sqlstate().as_deref() == Some("25006")
     }
 
-    /// Whether the server has undone the statement because of a conflict with another one, or refused it because of
-    /// what this connection had prepared before. So it may be repeated at once.
+    /// Whether the statement may be retried at once, because it failed only on a conflict or a stale prepared plan.
     pub(crate) fn may_be_repeated(&self) -> bool {
         // Serialization failure, deadlock, and a plan for a table that has been replaced.
         matches!(self.sqlstate().as_deref(), Some("40001" | "40P01" | "0A000"))
     }
 
-    /// Whether the last try of the request was refused as it stands, and has changed nothing.
+    /// Whether the last copy of the request was refused, and has changed nothing.
     pub(crate) fn is_refusal(&self) -> bool {
         match self {
             Self::Request(_) => self.diagnosis().effect == Effect::None,
@@ -167,9 +166,9 @@ impl Failure {
         }
     }
 
-    /// Whether the connection can be used after this failure. If the server may have become a replica, is broken, or
-    /// says something unknown, the next request looks for the primary again. After a missing function, the connection
-    /// may have prepared a call of the wrong one.
+    /// Whether the connection can be reused after this failure. It cannot if the server may have become a replica, is
+    /// broken, or sends an unknown error: the next request must look for the primary again. Nor can it after a missing
+    /// function, because its prepared statement may be bound to the function of another schema.
     pub(crate) fn keeps_connection(&self) -> bool {
         let Self::Request(SqlError::Database(error)) = self else { return false };
         let Diagnosis { kind, effect, .. } = self.diagnosis();
@@ -181,28 +180,30 @@ impl Failure {
     fn diagnosis(&self) -> Diagnosis {
         match self {
             Self::Connect(error) => Diagnosis { effect: Effect::None, ..diagnose(error) },
-            Self::SlowLogin(limit) => Diagnosis::outage(
+            Self::SlowLogin(max_wait) => Diagnosis::outage(
                 Effect::None,
-                format!("the server did not answer a new connection within {limit:?}"),
+                format!("the server did not answer a new connection within {max_wait:?}"),
                 Advice::about(
                     Remedy::ConnectLimit,
-                    "check that the server is up and reachable, or raise {the connect limit}",
+                    "check that the server is up and reachable, or raise {the connect timeout}",
                 ),
             ),
             Self::Shared(shared) => shared.diagnosis.clone(),
             Self::Request(error) => diagnose(error),
             Self::Partial(error) => Diagnosis { effect: Effect::Unknown, ..diagnose(error) },
-            Self::Limit(limit) => Diagnosis::outage(
+            Self::Timeout(max_wait) => Diagnosis::outage(
                 Effect::Unknown,
-                format!("the server did not answer within {limit:?}"),
+                format!("the server did not answer within {max_wait:?}"),
                 Advice::about(
                     Remedy::RequestLimit,
-                    "check that the server is up and reachable, or raise {the request limit}",
+                    "check that the server is up and reachable, or raise {the request timeout}",
                 ),
             ),
-            Self::PoolerLimit(limit) => {
-                Diagnosis::outage(Effect::Unknown, format!("the pooler did not answer within {limit:?}"), FULL_POOLER)
-            }
+            Self::PoolerTimeout(max_wait) => Diagnosis::outage(
+                Effect::Unknown,
+                format!("the pooler did not answer within {max_wait:?}"),
+                FULL_POOLER,
+            ),
             Self::AllInUse(count) => Diagnosis::outage(
                 Effect::None,
                 format!("all {count} connections for locks were in use"),
@@ -219,9 +220,9 @@ impl Failure {
                 "another transaction has locked the row of this lock",
                 "end that transaction (see pg_locks)",
             ),
-            Self::Uncommitted { by, limit } => Diagnosis::outage(
+            Self::Uncommitted { by, max_wait } => Diagnosis::outage(
                 Effect::None,
-                format!("the lock cannot be granted, because {by} has not committed within {limit:?}"),
+                format!("the lock cannot be granted, because {by} has not committed within {max_wait:?}"),
                 "check the server's synchronous replicas (see pg_stat_replication) and its disk",
             ),
             Self::Blocked { by, remedy } => Diagnosis {
@@ -247,11 +248,11 @@ impl Failure {
                 ErrorKind::Rejected,
                 Effect::None,
                 problem,
-                "give `sslrootcert`, `sslcert` and `sslkey` as readable files in PEM",
+                "give `sslrootcert`, `sslcert` and `sslkey` as readable PEM files",
             ),
             Self::Outdated(failure) => Diagnosis::outage(
                 Effect::None,
-                format!("a login that has worked fails now: {}", failure.diagnosis().problem),
+                format!("a login that worked before now fails: {}", failure.diagnosis().problem),
                 "if its user, password or certificate has changed, give this client the new one",
             ),
             Self::Pooler => Diagnosis::new(
@@ -295,7 +296,7 @@ fn with_cause(error: Error, failure: Failure) -> Error {
 }
 
 pub(crate) fn no_url(backend: &str) -> Error {
-    let message = "this is not a URL of PostgreSQL; use one such as postgres://user:password@host:5432/database";
+    let message = "this is not a PostgreSQL URL; use one such as postgres://user:password@host:5432/database";
     Error::new(ErrorKind::InvalidInput, Effect::None, backend, "connect", message)
 }
 
@@ -311,7 +312,7 @@ mod tests {
     #[test]
     fn a_refused_certificate_is_no_outage() {
         for (text, expected) in [
-            ("invalid peer certificate: UnknownIssuer", "name its authority"),
+            ("invalid peer certificate: UnknownIssuer", "name its CA certificate"),
             ("received fatal alert: UnknownCA", "demands a client certificate"),
         ] {
             let error = explain(Failure::Connect(std::io::Error::other(text).into()), NAME, "connect");

@@ -14,16 +14,16 @@ use crate::error::{Failure, explain};
 /// Makes a transaction fail. It needs none of our functions, because the guard may belong to another store.
 const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction was refused'; END $$";
 
-/// Makes a transaction fail if the lock is lost: for guards of [`Lease`](crate::Lease).
+/// Fenced transactions for the guards of [`Lease`](crate::Lease): they fail if the lock is lost.
 ///
-/// A holder that is stopped for longer than its lease does not know that it has lost the lock, and writes as if it still
-/// had it. A *fenced* transaction of such a holder changes nothing. The fence checks the lock and locks its row until
-/// the transaction ends. If the lock is lost, the transaction fails. If not, no other client can be granted the lock
-/// before the transaction has ended, even if the lease ends in the meantime. So the tables of the program need no column
-/// for a fencing token.
+/// A holder that is paused for longer than its lease does not know that it has lost the lock, and goes on writing. A
+/// *fenced* transaction prevents this. The fence checks the lock, and locks its row until the transaction ends. If the
+/// lock is lost, the transaction fails. Otherwise no other client gets the lock before the transaction ends, even if
+/// the lease expires meanwhile. So your tables need no column for a fencing token. See
+/// [the guarantees](crate#guarantees) for the conditions.
 ///
 /// The fence of a [reader](lock_core::Lock::shared) keeps writers out in the same way, while other readers come and go.
-/// A permit has no fence, because none could keep the number of permits.
+/// A permit cannot fence a transaction, because a fence cannot enforce the number of permits.
 ///
 /// The transaction must run in the database that has the locks. Its user needs SELECT and UPDATE on `hasp_lease`.
 ///
@@ -31,21 +31,22 @@ const ABORT: &str = "DO $$ BEGIN RAISE EXCEPTION 'the fence of this transaction 
 ///
 /// # The end of the transaction
 ///
-/// Commit first, and release the lock then. If the lock is released first, the next client can still not get it, and
-/// learns of the commit only when it tries again.
+/// Commit first, and then release the lock. If you release first, the next client still has to wait for the commit, and
+/// notices it only at its next retry.
 ///
-/// If the client stops inside the transaction, the next holder has to wait. So the fence limits how long the transaction
-/// may be idle (`idle_in_transaction_session_timeout`): to the rest of the lease plus one second. With a
-/// [fixed lease](lock_core::Lease::fixed), it also limits how long the transaction may last, if the server has
-/// `transaction_timeout` (PostgreSQL 17). Shorter limits of the program stay. After such a limit the next statement, also
-/// the commit, fails, and nothing was written: see [`was_idle_too_long`].
+/// If the client stops inside the transaction, the next holder has to wait. So the fence sets
+/// `idle_in_transaction_session_timeout` to the remaining lease plus one second. With a
+/// [fixed lease](lock_core::Lease::fixed) on PostgreSQL 17 or newer, it also sets `transaction_timeout`. It never
+/// lengthens a timeout that you have set. After either timeout, the next statement or the commit fails, and nothing is
+/// written: see [`was_idle_too_long`].
 ///
-/// If the client stops inside a statement, such as a COPY, a client that wants the lock ends the transaction a second
-/// after the lease, if its user may. Otherwise `inspect` and the waiter's error name the transaction, and
-/// `force_release` ends it. `PREPARE TRANSACTION` keeps the fence until `COMMIT PREPARED`, without a limit.
+/// If the client stalls inside a statement, such as COPY, a waiter ends the transaction one second after the lease
+/// expires. If the waiter's user lacks permission, `inspect` and the waiter's error name the transaction, and a user
+/// with permission can end it with `force_release`. A holder that is merely slow to send or read also counts as
+/// stalled. `PREPARE TRANSACTION` keeps the fence until the commit or rollback, without a timeout.
 ///
-/// The server ends a connection, not a transaction. So if the transaction finishes at that very moment, the next one on
-/// its connection fails. A holder that is slow to send or read counts as stopped once its lease has ended.
+/// The server ends a transaction by closing its connection. So if the stalled transaction finishes at that very moment,
+/// the next transaction on its connection fails instead.
 ///
 /// # Examples
 ///
@@ -71,29 +72,29 @@ pub trait FenceTransaction {
     ///
     /// # Errors
     ///
-    /// After an error the transaction can only be rolled back. The server takes a commit for a rollback, and reports
-    /// no error for it. If the transaction is inside another one, only the inner one fails.
+    /// After an error the transaction can only be rolled back: the server silently treats COMMIT as ROLLBACK. If the
+    /// transaction is nested, only the inner transaction fails.
     ///
     /// - `Lost` if the lock is lost.
     /// - `InvalidInput` if the guard does not belong to a [`Lease`](crate::Lease), or if the transaction is inside
     ///   another one: `ROLLBACK TO SAVEPOINT` would remove the fence. Fence the outer transaction.
     /// - `Unsupported` if the guard is a permit of a semaphore.
-    /// - `Unavailable` if the transaction conflicts with another one, which is possible above READ COMMITTED. Repeat
-    ///   it. If the conflict was the loss of the lock, the repetition says so.
-    /// - `Rejected` if the user of the transaction lacks a right, or if the transaction is read-only, as on a replica.
+    /// - `Unavailable` if the transaction conflicts with another, which is possible above READ COMMITTED. Retry the
+    ///   transaction. If the loss of the lock caused the conflict, the retry fails with `Lost`.
+    /// - `Rejected` if the user lacks a permission, or if the transaction is read-only, as on a replica.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, roll the transaction back: it may not be fenced.
     fn fenced(&self, transaction: &mut Transaction<'_, Postgres>) -> impl Future<Output = Result<()>> + Send;
 
-    /// Begins a fenced transaction. Use it wherever the future may be dropped, as in the handler of a web service: a
-    /// dropped `begin` of the client crate leaves its connection inside the transaction. This takes three round trips,
-    /// one more than `begin` and [`fenced`](FenceTransaction::fenced). Where no future is dropped, one round trip is
-    /// enough: give `begin_with` the text of [`FenceStatement::sql_with_values`], followed by `; BEGIN`.
+    /// Begins a fenced transaction. Use it wherever the future may be dropped, as in a web handler, because a cancelled
+    /// `begin` of sqlx leaves its connection inside the transaction. This method takes three round trips, one more than
+    /// `begin` and [`fenced`](FenceTransaction::fenced). If the future is never dropped, one round trip is enough: give
+    /// `begin_with` the text of [`FenceStatement::sql_with_values`], followed by `; BEGIN`.
     ///
-    /// To use a connection of a pool, take it with `pool.acquire()`. For another isolation level than the default, use
-    /// `begin_with` of the client crate and [`fenced`](FenceTransaction::fenced).
+    /// To use a connection of a pool, take it with `pool.acquire()`. To choose the isolation level, use sqlx's
+    /// `begin_with` and then [`fenced`](FenceTransaction::fenced).
     ///
     /// # Errors
     ///
@@ -101,8 +102,8 @@ pub trait FenceTransaction {
     ///
     /// # Cancel safety
     ///
-    /// Cancel safe: the transaction is rolled back. If the server has refused the fence meanwhile, the next statement on
-    /// the connection returns that error instead of running; a pool replaces the connection.
+    /// Cancel safe: the transaction is rolled back. If the server has refused the fence meanwhile, the next statement
+    /// on the connection returns that error instead of running; a pool replaces the connection.
     fn begin_fenced<'c>(
         &self,
         connection: &'c mut PgConnection,
@@ -110,7 +111,7 @@ pub trait FenceTransaction {
 }
 
 /// Returns whether a fenced transaction has failed because it was idle, or open, for longer than the lease allowed.
-/// Nothing of it was written. The server has closed the connection.
+/// The transaction has then written nothing, and the server has closed the connection.
 #[must_use]
 pub fn was_idle_too_long(error: &sqlx::Error) -> bool {
     let code = error.as_database_error().and_then(sqlx::error::DatabaseError::code);
@@ -131,7 +132,7 @@ impl FenceTransaction for LockGuard {
             }
             Err(refusal) => refusal,
         };
-        // The server does not know of this refusal, and would commit. Any error of this statement prevents that.
+        // The client has refused the fence, so the server would still commit. Any error here aborts the transaction.
         let _aborted = transaction.execute(ABORT).await;
         Err(refusal)
     }
@@ -141,7 +142,8 @@ impl FenceTransaction for LockGuard {
             let message = "the connection is inside a transaction; fence that one with `fenced`";
             return Err(error(self, ErrorKind::InvalidInput, message));
         }
-        // The server runs both in one transaction. If the fence fails, BEGIN does not run, and no transaction is left open.
+        // The server runs both statements in one transaction. If the fence fails, it skips BEGIN, so nothing stays
+        // open.
         begin(connection, format!("{}; BEGIN", fence(self)?)).await.map_err(|failure| refused(self, failure))
     }
 }
@@ -160,9 +162,9 @@ fn refused(guard: &LockGuard, failure: sqlx::Error) -> Error {
     let failure = Failure::Request(failure);
     let is_read_only = failure.is_read_only();
     match failure {
-        // The caller has chosen this connection, so unlike one of ours it does not get better by a repetition.
+        // On our own connections this is an outage, but a retry on the caller's connection would fail again.
         Failure::Request(source) if is_read_only => {
-            let message = "the transaction is read-only, but a fence locks a row, also that of a reader (25006); use a \
+            let message = "the transaction is read-only, but a fence locks a row, even for a reader (25006); use a \
                            READ WRITE transaction on the primary";
             error(guard, ErrorKind::Rejected, message).with_source(source)
         }

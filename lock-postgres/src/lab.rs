@@ -9,7 +9,7 @@ use crate::lease::statements::Statements;
 use crate::lease::upkeep::Upkeep;
 use crate::lease::{Lease, NAME};
 
-/// The statement that acquires a lock. With this one and the next two, the benchmarks measure what the rest costs.
+/// The statement that acquires a lock. The benchmarks run these three directly, to measure the library's overhead.
 pub const ACQUIRE: &str = include_str!("sql/acquire.sql");
 /// The statement that renews leases.
 pub const RENEW: &str = include_str!("sql/renew.sql");
@@ -21,7 +21,7 @@ pub async fn sweep(lease: &Lease) -> lock_core::Result<()> {
     lease.table.upkeep.run().await.map_err(|failure| explain(failure, NAME, "sweep"))
 }
 
-/// Changes the SQL of the statements, also through a pooler. The lab tests that it detects wrong ones.
+/// Rewrites the SQL of the statements, even behind a pooler. The lab uses it to check that it detects broken SQL.
 #[must_use]
 pub fn with_statements(mut lease: Lease, change: impl FnMut(&str) -> String) -> Lease {
     let (changed, table) = (Statements::new(&lease.names, change), &mut lease.table);
@@ -32,7 +32,7 @@ pub fn with_statements(mut lease: Lease, change: impl FnMut(&str) -> String) -> 
     lease
 }
 
-/// Replaces the fixed request limit of `Advisory`, which a test on a busy machine could reach.
+/// Replaces the fixed request timeout of `Advisory`, which a test on a busy machine could reach.
 #[must_use]
 pub fn with_request_limit(advisory: Advisory, limit: Duration) -> Advisory {
     advisory.with_request_limit(limit)

@@ -29,7 +29,7 @@ use self::batch::{Batch, Step};
 use self::renewals::Renewals;
 use self::share::is_group;
 use self::statements::Statements;
-use self::upkeep::{RETENTIONS, Upkeep};
+use self::upkeep::{Upkeep, VALID_RETENTIONS};
 use self::wake_ups::WakeUps;
 use crate::LeaseOptions;
 use crate::error::{self, Failure, explain, invalid};
@@ -44,20 +44,20 @@ pub(crate) const NAME: &str = "postgres-lease";
 
 /// Keeps each lock as a row of a table in PostgreSQL.
 ///
-/// If the data that the lock protects is in the same database, [`FenceTransaction`](crate::FenceTransaction) makes sure
-/// that only the holder of the lock can write it.
+/// If the data that the lock protects is in the same database, a [fenced transaction](crate::FenceTransaction) stops a
+/// holder that has lost the lock from writing. The front page lists [the guarantees](crate#guarantees).
 ///
 /// # Tables
 ///
 /// - `hasp_lease` has one row for each lock that was used within the [retention](field@LeaseOptions::retention): its
-///   name, the claim that holds it, the fencing token, the end of the lease and the label. Each reader and each permit
-///   has a further row while it holds the lock.
+///   name, the claim that holds it, the fencing token, the expiry time and the label. Each reader and each permit has
+///   an additional row while it holds the lock.
 /// - `hasp_waiter` has one row for each waiter, so that a release wakes only the next one.
 ///
 /// [`migrate`](Lease::migrate) creates them, with functions for fenced transactions, for shared locks and semaphores,
 /// and for clients behind a pooler. [`LeaseOptions`] can change the prefix `hasp` and the schema.
 ///
-/// # Rights
+/// # Permissions
 ///
 /// A user of locks needs SELECT, INSERT, UPDATE and DELETE on both tables. A user that only fences transactions needs
 /// SELECT and UPDATE on `hasp_lease`. The user that creates the tables needs CREATE on the schema. Since PostgreSQL 15,
@@ -65,10 +65,9 @@ pub(crate) const NAME: &str = "postgres-lease";
 ///
 /// # Connections
 ///
-/// Locks have their own connections: up to four for acquisitions and releases
-/// ([`LeaseOptions::connections`](field@LeaseOptions::connections)), one more for renewals, and one for the messages
-/// that wake waiters. A renewal takes any of the first five that works, so it needs no new login. A program with several
-/// tokio runtimes has them for each of these.
+/// `Lease` opens its own connections for each tokio runtime: [up to four](field@LeaseOptions::connections) for
+/// acquisitions and releases, one more for renewals, and one for the notifications that wake waiters. A renewal can use
+/// any of the first five, so it does not depend on a new login.
 ///
 /// # Examples
 ///
@@ -108,13 +107,13 @@ impl Lease {
         node_failure: NodeFailure::KeepsLocks,
         expiry: Expiry::Entry,
         outlives_client: true,
-        // It leaves the holder some time after a round trip.
+        // A shorter lease would leave the holder almost no time after a round trip.
         min_ttl: Duration::from_millis(100),
         ttl_step: Duration::from_micros(1),
-        request_limit: LeaseOptions::REQUEST_LIMIT,
+        request_limit: LeaseOptions::REQUEST_TIMEOUT,
     };
 
-    /// Connects to the server at `url`, such as `postgres://user:password@host:5432/database`, with the default options.
+    /// Connects to `url`, such as `postgres://user:password@host:5432/database`, with the default options.
     ///
     /// # Errors
     ///
@@ -129,8 +128,9 @@ impl Lease {
 
     /// Connects to the server at `url` with `options`.
     ///
-    /// It takes the URLs, connection strings and variables of `psql`, and reads `.pgpass` and the files for TLS again
-    /// for each login. Of several hosts, it uses the primary.
+    /// It accepts the URLs, connection strings and environment variables of `psql`, with the differences that the
+    /// manual lists under "PostgreSQL connections". Each login reads `.pgpass` and the TLS files again. If the URL
+    /// names several hosts, the client uses the primary.
     ///
     /// # Errors
     ///
@@ -146,10 +146,10 @@ impl Lease {
         Self::new(Source::parse(url, NAME)?, options).await
     }
 
-    /// Keeps locks on the server of a pool that the program already has. The locks get connections of their own with the
-    /// same settings, so requests that hold all connections of the pool while they wait for a lock cannot prevent its
-    /// renewal or release. Each new one uses the latest options of the pool (`set_connect_options`), but not its
-    /// `after_connect`.
+    /// Connects to the same server as an existing pool.
+    ///
+    /// The locks open their own connections, so they can be renewed and released while the pool is exhausted. Each new
+    /// connection uses the pool's latest options (`set_connect_options`), but not its `after_connect`.
     ///
     /// # Errors
     ///
@@ -168,18 +168,18 @@ impl Lease {
             let message = "`request_limit`, `connect_limit` or `connections` is zero; leave it out or set it higher";
             return Err(invalid("connect", message));
         }
-        if !RETENTIONS.contains(&retention) {
+        if !VALID_RETENTIONS.contains(&retention) {
             let message = format!("a retention of {retention:?} is not valid; use one from a minute to a year");
             return Err(invalid("connect", message));
         }
-        let limit = RequestLimit::new(request_limit, options.has_default_request_limit());
-        let server = Arc::new(Server::new(source, options.secrets, limit));
-        let limits = server.limits(request_limit, connect_limit);
+        let adaptive_timeout = RequestLimit::new(request_limit, options.has_default_request_limit());
+        let server = Arc::new(Server::new(source, options.secrets, adaptive_timeout));
+        let timeouts = server.timeouts(request_limit, connect_limit);
         let names = Names::new(&options.prefix, options.schema.as_deref())?;
         let statements = Arc::new(Statements::new(&names, str::to_owned));
         let fence = Arc::new(FenceFunction::new(&names));
-        let wake_ups = (!pooler).then(|| WakeUps::new(Arc::clone(&server), names.channel(), limits));
-        let connections = Arc::new(Connections::new(Arc::clone(&server), pooler, connections, limits));
+        let wake_ups = (!pooler).then(|| WakeUps::new(Arc::clone(&server), names.channel(), timeouts));
+        let connections = Arc::new(Connections::new(Arc::clone(&server), pooler, connections, timeouts));
         connections.check().await.map_err(|failure| error::explain_connect(failure, NAME, &server))?;
         let upkeep = Upkeep::new(Arc::clone(&connections), Arc::clone(&statements), retention);
         let table = Table {
@@ -200,7 +200,7 @@ impl Lease {
         Ok(lease)
     }
 
-    /// Finds out which requests through a pooler can call their function. An older migration lacks them.
+    /// Behind a pooler, checks whether the acquire and release functions can be called. An older migration lacks them.
     async fn find_functions(&self) -> Result<(), Failure> {
         if self.table.connections.has_pooler() {
             let schema = [Value::Optional(self.names.schema())];
@@ -212,9 +212,9 @@ impl Lease {
         Ok(())
     }
 
-    /// Creates the tables and functions, if they are missing. It may be called each time the program starts, also by
-    /// several clients at once. If there is nothing to do, it needs no right. Otherwise the user needs the right to
-    /// create tables in the schema, and must own those that exist.
+    /// Creates the tables and functions, if they are missing. You can call it each time the program starts, even from
+    /// several clients at once. If there is nothing to do, it needs no permissions. Otherwise the user needs CREATE on
+    /// the schema, and must own the existing tables and functions.
     ///
     /// Run it again after you rename or copy the schema. Until then, that schema rejects readers, permits and fences.
     ///
@@ -222,7 +222,7 @@ impl Lease {
     ///
     /// # Errors
     ///
-    /// - `Rejected` if the user lacks a right.
+    /// - `Rejected` if the user lacks a permission.
     /// - `Rejected` if the tables exist only outside the `search_path`, and neither the options nor the `search_path`
     ///   name a schema for a second set. The default path, `"$user", public`, does not count as naming one. Clients of
     ///   different sets do not exclude each other.
@@ -249,7 +249,8 @@ impl Lease {
         rows.iter().map(|row| row.try_get("name").map_err(Failure::Request)).collect()
     }
 
-    /// Each request names the grant, because it may arrive after the next one, which may even be of the same claim.
+    /// Releases the grant in `found` by force. Each request identifies that grant, because a delayed request must not
+    /// end a later grant, even of the same claim.
     async fn end_grant(&self, key: &LockKey, found: &Inspection) -> Result<Release> {
         let explain = |failure| explain(failure, NAME, "force_release").with_key(key);
         let Some(token) = found.fencing_token else { return Ok(Release::NotHeld) };
@@ -272,7 +273,7 @@ impl Backend for Lease {
 
     fn guarantees(&self) -> Guarantees {
         let wake_up = if self.table.wake_ups.is_some() { WakeUp::Queue } else { WakeUp::Poll };
-        Guarantees { wake_up, request_limit: self.table.connections.limit(), ..Self::GUARANTEES }
+        Guarantees { wake_up, request_limit: self.table.connections.request_timeout(), ..Self::GUARANTEES }
     }
 
     /// Behind a pooler, writers do not queue, so readers would starve them.
@@ -285,7 +286,7 @@ impl Backend for Lease {
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.table.connections.grown_limit()
+        self.table.connections.grown_timeout()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -337,8 +338,9 @@ impl Backend for Lease {
         } else if let Some(token) = inspection.fencing_token
             && inspection.holder.as_deref().is_some_and(is_group)
         {
-            // If the group has ended since the first request, it had a hold then.
-            inspection.holders = Some(self.table.holds(key, token).await.map_err(explain)?.len().max(1) as u64);
+            // The group may have ended since the first request, but it had at least one hold at that time.
+            let holds = self.table.groups().holds(key, token).await.map_err(explain)?;
+            inspection.holders = Some(holds.len().max(1) as u64);
         }
         Ok(inspection)
     }
@@ -361,7 +363,7 @@ impl Backend for Lease {
     }
 
     async fn force_release_seen(&self, key: &LockKey, seen: &Inspection) -> Result<Release> {
-        // The lease may have ended since, and left only its transactions.
+        // Inspect again: the lease may have expired since, so that only its fenced transactions block the lock.
         let found = self.inspect(key).await?;
         if found.has_grant_of(seen) { self.end_grant(key, &found).await } else { Ok(Release::NotHeld) }
     }

@@ -6,7 +6,7 @@ use lock_core::Secrets;
 ///
 /// # Examples
 ///
-/// A server behind a pooler, with our tables in a schema of their own:
+/// A server behind a pooler, with the lock tables in a schema of their own:
 ///
 /// ```no_run
 /// # async fn example() -> lock_core::Result<()> {
@@ -20,44 +20,44 @@ use lock_core::Secrets;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct LeaseOptions {
-    /// The beginning of the names of our tables and functions; `hasp` unless set, as in the table `hasp_lease`. 1 to 32
-    /// lower-case letters, digits and underscores.
+    /// The prefix of the tables and functions; `hasp` unless set, as in the table `hasp_lease`. It has 1 to 32
+    /// lower-case letters, digits and underscores, and does not begin with a digit.
     pub prefix: String,
-    /// The schema of our tables and functions. Unless set, it is the first schema of the `search_path` in which they are
-    /// found. Set it if the clients of a lock log in as different users.
+    /// The schema of the tables and functions. Unless set, it is the first schema of the `search_path` that contains
+    /// them. Set it if the clients of a lock log in as different users.
     pub schema: Option<String>,
-    /// The longest time that the answer to one request may take; 1 s unless set. After that the request has failed,
-    /// with unknown effect. Keep the limit well below a third of the shortest ttl in use.
+    /// The request timeout; 1 s unless set. A request that is not answered in this time fails with unknown effect. Keep
+    /// the timeout well below a third of the shortest ttl in use.
     ///
     /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
     is_request_limit_set: bool,
-    /// The longest time that a new connection and its login may take; 10 s unless set, and never less than the request
-    /// limit. A hosted database may need seconds to wake up. Meanwhile, requests use the connections that exist.
+    /// The timeout for a new connection and its login; 10 s unless set, and never less than the request timeout. A
+    /// hosted database may need seconds to wake up. Meanwhile, requests use the existing connections.
     pub connect_limit: Duration,
-    /// How many connections may acquire and release locks at the same time; 4 unless set. They are opened when they are
-    /// needed. A renewal may open one more, and the messages that wake waiters have their own.
+    /// How many connections may acquire and release locks at the same time; 4 unless set. They are opened on demand.
+    /// Renewals may open one more, and another receives the notifications that wake waiters.
     pub connections: usize,
-    /// Whether a pooler such as PgBouncer is between this program and the server, and gives a server connection to a
-    /// client for one transaction only; no unless set. Then there are no messages that wake waiters, and a waiter tries
-    /// again every [`poll_interval`](field@Self::poll_interval). The client also uses no prepared statements. Without
-    /// this option, a client that detects a pooler refuses to connect.
+    /// Whether the client connects through a pooler in transaction mode, such as PgBouncer; `false` unless set. Behind
+    /// a pooler, waiters get no notifications, and retry every [`poll_interval`](field@Self::poll_interval). The client
+    /// also uses no prepared statements, and does not support readers. Without this option, a client that detects a
+    /// pooler refuses to connect.
     pub pooler: bool,
-    /// How often a waiter tries again if no message can wake it; 100 ms unless set, jittered by a quarter either way.
+    /// How often a waiter retries behind a pooler; 100 ms unless set, jittered by a quarter either way.
     pub poll_interval: Duration,
     /// How long the row of a free lock stays; a day unless set, and from a minute to a year. So the table has a row for
-    /// each name that was used within this time. A fencing token can go back only if the server's clock is set back by
-    /// more than this. Each client deletes the old rows of all, so the shortest value counts.
+    /// each key that was used within this time. Unless the server loses data, a fencing token can go back only if its
+    /// clock is set back by more than this. Every client deletes all old rows, so the shortest value applies.
     pub retention: Duration,
-    /// A user, a password or certificates that the program replaces while it runs; none unless set. Each new connection
-    /// uses the latest ones instead of those of the URL or the pool. Once a login has worked, a refused one counts as
-    /// an outage. If the user changes, set the [`schema`](field@Self::schema), too.
+    /// Credentials that the program rotates: a user, a password or certificates; none unless set. Each new connection
+    /// uses the latest credentials instead of those of the URL or the pool. After the first successful login, a refused
+    /// login counts as an outage. If the user changes, set the [`schema`](field@Self::schema) too.
     pub secrets: Option<Secrets>,
 }
 
 impl LeaseOptions {
-    pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(1);
-    pub(crate) const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+    pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+    pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Returns the default options.
     #[must_use]
@@ -65,9 +65,9 @@ impl LeaseOptions {
         Self {
             prefix: "hasp".to_owned(),
             schema: None,
-            request_limit: Self::REQUEST_LIMIT,
+            request_limit: Self::REQUEST_TIMEOUT,
             is_request_limit_set: false,
-            connect_limit: Self::CONNECT_LIMIT,
+            connect_limit: Self::CONNECT_TIMEOUT,
             connections: 4,
             pooler: false,
             poll_interval: Duration::from_millis(100),
@@ -141,7 +141,7 @@ impl LeaseOptions {
     }
 
     pub(crate) fn has_default_request_limit(&self) -> bool {
-        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
+        !self.is_request_limit_set && self.request_limit == Self::REQUEST_TIMEOUT
     }
 }
 

@@ -5,13 +5,13 @@ use std::path::{self, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, fs};
 
-/// A bundle of all public authorities has about 200 KiB.
-const LIMIT: u64 = 4 << 20;
+/// A bundle of all public CA certificates has about 200 KiB.
+const MAX_BYTES: u64 = 4 << 20;
 
 pub(crate) struct File {
-    /// As it was written, for messages.
+    /// How messages refer to the file.
     name: String,
-    /// `None` if a variable contains the text itself.
+    /// `None` if the setting contains PEM text instead of a path.
     pub(crate) path: Option<PathBuf>,
     last: Mutex<Option<Arc<str>>>,
 }
@@ -19,7 +19,7 @@ pub(crate) struct File {
 impl File {
     pub(super) fn at(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
-        // Instead of the name of a file, it may be a key in base64.
+        // A long relative path may really be a private key in base64, which must not appear in messages.
         let may_be_key = path.is_relative() && path.as_os_str().len() >= 64;
         let name = if may_be_key { "the file".to_owned() } else { format!("the file `{}`", path.display()) };
         // The program may change its working directory.
@@ -34,15 +34,16 @@ impl File {
         Self { name: "the text".to_owned(), path: None, last: Mutex::new(Some(value.into())) }
     }
 
-    /// Reads a regular file again. For a pipe, or a file that has gone, it returns the last text. It blocks.
+    /// Reads the file, and blocks the thread. A pipe is read only once. If a later read fails, it returns the last
+    /// text.
     pub(crate) fn read(&self) -> io::Result<Arc<str>> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(path) = self.path.as_ref().filter(|path| last.is_none() || path.is_file()) {
             let mut bytes = Vec::new();
-            match fs::File::open(path).and_then(|file| file.take(LIMIT + 1).read_to_end(&mut bytes)) {
-                Ok(size) if size as u64 > LIMIT => return Err(io::Error::other("it is larger than 4 MiB")),
+            match fs::File::open(path).and_then(|file| file.take(MAX_BYTES + 1).read_to_end(&mut bytes)) {
+                Ok(size) if size as u64 > MAX_BYTES => return Err(io::Error::other("it is larger than 4 MiB")),
                 Ok(_) => *last = Some(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').into()),
-                // The program may have given up its rights.
+                // The program may have dropped its privileges since the last read.
                 Err(error) => return last.clone().ok_or(error),
             }
         }

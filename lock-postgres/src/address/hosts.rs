@@ -12,7 +12,7 @@ const DEFAULT_PORT: u16 = 5432;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Host {
-    /// Where to connect: a name, an IP address, or the folder of a socket.
+    /// Where to connect: a name, an IP address, or the directory of a socket.
     pub(crate) target: String,
     /// The name for TLS and `.pgpass`. It differs from the target if that is a `hostaddr`.
     pub(crate) name: String,
@@ -33,24 +33,24 @@ impl fmt::Display for Host {
 
 pub(super) fn read(parameters: &Parameters, defaults: &PgConnectOptions) -> Result<Vec<Host>, String> {
     if parameters.written("hostaddr").is_some_and(|list| list.split(',').any(|one| one.parse::<IpAddr>().is_err())) {
-        return Err("`hostaddr` is no IP address".to_owned());
+        return Err("`hostaddr` is not an IP address".to_owned());
     }
     let (host, address) = (parameters.value("host", "PGHOST"), parameters.value("hostaddr", "PGHOSTADDR"));
     let of_psql = address.as_deref().or(host.as_deref()).unwrap_or_else(|| defaults.get_host());
-    // For sqlx, a socket comes first, then the last of `host` and `hostaddr`, and only then a variable.
+    // Like sqlx, prefer a socket, then the last `host` or `hostaddr`, and only then an environment variable.
     let written = parameters.list.iter().filter(|(_, value)| !value.is_empty());
     let written = written.filter(|(name, _)| matches!(&**name, "host" | "hostaddr")).map(|(_, value)| &**value);
     let targets = written.max_by_key(|value| value.starts_with('/')).unwrap_or(of_psql);
     if targets != of_psql {
         tracing::warn!(
-            "`host`, `hostaddr` or PGHOSTADDR would lead psql to another address than that of the locks ({targets}); \
+            "`host`, `hostaddr` or PGHOSTADDR would lead psql to a different address than the locks use ({targets}); \
              name the server only once, and in the same way for all clients"
         );
     }
     let names = split(host.as_deref().filter(|host| targets == of_psql && !host.starts_with('/')).unwrap_or(targets));
     let (targets, ports) = (split(targets), ports(parameters)?);
     if ports.len() > 1 && ports.len() != targets.len() {
-        return Err("the number of ports is neither one nor that of the hosts".to_owned());
+        return Err("there must be one port, or one for each host".to_owned());
     }
     if targets.contains(&"") {
         return Err("a host in the list is empty".to_owned());
@@ -63,7 +63,7 @@ pub(super) fn read(parameters: &Parameters, defaults: &PgConnectOptions) -> Resu
 }
 
 fn split(list: &str) -> Vec<&str> {
-    // The folder of a socket may have a comma in its name.
+    // The directory of a socket may have a comma in its name.
     if list.starts_with('/') && Path::new(list).is_dir() {
         return vec![list];
     }
@@ -76,9 +76,9 @@ fn ports(parameters: &Parameters) -> Result<Vec<u16>, String> {
     let has_one_host = !parameters.value("host", "PGHOST").is_some_and(|hosts| hosts.contains(','));
     match (ports.collect::<Result<Vec<_>, _>>(), parameters.written("port")) {
         (Ok(ports), written) if written.is_some() || ports.len() == 1 || !has_one_host => Ok(ports),
-        (_, Some(_)) => Err("a port is no number up to 65535".to_owned()),
+        (_, Some(_)) => Err("a port is not a number up to 65535".to_owned()),
         (_, None) => {
-            tracing::warn!("PGPORT is not one number, so the locks are at port {DEFAULT_PORT}; correct it");
+            tracing::warn!("PGPORT is not a single number, so the locks use port {DEFAULT_PORT}; correct it");
             Ok(vec![DEFAULT_PORT])
         }
     }

@@ -23,7 +23,7 @@ impl Parameters {
             of_url(text)?
         } else {
             let mut list = keywords(text).map_err(|why| format!("it {why}"))?;
-            // It counts wherever it stands.
+            // `hostaddr` overrides `host` in any order, so move it to the end.
             list.sort_by_key(|(name, _)| name == "hostaddr");
             list
         };
@@ -42,7 +42,7 @@ impl Parameters {
         (self.environment)(name).filter(|value| !value.is_empty())
     }
 
-    /// The value in the text, or else that of the variable. An empty one in the text hides the variable.
+    /// The value in the address, or else the environment variable. An empty value in the address hides the variable.
     pub(super) fn value(&self, name: &'static str, variable: &str) -> Option<String> {
         let value = self.all(name).last().map(str::to_owned).or_else(|| self.variable(variable));
         value.filter(|value| !value.is_empty())
@@ -101,7 +101,7 @@ pub fn keywords(text: &str) -> Result<Vec<(String, String)>, &'static str> {
 }
 
 fn of_url(text: &str) -> Result<Vec<(String, String)>, String> {
-    // The parser of URLs ignores the same characters. It knows no list of hosts, so it gets a placeholder.
+    // Strip the characters that `Url` ignores. `Url` cannot parse a list of hosts, so it gets a placeholder host.
     let text = text.trim_end_matches(|char| char <= ' ').replace(['\t', '\r', '\n'], "");
     let rest = text.split_once("://").map_or("", |(_, rest)| rest);
     let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));

@@ -21,9 +21,9 @@ impl Passfiles {
         let mut paths: Vec<PathBuf> = parameters.written("passfile").map(PathBuf::from).into_iter().collect();
         paths.extend(env::var_os("PGPASSFILE").map(PathBuf::from));
         if cfg!(windows) {
-            // The first folder is that of sqlx, and the second that of psql.
+            // sqlx uses the first directory, and psql the second.
             let data = PathBuf::from(env::var_os("APPDATA").unwrap_or_default());
-            paths.extend(["postgres", "postgresql"].map(|folder| data.join(folder).join("pgpass.conf")));
+            paths.extend(["postgres", "postgresql"].map(|directory| data.join(directory).join("pgpass.conf")));
         } else {
             paths.extend(env::home_dir().map(|home| home.join(".pgpass")));
         }
@@ -35,7 +35,7 @@ impl Passfiles {
         }
     }
 
-    /// The password as sqlx reads the files, and then that of `psql` if it is another. It blocks.
+    /// Returns the password that sqlx would find, and then that of `psql` if it differs. It blocks the thread.
     ///
     /// Unlike `psql`, sqlx keeps backslashes and colons in a password, and does not know the default database.
     pub(crate) fn find(&self, host: &Host, user: &str) -> Vec<String> {

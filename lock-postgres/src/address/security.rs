@@ -14,19 +14,19 @@ use super::parameters::Parameters;
 pub(crate) struct Security {
     pub(crate) mode: PgSslMode,
     pub(crate) channel_binding: ChannelBinding,
-    /// The only authorities to trust. If there is a file, each connection is checked, also with `require`.
-    pub(crate) authority: Option<File>,
+    /// The only CA certificates to trust. If set, the server's certificate is checked even with `require`.
+    pub(crate) ca: Option<File>,
     pub(crate) certificate: Option<File>,
-    /// Without it, the key follows the certificate.
+    /// If `None`, the key is in the certificate's file.
     key: Option<File>,
     last_usable: Mutex<Option<Login>>,
 }
 
 impl Security {
     pub(super) fn read(parameters: &Parameters, is_socket: bool) -> Result<Self, String> {
-        // With sqlx, a file without certificates leaves the system's authorities, and programs rely on that.
-        let authority = parameters.value("sslrootcert", "PGSSLROOTCERT").filter(|file| file != "/dev/null");
-        let (mode, authority) = match (mode(parameters)?, authority) {
+        // Programs pass `/dev/null` to sqlx to trust only the system's CAs, so treat it as no file.
+        let ca = parameters.value("sslrootcert", "PGSSLROOTCERT").filter(|file| file != "/dev/null");
+        let (mode, ca) = match (mode(parameters)?, ca) {
             // A socket has no TLS, whatever the mode is.
             (mode, _) if is_socket || matches!(mode, Some(Disable)) => (Disable, None),
             (None | Some(Require | VerifyCa | VerifyFull), Some(file)) if file == "system" => (VerifyFull, None),
@@ -53,12 +53,13 @@ impl Security {
         let file = |name, variable| parameters.value(name, variable).map(File::path_or_pem);
         Ok(Self {
             mode,
-            // `prefer` stops no attacker, who may ask for the plain password. But it fails behind a proxy that ends TLS.
+            // Treat `prefer` as `disable`. It would stop no attacker, who can ask for the plain password instead, and
+            // it would fail behind a proxy that terminates TLS.
             channel_binding: match parameters.word("channel_binding", "PGCHANNELBINDING").as_deref() {
                 Some("require") => ChannelBinding::Require,
                 _ => ChannelBinding::Disable,
             },
-            authority: authority.map(File::path_or_pem),
+            ca: ca.map(File::path_or_pem),
             certificate: file("sslcert", "PGSSLCERT"),
             key: file("sslkey", "PGSSLKEY"),
             last_usable: Mutex::default(),
@@ -66,15 +67,15 @@ impl Security {
     }
 
     pub(crate) const fn may_read_files(&self) -> bool {
-        self.authority.is_some() || self.certificate.is_some() || matches!(self.mode, VerifyCa | VerifyFull)
+        self.ca.is_some() || self.certificate.is_some() || matches!(self.mode, VerifyCa | VerifyFull)
     }
 
     pub(crate) const fn needs_tls(&self) -> bool {
         matches!(self.mode, Require | VerifyCa | VerifyFull)
     }
 
-    /// Returns the current certificates, and what `build` makes of them. If they are unusable, it takes the last ones,
-    /// because a key may be written later than its certificate. It blocks.
+    /// Reads the current certificates, and returns them with the result of `build`. It blocks the thread. It falls back
+    /// to the last usable certificates, because a rotation may write the key later than its certificate.
     pub(crate) fn prepare<T>(
         &self,
         login: Login,
@@ -90,10 +91,10 @@ impl Security {
         })
     }
 
-    /// The certificates of `login` come before the files.
+    /// Reads from the files those certificates that `login` does not have already.
     fn add_files(&self, mut login: Login) -> Result<Login, String> {
         let read = |file: &File, name| file.read().map_err(|error| format!("cannot use {file} of `{name}`: {error}"));
-        if let (None, Some(file)) = (login.authority(), &self.authority) {
+        if let (None, Some(file)) = (login.authority(), &self.ca) {
             login = login.with_authority(read(file, "sslrootcert")?);
         }
         if let (None, Some(file)) = (login.certificate(), &self.certificate) {
@@ -108,9 +109,9 @@ impl Security {
 fn mode(parameters: &Parameters) -> Result<Option<PgSslMode>, String> {
     let mode = match parameters.word("sslmode", "PGSSLMODE").map(|mode| mode.parse()) {
         Some(Ok(mode)) => Some(mode),
-        // An empty value may come from a variable that a script has not set.
+        // An empty `sslmode` is an error too, because it may come from an unset variable in a script.
         _ if parameters.all("sslmode").next().is_some() => {
-            return Err("`sslmode` is none of disable, allow, prefer, require, verify-ca and verify-full".to_owned());
+            return Err("`sslmode` must be disable, allow, prefer, require, verify-ca or verify-full".to_owned());
         }
         Some(Err(_)) => {
             tracing::warn!("PGSSLMODE has an unknown value, and has no effect; write verify-full");

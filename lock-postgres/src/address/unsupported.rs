@@ -10,11 +10,11 @@ const HONOURED: &str = "application_name connect_timeout dbname fallback_applica
 const WITHOUT_EFFECT: &str = "client_encoding gssdelegation gsslib krbsrvname load_balance_hosts max_protocol_version \
     sslcompression statement-cache-capacity";
 
-/// The parameters of `hasp` that are options of the same name here.
+/// The URL parameters that only `hasp` and `lock-any` read. In this crate they are fields of `LeaseOptions`.
 const OF_HASP: [&str; 4] = ["prefix", "schema", "pooler", "retention"];
 
 const VERIFY: &str = "remove it, and check that it is the right server with sslmode=verify-full";
-const REVOKED: &str = "remove it, and name an authority in `sslrootcert` that has no revoked certificates";
+const REVOKED: &str = "remove it, and name a CA in `sslrootcert` that has no revoked certificates";
 const ON_SERVER: &str = "remove it, and set it on the server";
 
 /// Parameters of which only some values are honoured: the name, its variable, those values, and what to do instead.
@@ -24,7 +24,12 @@ const LIMITED: &[(&str, &str, &[&str], &str)] = &[
     ("min_protocol_version", "", &["3.0"], "remove it"),
     ("replication", "", &["0", "false", "no", "off"], "remove it, because locks need an ordinary connection"),
     ("require_auth", "PGREQUIREAUTH", &[], VERIFY),
-    ("requirepeer", "PGREQUIREPEER", &[], "remove it, and keep the socket in a folder that only the server can write"),
+    (
+        "requirepeer",
+        "PGREQUIREPEER",
+        &[],
+        "remove it, and keep the socket in a directory that only the server can write to",
+    ),
     ("requiressl", "", &["0", "1", "false", "true"], VERIFY),
     ("service", "PGSERVICE", &[], "write the host, the database and the user of that service instead"),
     ("ssl", "", &["0", "1", "false", "true"], VERIFY),
@@ -56,7 +61,7 @@ pub fn remedy_if_unsupported(name: &str, value: &str) -> Option<&'static str> {
     (!value.is_empty() && !honoured.contains(&&*value.trim().to_ascii_lowercase())).then_some(instead)
 }
 
-/// It refuses nothing, because the URL and the variables may serve other clients, too.
+/// Warns of unsupported settings. They are not errors, because other clients may share the URL and the variables.
 pub(super) fn warn(parameters: &Parameters) {
     for (name, variable, ..) in LIMITED {
         if let Some(instead) = parameters.value(name, variable).and_then(|value| remedy_if_unsupported(name, &value)) {

@@ -1,11 +1,11 @@
-//! The algorithm of [`Advisory`]: a lock is a number, which the server grants to one session until that one ends.
+//! The algorithm of [`Advisory`]: a lock is a number, which one session holds until it unlocks it or ends.
 //!
 //! 1. **Acquire.** Open a session, and call `pg_try_advisory_lock` with a hash of the name. A waiter repeats the call.
 //! 2. **Renew.** Ask the server whether that session still exists. The lock has no ttl, so nothing changes.
 //! 3. **Release.** Call `pg_advisory_unlock` in the same session, and close it.
 //!
-//! No session serves a second claim. Its address may lead to another server by then, and a forced release of the first
-//! lock may still end it.
+//! A session is never reused for a second claim. By then the address may lead to another server, and a delayed forced
+//! release of the first lock could still end the session.
 //!
 //! Source: "Advisory Locks", in the chapter "Explicit Locking" of PostgreSQL's documentation.
 
@@ -29,13 +29,13 @@ use crate::wire::server::Server;
 /// How often a waiter tries again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long a renewal waits for its reply at most. A release waits for it.
+/// The cap on a renewal's extended timeout, because a release must wait until the renewal is done with the session.
 const LONGEST_RENEWAL: Duration = Duration::from_secs(5);
 
 /// The session locks of one server.
 pub(super) struct SessionLocks {
     pub(super) server: Server,
-    pub(super) request_limit: Duration,
+    pub(super) request_timeout: Duration,
 }
 
 /// The session that holds a lock, until its release. The server frees the lock when the session ends.
@@ -57,7 +57,8 @@ impl SessionLocks {
         wait::poll(stop, POLL_INTERVAL, attempt).await
     }
 
-    /// Keeps the session in `kept` if the lock is busy. After a failure it may hold the lock, so it is closed.
+    /// Leaves the session in `kept` if the lock is busy. After a failure it closes the session, which may hold the
+    /// lock.
     pub(super) async fn attempt(&self, claim: &Claim, kept: &mut Option<Session>) -> Result<Option<Grant>> {
         let checked = Advisory::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
         checked.map_err(|error| error.with_key(&claim.key))?;
@@ -66,10 +67,11 @@ impl SessionLocks {
             Some(session) => session,
             None => self.open().await.map_err(explain)?,
         };
-        // A replica would grant a lock that the primary has granted too. So ask it for an id, which it refuses.
-        // The server grants a lock again to the session that has it, and a pooler may give us that session. So undo the
-        // first call, and look whether a hold is left. Only a grant then costs a reading of all locks.
-        // The session has the name of the claim exactly while it holds its lock.
+        // - A replica would grant a lock that the primary has granted too. Asking it for a transaction id makes it
+        //   fail.
+        // - Advisory locks are re-entrant, and a pooler may give us the holder's session. So lock, unlock, check that
+        //   the session no longer holds the lock, and lock again. The first call spares a busy lock the costly check.
+        // - `application_name` is the claim exactly while the session holds the lock.
         let acquire = format!(
             "/* hasp acquire */ SELECT CASE WHEN pg_is_in_recovery() THEN pg_current_xact_id() IS NULL \
              WHEN NOT pg_try_advisory_lock({number}) THEN false \
@@ -90,8 +92,8 @@ impl SessionLocks {
                 return Ok(None);
             }
             Err(failure) => {
-                if let Failure::Limit(waited) = failure {
-                    self.server.limit.await_late_reply(waited, session.catches_up());
+                if let Failure::Timeout(waited) = failure {
+                    self.server.adaptive_timeout.await_late_reply(waited, session.catches_up());
                 }
                 return Err(explain(failure));
             }
@@ -102,13 +104,13 @@ impl SessionLocks {
 
     pub(super) async fn renew(&self, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
         let (sent_at, claims) = (Moment::now(), &OnceCell::new());
-        // No other connection can renew a lock, so a slow one gets as much time as the other leases can spare.
+        // A renewal cannot switch to another connection, so it waits as long as the batch's shortest lease can afford.
         let spare = batch.iter().map(|renew| renew.ttl / 6).fold(LONGEST_RENEWAL, Duration::min);
-        let limit = self.request_limit.max(spare);
+        let reply_timeout = self.request_timeout.max(spare);
         let renewals = batch.iter().map(|renew| async move {
             let with_key = |error: Error| error.with_key(&renew.grant.claim.key);
             Advisory::GUARANTEES.round_ttl(renew.ttl, NAME, "renew").map_err(with_key)?;
-            if self.is_held(renew.grant, limit, claims).await.map_err(with_key)? {
+            if self.is_held(renew.grant, reply_timeout, claims).await.map_err(with_key)? {
                 return Ok(Renewal::new(sent_at, renew.ttl));
             }
             Err(with_key(Error::new(ErrorKind::Lost, Effect::None, NAME, "renew", "the lock has lost its session")))
@@ -116,22 +118,31 @@ impl SessionLocks {
         join_all(renewals).await
     }
 
-    /// Asks the session of the grant. For all sessions of other runtimes, one new session reads `claims` instead.
-    async fn is_held(&self, grant: &Grant, limit: Duration, claims: &OnceCell<Result<Vec<String>>>) -> Result<bool> {
+    /// Asks the grant's session whether it still holds the lock. If that session belongs to another runtime, it looks
+    /// for the claim in `claims` instead, which a new session reads once for the whole batch.
+    async fn is_held(
+        &self,
+        grant: &Grant,
+        reply_timeout: Duration,
+        claims: &OnceCell<Result<Vec<String>>>,
+    ) -> Result<bool> {
         let explain = |failure| explain(failure, NAME, "renew");
         let Some(holder) = Holder::of(grant) else { return Ok(false) };
         let (id, mut kept) = (id(&grant.claim), holder.0.lock().await);
         let Some(session) = kept.as_mut() else { return Ok(false) };
-        if !session.is_driven() {
+        if !session.is_on_current_runtime() {
             let read = async { holders::of_all_locks(&mut self.open().await?).await };
             let claims = claims.get_or_init(|| read.map_err(explain)).await;
             return Ok(claims.as_ref().map_err(Clone::clone)?.contains(&id));
         }
-        // Unlike the name of the session, this setting does not follow the client of a pooler into another session.
+        // A pooler copies `application_name` to its client's next session, but does not copy `hasp.claim`.
         let ask = format!("/* hasp renew */ SELECT current_setting('hasp.claim', true) IS NOT DISTINCT FROM '{id}'");
         let began = Instant::now();
-        let answer = session.ask_within(limit, &ask).await.inspect(|_| self.server.limit.note_delay(began.elapsed()));
-        // A session that is only silent stays open, because its holder relies on the lock until the deadline.
+        let answer = session
+            .ask_within(reply_timeout, &ask)
+            .await
+            .inspect(|_| self.server.adaptive_timeout.note_delay(began.elapsed()));
+        // After a timeout the session stays open, because its holder relies on the lock until the deadline.
         if answer.as_ref().is_err_and(Failure::is_closed) {
             *kept = None;
             return Ok(false);
@@ -150,8 +161,8 @@ impl SessionLocks {
         match session.ask(&release).await {
             Ok(true) => Ok(Release::Released),
             Ok(false) => Ok(Release::NotHeld),
-            // The server has ended the session, and the lock with it. Without a message from the server, the release
-            // may have been applied before the connection was lost.
+            // The server says that it has ended the session, and so the lock. If the connection closes without such an
+            // error, the outcome is unknown, because the release may have been applied first.
             Err(failure) if failure.is_closed() && failure.sqlstate().is_some() => Ok(Release::NotHeld),
             Err(failure) => Err(explain(failure, NAME, "release").with_key(key)),
         }
@@ -165,6 +176,6 @@ impl SessionLocks {
     }
 
     pub(super) async fn open(&self) -> Result<Session, Failure> {
-        Session::open(&self.server, self.request_limit).await
+        Session::open(&self.server, self.request_timeout).await
     }
 }

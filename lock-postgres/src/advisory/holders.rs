@@ -19,7 +19,7 @@ pub(super) async fn of_all_locks(session: &mut Session) -> Result<Vec<String>, F
     session.run(names).await?.iter().map(|row| Ok(row.try_get(0)?)).collect()
 }
 
-/// Ends the sessions of those of `seen` that still hold the lock. The server has no other way to free it.
+/// Ends the session of each holder in `seen` that still holds the lock.
 pub(super) async fn end(session: &mut Session, key: &LockKey, seen: &[String]) -> Result<Release, Failure> {
     let seen: Vec<_> = seen.iter().map(String::as_str).collect();
     // The second argument, how long to wait for the end in milliseconds, exists since PostgreSQL 14.
@@ -46,7 +46,7 @@ pub(super) fn entries(key: &LockKey) -> String {
     )
 }
 
-/// The holders as a table. Our sessions have the name of their claim, but those of another program may share one.
+/// A subquery for the holders. Our sessions are named after their claim. Other names may repeat, so they get the pid.
 fn of(key: &LockKey) -> String {
     format!(
         "(SELECT pid, CASE WHEN application_name ~ '^[0-9a-f]{{32}}$' THEN application_name

@@ -1,4 +1,4 @@
-//! Turns the errors of `tokio-postgres` into those of sqlx, which programs expect as the source of ours.
+//! Converts `tokio-postgres` errors to `sqlx::Error`, which programs expect as the source of our errors.
 
 use std::borrow::Cow;
 use std::error::Error;
@@ -26,7 +26,8 @@ pub(crate) fn convert(error: tokio_postgres::Error) -> sqlx::Error {
     }
 }
 
-/// The error for a warning that a commit may be missing on the synchronous replicas. Its text may be translated.
+/// Turns the warning that a commit may be missing on the synchronous replicas into an error. It matches the name of the
+/// server's routine, because the text may be translated.
 pub(crate) fn unreplicated(notice: DbError) -> Option<sqlx::Error> {
     (notice.routine() == Some("SyncRepWaitForLSN")).then(|| Refusal(notice).into())
 }

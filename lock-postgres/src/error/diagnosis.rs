@@ -5,7 +5,7 @@ use std::io;
 use lock_core::{Advice, Effect, ErrorKind, Remedy};
 use sqlx::Error as SqlError;
 
-/// The SQLSTATE that `hasp_fence` raises if the lock is lost. Codes of the class HL belong to nobody else.
+/// The SQLSTATE that `hasp_fence` raises if the lock is lost. PostgreSQL does not use the class HL.
 pub(crate) const FENCE_LOST: &str = "HL001";
 
 /// The SQLSTATE of a migration that refuses to create a second set of tables.
@@ -21,8 +21,9 @@ pub(super) const INTERNAL: &str = "XX000";
 const ZERO_BYTE: &str = "invalid message format";
 
 /// What to do if a request waits in a pooler.
-pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's server connections are in use, perhaps by \
-    transactions that wait for a lock, so give the locks another URL: of the server itself, or of a pool of their own";
+pub(crate) const FULL_POOLER: &str = "if the server is up, all of the pooler's server connections are in use, perhaps \
+    by transactions that wait for a lock, so give the locks another URL: of the server itself, or of a pool of \
+    their own";
 
 /// How PgBouncer and Supavisor refuse a client beyond their limits.
 pub(super) const TOO_MANY_CLIENTS: &[&str] =
@@ -47,7 +48,7 @@ pub(crate) struct Diagnosis {
     pub(crate) effect: Effect,
     pub(crate) problem: String,
     pub(crate) remedy: Advice,
-    /// Whether the server has run out of something, which can pass.
+    /// Whether the server has run out of a resource, such as disk space. Such a rejection is temporary.
     pub(crate) is_full: bool,
 }
 
@@ -89,7 +90,7 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
         SqlError::Encode(error) => Diagnosis::new(
             ErrorKind::InvalidInput,
             Effect::None,
-            format!("the request cannot be written ({error})"),
+            format!("the request cannot be encoded ({error})"),
             "use a URL and a label without zero bytes",
         ),
         SqlError::Protocol(message) if message.contains("channel binding") => Diagnosis::new(
@@ -117,7 +118,7 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
         SqlError::Protocol(message) if message.contains("SSLRequest: 0x00") => {
             diagnose_io(&io::ErrorKind::UnexpectedEof.into())
         }
-        // The first byte of an error. A server sends one so early if it cannot start a process.
+        // 0x45 begins an error message. A server sends an error this early if it cannot start a process.
         SqlError::Protocol(message) if message.contains("SSLRequest: 0x45") => {
             Diagnosis::outage(Effect::None, "the server could not begin a session", "check the server's log")
         }
@@ -125,7 +126,7 @@ pub(crate) fn diagnose(error: &SqlError) -> Diagnosis {
             Diagnosis::new(
                 ErrorKind::Rejected,
                 Effect::None,
-                format!("the server asks for a login that this client does not have ({message})"),
+                format!("the server asks for a login method that this client does not support ({message})"),
                 "allow this user a password or a certificate in pg_hba.conf",
             )
         }
@@ -156,7 +157,7 @@ fn diagnose_io(error: &io::Error) -> Diagnosis {
             ErrorKind::Rejected,
             Effect::None,
             format!("the TLS certificate of the server is not accepted ({error})"),
-            Advice::about(Remedy::Authority, "name its authority in `sslrootcert`, or correct the certificate"),
+            Advice::about(Remedy::Authority, "name its CA certificate in `sslrootcert`, or correct the certificate"),
         ),
         _ if text.contains("fatal alert") && ["Certificate", "UnknownCA"].iter().any(|word| text.contains(word)) => {
             Diagnosis::new(
@@ -195,7 +196,7 @@ fn remedy_if_full(code: &str, message: &str) -> Option<&'static str> {
 }
 
 /// The kind, the effect and the advice for an error of the server, by its SQLSTATE. A statement that fails has changed
-/// nothing. Only when the server ends the connection, it may have committed before that.
+/// nothing, unless the server ended the connection: then the statement may have committed first.
 fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
     use ErrorKind::{Backend, InvalidInput, Lost, Rejected, Unavailable, Unsupported};
     let (kind, remedy) = match code {
@@ -213,7 +214,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
             );
         }
         "25006" => (Unavailable, "it is a replica or read-only, so connect to the primary".into()),
-        // The table of the waiters is not logged.
+        // A replica cannot read the table of the waiters, because that table is unlogged.
         "0A000" if message.contains("during recovery") => {
             (Unavailable, "it is a replica, so connect to the primary".into())
         }
@@ -237,7 +238,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
                           or the key is overloaded";
             (Unavailable, advice.into())
         }
-        "40001" | "40P01" => (Unavailable, "another transaction was in the way, so try again".into()),
+        "40001" | "40P01" => (Unavailable, "it conflicted with another transaction, so try again".into()),
         "53300" => {
             let advice = "raise max_connections, or use fewer connections{ (`LeaseOptions::with_connections`; \
                           `Advisory` needs one for each lock)}";
@@ -259,9 +260,10 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
             (Rejected, Advice::about(Remedy::Migration, "run {`Lease::migrate`} as the user that created the tables"))
         }
         "42501" if message.contains("for database") => (Rejected, "grant the user CONNECT on the database".into()),
-        "42501" => {
-            (Rejected, "grant the user this right (locks need SELECT, INSERT, UPDATE and DELETE on the tables)".into())
-        }
+        "42501" => (
+            Rejected,
+            "grant the user this permission (locks need SELECT, INSERT, UPDATE and DELETE on the tables)".into(),
+        ),
         "28000" | PROTOCOL if REFUSED_CERTIFICATE.iter().any(|words| message.contains(words)) => {
             (Rejected, Advice::about(Remedy::Certificate, "check the user, and the certificate in `sslcert`"))
         }
@@ -269,7 +271,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
         "3D000" => (Rejected, WRONG_DATABASE.into()),
         "25P02" => (InvalidInput, "an earlier statement of this transaction has failed, so roll it back".into()),
         "22P05" | "22021" => {
-            (InvalidInput, "use a database in UTF-8, or names and labels that its encoding has".into())
+            (InvalidInput, "use a database in UTF-8, or names and labels that its encoding can represent".into())
         }
         PROTOCOL if message.contains(ZERO_BYTE) => (InvalidInput, "use a label without zero bytes".into()),
         PROTOCOL | INTERNAL => return diagnose_pooler(message),
@@ -286,7 +288,7 @@ fn diagnose_code(code: &str, message: &str) -> (ErrorKind, Effect, Advice) {
     (kind, Effect::None, remedy)
 }
 
-/// The meaning of a pooler's words. It also passes on those with which the server has refused its own login.
+/// Classifies a pooler's error by its text. A pooler also forwards the server's refusal of the pooler's own login.
 fn diagnose_pooler(message: &str) -> (ErrorKind, Effect, Advice) {
     use ErrorKind::{InvalidInput, Rejected, Unavailable};
     let has = |parts: &[&str]| parts.iter().any(|part| message.contains(part));

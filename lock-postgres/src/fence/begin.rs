@@ -1,9 +1,9 @@
-//! Begins a transaction in a way that may be cancelled.
+//! A cancel-safe way to begin a transaction.
 //!
-//! If the `begin` of the client crate is dropped, its connection stays inside the transaction, and nobody knows: the
-//! next user's writes are never committed. The crate undoes only the begin of an inner transaction, and it keeps the
-//! connection borrowed, so no guard of ours can help. Therefore the `Transaction` is made as an inner one, and then
-//! given the transaction that is wanted.
+//! If sqlx's `begin` is cancelled, the connection silently stays inside the transaction, and its next user's writes are
+//! never committed. A drop guard cannot help, because `begin` borrows the connection. sqlx does undo the cancelled
+//! `begin` of a nested transaction. So we obtain the `Transaction` value from a nested `begin`, roll both levels back,
+//! and then open the real transaction through that value.
 
 use futures_util::FutureExt as _;
 use sqlx::postgres::PgTransactionManager;
@@ -36,7 +36,7 @@ struct Opening<'c> {
 impl Drop for Opening<'_> {
     fn drop(&mut self) {
         if !self.is_answered {
-            // Only this call sends its text before it waits. The connection reads the reply before its next request.
+            // Only `begin` sends SQL on its first poll. The connection reads the reply before its next request.
             drop(PgTransactionManager::begin(self.connection, Some("ROLLBACK".into())).now_or_never());
         }
     }

@@ -11,7 +11,7 @@ use crate::wire::value::literal;
 
 pub(crate) const NAME: &str = "postgres-lease";
 
-/// How long after the deadline a fenced transaction of a client that has stopped may delay the next holder.
+/// How long after the deadline a stopped client's fenced transaction may delay the next holder.
 const GRACE: Duration = Duration::from_secs(1);
 
 /// No grant has this token.
@@ -20,13 +20,14 @@ const NO_TOKEN: i64 = -1;
 /// The fence of a guard as SQL, for any client: `tokio-postgres`, Diesel, SeaORM, or another version of `sqlx`.
 ///
 /// Run it inside your transaction. If the lock is lost, the statement fails, and the transaction commits nothing. If
-/// not, no other client gets the lock before the transaction ends. The rights and the time limits are those of
+/// not, no other client gets the lock before the transaction ends. The permissions and timeouts are the same as for
 /// [`FenceTransaction`](crate::FenceTransaction).
 ///
-/// Your program must keep two rules:
+/// Your program must follow two rules:
 ///
-/// - **Run it in the transaction that writes.** On a pool, or before BEGIN, it fails. The server cannot tell this if
-///   the client adds to its text, or prepares and runs it in one round trip, as `query_typed` does.
+/// - **Run it in the transaction that writes.** On a pool or before BEGIN it protects nothing, and normally fails. But
+///   the server cannot detect this mistake if the client adds to the statement's text, or prepares and runs it in one
+///   round trip, as `query_typed` does.
 /// - **Run it outside every savepoint and nested transaction.** A rollback to the savepoint would remove the fence.
 ///
 /// | client | how to run `fence` in the transaction `tx` |
@@ -36,8 +37,8 @@ const NO_TOKEN: i64 = -1;
 /// | Diesel | `tx.batch_execute(&fence.sql_with_values())` |
 /// | SeaORM | `tx.execute_unprepared(&fence.sql_with_values()).await` |
 ///
-/// A transaction that exceeds a time limit of the fence fails with SQLSTATE 25P03 or 25P04. In a read-only
-/// transaction the fence fails with 25006, because it locks a row; a repetition does not help.
+/// A transaction that exceeds a timeout of the fence fails with SQLSTATE 25P03 or 25P04. In a read-only transaction the
+/// fence fails with 25006, because it locks a row; a retry does not help.
 ///
 /// # Examples
 ///
@@ -59,7 +60,7 @@ const NO_TOKEN: i64 = -1;
 #[must_use = "a fence protects nothing until it runs in the transaction"]
 pub struct FenceStatement {
     function: Arc<FenceFunction>,
-    /// The key, the claim, the token, and the two time limits.
+    /// The key, the claim, the token, the idle timeout and the transaction timeout.
     parameters: [String; 5],
 }
 
@@ -67,8 +68,9 @@ impl FenceStatement {
     /// The SQLSTATE with which the server refuses the fence of a lost lock.
     pub const LOST: &str = FENCE_LOST;
 
-    /// Returns the fence of `guard`, without a request. Make one for each transaction, because it contains the rest of
-    /// the lease. If the guard knows that its lock is lost, the result is a statement that the server always refuses.
+    /// Returns the fence of `guard`, without a request. Create a new fence for each transaction, because its timeouts
+    /// depend on the remaining lease. If the guard knows that its lock is lost, the server always refuses the
+    /// statement.
     ///
     /// # Errors
     ///
@@ -86,11 +88,11 @@ impl FenceStatement {
             return Err(refusal(ErrorKind::InvalidInput, message));
         };
         if !matches!(grant.claim.mode, Mode::Exclusive | Mode::Shared) {
-            let message = "a fence cannot keep the number of permits; fence with an exclusive or a shared lock";
+            let message = "a fence cannot enforce the number of permits; fence with an exclusive or a shared lock";
             return Err(refusal(ErrorKind::Unsupported, message));
         }
         let token = if guard.is_held() { i64::try_from(token.value()).unwrap_or(NO_TOKEN) } else { NO_TOKEN };
-        // In the range of the server's settings: up to 24 days.
+        // The server accepts timeouts of up to `i32::MAX` milliseconds, which is 24 days.
         let idle = i32::try_from((guard.remaining() + GRACE).as_millis()).unwrap_or(i32::MAX);
         // A renewed lease lasts as long as its holder runs, and so may its transaction.
         let whole = if grant.claim.lease.is_renewed() { 0 } else { idle };
@@ -118,7 +120,7 @@ impl FenceStatement {
         in_transaction(&self.call_with_values())
     }
 
-    /// For a caller that is certain to be in a transaction.
+    /// The fence without the check of [`in_transaction`], for a caller that is certain to be in a transaction.
     pub(super) fn call_with_values(&self) -> String {
         let [key, claim, token, idle, whole] = &self.parameters;
         self.function.call(&format!("{}, {}, {token}, {idle}, {whole}", literal(key), literal(claim)))
@@ -139,9 +141,11 @@ impl FenceStatement {
 
 /// Makes `fence` fail if it is a transaction of its own, which would end before any write.
 ///
-/// SQL cannot ask whether BEGIN has run. But then the transaction is older than the message that sends the text, or
-/// that binds its values and so creates a cursor. A longer text may contain BEGIN or the writes, and passes. Outside a
-/// function, only a cast can raise an error with our own words.
+/// SQL cannot ask whether BEGIN has run, so the check compares times. Without BEGIN, the transaction starts with the
+/// message that sends the statement, or that binds its values and so creates a cursor. After BEGIN, it is older.
+///
+/// A query that is longer than this statement passes, because it may contain BEGIN or the writes. The error comes from
+/// a failing cast, which is the only way to raise our own message outside a function.
 fn in_transaction(fence: &str) -> String {
     let with_length = |length: usize| {
         format!(
@@ -159,7 +163,7 @@ fn in_transaction(fence: &str) -> String {
 #[derive(Debug)]
 pub(crate) struct GroupFence {
     pub(crate) function: Arc<FenceFunction>,
-    /// The claim in that row.
+    /// The claim in the group's row.
     pub(crate) group: String,
 }
 
@@ -175,8 +179,8 @@ impl FenceFunction {
         Self { name: names.apply("hasp_fence"), search_path: names.search_path() }
     }
 
-    /// The SQL that calls the function. It is one statement, because several cannot have parameters. Afterwards the
-    /// user's transaction has its own `search_path` again.
+    /// The SQL that calls the function, and then restores the transaction's `search_path`. It is a single statement,
+    /// because a query with several statements cannot have parameters.
     pub(crate) fn call(&self, arguments: &str) -> String {
         let call = format!("{}({arguments})", self.name);
         // A statement without FROM is faster.

@@ -1,32 +1,35 @@
-//! The algorithm of [`Lease`]: a lock is a row with a claim, a fencing token and the end of the lease.
+//! The algorithm of [`Lease`]: a lock is a row with a claim, a fencing token and an expiry time.
 //!
-//! Each step is one statement in `src/sql`. Only the server's clock counts.
+//! Each step is one statement in `src/sql`, and uses only the server's clock.
 //!
-//! 1. **Acquire** (`acquire.sql`). If the lock is released, has ended or is ours already, lock its row FOR UPDATE.
-//!    Write the claim and the end of the lease, and for a new grant a greater token. If there is no row, insert it.
-//! 2. **Wait.** Otherwise enter the queue, and try again after a message or at the end of the holder's lease. The
-//!    entry lasts about as long as the waiter's own lease, so it also asks often enough to keep that.
-//! 3. **Renew** (`renew.sql`). If the row still has the claim and token, and the lease runs, write a later end.
-//! 4. **Release** (`release.sql`). If the row still has both, clear the claim, and send the first waiter a message.
-//!    The row stays, with its token.
+//! 1. **Acquire** (`acquire.sql`). If the lock is released, has expired or is ours already, lock its row FOR UPDATE.
+//!    Write the claim and the expiry time, and for a new grant a greater token. If there is no row, insert it.
+//! 2. **Wait.** Otherwise enter the queue, and try again after a notification or when the holder's lease expires. A
+//!    queue entry expires too, so the waiter also tries often enough to keep its entry alive.
+//! 3. **Renew** (`renew.sql`). If the row still has the claim and token, and has not expired, extend the lease.
+//! 4. **Release** (`release.sql`). If the row still has the claim and token, clear the claim and notify the first
+//!    waiter. The row stays, with its token.
 //!
-//! Steps 3 and 4 compare the token, because a late copy of step 1 can bring a claim back after another holder.
+//! Steps 3 and 4 compare the token as well as the claim. A delayed copy of step 1 can grant the lock to the same claim
+//! again after another client has held it, and only the token shows that this is a new grant.
 //!
-//! The holder's transactions lock the row FOR KEY SHARE (`fence.sql`). That excludes step 1, but not steps 3 and 4.
+//! The holder's fenced transactions lock the row FOR KEY SHARE (`fence.sql`). This blocks step 1, but not 3 and 4.
 //!
-//! A token comes from the row and the clock, not from a sequence: a value that is drawn before a wait for the row can
-//! be smaller than the one in the row.
+//! A token comes from the row and the clock, not from a sequence. A statement could draw a value from a sequence, wait
+//! for the row, and then overwrite a greater token.
 //!
-//! A release wakes one waiter, because otherwise each grant costs a statement for every waiter. Without a waiter it
-//! sends no message, because the server commits transactions that send messages one after another.
+//! A release wakes only one waiter, because otherwise each grant would cost a statement for every waiter. If nobody
+//! waits, it sends no notification, because the server commits notifying transactions one at a time.
 //!
-//! Writers that are ready together take steps 1 and 4 [in batches](super::batch).
+//! Concurrent writers of one client run steps 1 and 4 [in batches](super::batch).
 //!
-//! Readers and permits have [their own steps](super::share). A writer that can wait skips step 1 while one of them is
-//! before it in the queue. Otherwise busy writers would starve it, because they ask before its message arrives.
+//! Readers and permits have [their own steps](super::share). A writer that can wait does not take a free lock while a
+//! reader or permit is ahead of it in the queue. Otherwise busy writers would always take the lock before that waiter
+//! receives its notification.
 //!
 //! Source: the conflicts in "Row-Level Locks", in the chapter "Explicit Locking" of PostgreSQL's documentation.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,8 +41,8 @@ use tokio::time::sleep;
 use super::arrivals::{Arrival, Arrivals};
 use super::batch::{Batch, Call};
 use super::blockers::{Blockers, Searches};
-use super::renewals::{BATCH, Renewals, Renewed, Rows, Wanted};
-use super::share::{entry, undone};
+use super::renewals::{BATCH, Extension, Renewals, Renewed, Rows};
+use super::share::{Groups, entry, ignore_missing_function};
 use super::statements::Statements;
 use super::upkeep::Upkeep;
 use super::wake_ups::{Waiter, WakeUps, heartbeat};
@@ -48,26 +51,27 @@ use crate::error::{Failure, explain};
 use crate::fence::{FenceFunction, GroupFence};
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::row::{Reply, id, micros, stored};
+use crate::wire::statement::LOCK_TIMEOUT;
 use crate::wire::value::Value;
 
-/// How often one attempt looks at a row that another transaction has locked for a moment.
-const LOOKS: u32 = 5;
+/// How many times one attempt retries while another transaction has locked the row, which is usually brief.
+const MAX_RETRIES: u32 = 5;
 
-/// How often one attempt searches for that transaction. A lock that is in new hands each time is busy.
-const SEARCHES: u32 = 2;
+/// How many times one attempt searches for the blocking transaction. If a new one blocks each time, the lock is busy.
+const MAX_SEARCHES: u32 = 2;
 
-/// How soon a waiter tries again if the lock is free, but another transaction has locked its row, or it is the turn of
-/// a reader. Nothing wakes the waiter when that transaction or turn ends.
-const LOCKED: Duration = Duration::from_millis(250);
+/// How soon a waiter retries if the lock is free, but its row is locked or a reader or permit is ahead in the queue. No
+/// notification tells the waiter when either obstacle is gone.
+const BLOCKED_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// The table of the leases, as one client uses it.
 pub(crate) struct Table {
     pub(crate) statements: Arc<Statements>,
     pub(crate) connections: Arc<Connections>,
-    /// `None` through a pooler, which delivers no messages.
+    /// `None` behind a pooler, which delivers no notifications.
     pub(crate) wake_ups: Option<WakeUps>,
     pub(crate) poll_interval: Duration,
-    /// What a grant needs for `fenced`.
+    /// Each grant carries this, so that its guard can fence a transaction.
     pub(crate) fence: Arc<FenceFunction>,
     pub(crate) upkeep: Arc<Upkeep>,
     pub(super) arrivals: Arrivals,
@@ -84,7 +88,7 @@ impl Table {
         }
     }
 
-    /// Waits in the queue, or polls if no messages arrive. A free lock costs one request.
+    /// Waits in the queue, or polls behind a pooler. A free lock costs one request.
     pub(super) async fn acquire(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>> {
         let (id, searches) = (id(claim), Searches::new(stop));
         let Some(wake_ups) = &self.wake_ups else {
@@ -98,13 +102,13 @@ impl Table {
         let left = self.leave(claim, "acquire").await;
         match granted {
             Err(error) if left.is_err() => Err(error.with_effect(Effect::Unknown)),
-            // The entry that is left is only a hint, and ends by itself.
+            // If leaving has failed, the entry does no harm: it is only a hint, and expires by itself.
             granted => granted,
         }
     }
 
-    /// Tries once. If the lease has ended but a transaction blocks the lock, ends that one if its client has stopped,
-    /// or else names it. A commit that does not end is an error, because nobody holds the lock.
+    /// Makes one attempt. If the lease is over but a transaction still blocks the lock, it ends that transaction if it
+    /// is stalled, and reports it otherwise. A commit that hangs is an error, because nobody holds the lock.
     async fn attempt(
         &self,
         claim: &Claim,
@@ -114,7 +118,7 @@ impl Table {
     ) -> Result<Attempt> {
         let mut attempt = self.take(claim, id, waiter, searches.stop).await?;
         if attempt.is_none() && searches.may_begin() {
-            for _ in 0..SEARCHES {
+            for _ in 0..MAX_SEARCHES {
                 let cleared = Box::pin(self.blockers().clear(&claim.key)).await;
                 let (has_gone, blocker) =
                     cleared.map_err(|failure| explain(failure, NAME, "acquire").with_key(&claim.key))?;
@@ -130,24 +134,24 @@ impl Table {
         if attempt.is_some() {
             searches.report(None);
         }
-        Ok(attempt.unwrap_or(Attempt::Busy { remaining: Some(LOCKED) }))
+        Ok(attempt.unwrap_or(Attempt::Busy { remaining: Some(BLOCKED_RETRY_DELAY) }))
     }
 
-    /// Returns `None` if the lock is free, but another transaction seems to have locked its row.
+    /// Runs step 1. Returns `None` if the lock is free but was not granted, so that a transaction may be blocking it.
     async fn take(&self, claim: &Claim, id: &str, waiter: Option<&Waiter>, stop: &Stop) -> Result<Option<Attempt>> {
         let explain = |failure| explain(failure, NAME, "acquire").with_key(&claim.key);
         let ttl = Lease::GUARANTEES.round_ttl(claim.lease.ttl(), NAME, "acquire");
         let ttl = ttl.map_err(|error| error.with_key(&claim.key))?;
-        let (mut looks, mut is_repeated, mut give_up_at) = (0, false, None);
+        let (mut retries, mut is_repeated, mut give_up_at) = (0, false, None);
         loop {
             let ticket = waiter.map(Waiter::ticket);
             let answer = if claim.mode.is_exclusive() {
-                let Some(answer) = self.ask_as_writer(claim, id, ttl, ticket, looks).await? else {
-                    let limit = self.connections.current_limit();
-                    if !give_up_at.get_or_insert_with(|| Moment::now().saturating_add(limit)).remaining().is_zero() {
+                let Some(answer) = self.send_acquire(claim, id, ttl, ticket, retries).await? else {
+                    let max_wait = self.connections.current_timeout();
+                    if !give_up_at.get_or_insert_with(|| Moment::now().saturating_add(max_wait)).remaining().is_zero() {
                         continue;
                     }
-                    let failure = Failure::Uncommitted { by: "another transaction".to_owned(), limit };
+                    let failure = Failure::Uncommitted { by: "another transaction".to_owned(), max_wait };
                     return Err(explain(if is_repeated { Failure::Repeated(Some(failure.into())) } else { failure }));
                 };
                 answer
@@ -171,46 +175,46 @@ impl Table {
                     if let Some(token) = holder {
                         stop.report_holder(token);
                     }
-                    let must_look = waiter
+                    let must_retry = waiter
                         .zip(entered)
                         .is_some_and(|(waiter, (ticket, is_first))| waiter.listen(ticket) && is_first);
-                    // A release at the same moment did not see the new entry, and woke nobody if the queue was empty.
-                    // So look once more. If messages do not arrive yet, the waiter is woken when they do.
-                    if !must_look {
+                    // A concurrent release cannot see our new entry, and wakes nobody if the queue was empty. So try
+                    // once more. A listener that is not connected yet wakes the waiter anyway when it connects.
+                    if !must_retry {
                         let remaining = Some(remaining.min(heartbeat(ttl)));
                         return Ok((!may_be_blocked).then_some(Attempt::Busy { remaining }));
                     }
                 }
-                // The first request of this claim may have come before the reader, and may still be granted.
+                // The first copy of this request may have arrived before the reader, and may still be granted.
                 Some(Reply::Behind { .. }) if is_repeated => return Err(explain(Failure::Repeated(None))),
                 Some(Reply::Behind { ticket: place }) => {
                     if let Some(waiter) = waiter {
                         waiter.listen(place);
                     }
-                    self.wake_those_that_fit(&claim.key).await;
-                    // A transaction may keep the lock from the others too.
+                    self.groups().wake_admissible(&claim.key).await;
+                    // Let the caller search for a transaction that blocks the earlier waiters too.
                     return Ok(None);
                 }
-                // The other transaction may be the first request of this claim, which may still be granted.
-                Some(Reply::Locked) | None if looks == LOOKS && is_repeated => {
+                // The other transaction may be the first copy of this request, which may still be granted.
+                Some(Reply::Locked) | None if retries == MAX_RETRIES && is_repeated => {
                     return Err(explain(Failure::Repeated(None)));
                 }
-                Some(Reply::Locked) | None if looks == LOOKS => return Ok(None),
-                Some(Reply::Locked) => sleep(Duration::from_millis(u64::from(looks))).await,
+                Some(Reply::Locked) | None if retries == MAX_RETRIES => return Ok(None),
+                Some(Reply::Locked) => sleep(Duration::from_millis(u64::from(retries))).await,
                 None => {}
             }
-            looks += 1;
+            retries += 1;
         }
     }
 
     /// Returns `None` if another transaction is creating the row.
-    async fn ask_as_writer(
+    async fn send_acquire(
         &self,
         claim: &Claim,
         id: &str,
         ttl: Duration,
         ticket: Option<i64>,
-        looks: u32,
+        retries: u32,
     ) -> Result<Option<Answer>> {
         let values = [
             Value::Text(claim.key.as_str()),
@@ -220,8 +224,8 @@ impl Table {
             Value::Boolean(ticket.is_some()),
             Value::Integer(ticket.unwrap_or(0)),
         ];
-        // A batch serves no claim that is in the queue, or whose row is locked.
-        let answer = if ticket.unwrap_or(0) == 0 && looks == 0 {
+        // A batch would skip a claim that is in the queue, or whose row is locked.
+        let answer = if ticket.unwrap_or(0) == 0 && retries == 0 {
             let call =
                 Call { key: claim.key.clone(), id: id.to_owned(), number: micros(ttl), label: claim.label.clone() };
             self.acquires.run(&self.connections, &self.statements, call, &values).await
@@ -229,9 +233,9 @@ impl Table {
             self.connections.run(&self.statements.acquire, &values).await
         };
         match answer {
-            // Another client creates the same lock, and its transaction has not ended. Or somebody has locked the
-            // whole table, and then a release fails, too. It names a claim that holds nothing, because it may
-            // arrive after this claim has been granted the lock.
+            // A lock timeout has two causes: another client is inserting the same row, or somebody has locked the whole
+            // table. A release tells them apart, because it fails only in the second case. It names a dummy claim,
+            // because it may be delayed until after the real claim is granted.
             Err(failure @ Failure::Request(_)) if failure.sqlstate().as_deref() == Some("55P03") => {
                 self.free(&claim.key, &format!("not {id}"), None, "acquire").await?;
                 Ok(None)
@@ -249,7 +253,7 @@ impl Table {
         renewals.into_iter().zip(batch).map(|(renewal, renew)| renewal?.ok_or_else(|| locked(renew))).collect()
     }
 
-    pub(super) async fn renew_leases(&self, batch: &[Renew<'_>]) -> Vec<Result<Option<Renewal>>> {
+    async fn renew_leases(&self, batch: &[Renew<'_>]) -> Vec<Result<Option<Renewal>>> {
         let mut renewals = Vec::with_capacity(batch.len());
         for some in batch.chunks(BATCH) {
             renewals.extend(self.renew_some(some, Rows::Leases).await);
@@ -257,10 +261,47 @@ impl Table {
         renewals
     }
 
+    /// Renews a batch that contains holds.
+    async fn renew_mixed(&self, batch: &[Renew<'_>]) -> Vec<Result<Option<Renewal>>> {
+        let is_exclusive = |renew: &Renew<'_>| renew.grant.claim.mode.is_exclusive();
+        let (leases, holds): (Vec<_>, Vec<_>) = batch.iter().copied().partition(is_exclusive);
+        let shortest = batch.iter().map(|renew| renew.ttl).min().unwrap_or_default();
+        let max_wait = (shortest / 10).min(self.connections.request_timeout() / 4).min(LOCK_TIMEOUT / 2);
+        let (leases, holds) = tokio::join!(self.renew_leases(&leases), self.renew_holds(&holds, max_wait));
+        let (mut leases, mut holds) = (leases.into_iter(), holds.into_iter());
+        batch.iter().filter_map(|renew| if is_exclusive(renew) { leases.next() } else { holds.next() }).collect()
+    }
+
+    /// Renews holds in two passes. The first skips locked rows, because a batch that waited would keep the rows of
+    /// other groups locked. But a busy group's row is locked most of the time, so the second pass sends a waiting
+    /// request for each skipped group. This delays the whole batch's result, so it stops after `max_wait`.
+    async fn renew_holds(&self, batch: &[Renew<'_>], max_wait: Duration) -> Vec<Result<Option<Renewal>>> {
+        let mut renewals = Vec::with_capacity(batch.len());
+        for some in batch.chunks(BATCH) {
+            renewals.extend(self.renew_some(some, Rows::Holds).await);
+        }
+        let mut locked: HashMap<&LockKey, Vec<usize>> = HashMap::new();
+        for (place, _) in renewals.iter().enumerate().filter(|(_, renewal)| matches!(renewal, Ok(None))) {
+            locked.entry(&batch[place].grant.claim.key).or_default().push(place);
+        }
+        // The map's order is random, so a row that stays locked does not starve the same groups each time.
+        let give_up_at = Moment::now().saturating_add(max_wait);
+        for places in locked.into_values() {
+            let Ok(max_wait_ms @ 1..) = i64::try_from(give_up_at.remaining().as_millis()) else { break };
+            let some: Vec<_> = places.iter().map(|&place| batch[place]).collect();
+            for (place, renewal) in
+                places.into_iter().zip(self.renew_some(&some, Rows::BusyGroup { max_wait_ms }).await)
+            {
+                renewals[place] = renewal;
+            }
+        }
+        renewals
+    }
+
     /// Renews with one statement. `None` means that the row is locked.
-    pub(super) async fn renew_some(&self, batch: &[Renew<'_>], rows: Rows) -> Vec<Result<Option<Renewal>>> {
+    async fn renew_some(&self, batch: &[Renew<'_>], rows: Rows) -> Vec<Result<Option<Renewal>>> {
         let ttls: Vec<_> = batch.iter().map(|renew| Lease::GUARANTEES.round_ttl(renew.ttl, NAME, "renew")).collect();
-        let wanted = Vec::from_iter(batch.iter().zip(&ttls).map(|(renew, ttl)| Wanted {
+        let extensions = Vec::from_iter(batch.iter().zip(&ttls).map(|(renew, ttl)| Extension {
             key: renew.grant.claim.key.clone(),
             id: id(&renew.grant.claim),
             // An invalid ttl is refused below, and -1 changes no lease unless the renewal is the last one.
@@ -268,10 +309,10 @@ impl Table {
             is_last: renew.last && ttl.is_ok(),
             token: stored(renew.grant.fencing_token),
         }));
-        let answer = self.renewals.run(&self.connections, &self.statements, rows, &wanted).await;
+        let answer = self.renewals.run(&self.connections, &self.statements, rows, &extensions).await;
         let answer = answer.map_err(|failure| explain(failure, NAME, "renew"));
         self.upkeep.run_if_due(0);
-        let renewals = wanted.iter().zip(ttls).map(|(Wanted { key, id, .. }, ttl)| {
+        let renewals = extensions.iter().zip(ttls).map(|(Extension { key, id, .. }, ttl)| {
             let renewal = || {
                 let (ttl, Renewed { sent_at, answers }) = (ttl?, answer.as_ref().map_err(Clone::clone)?);
                 match answers.get(id).map(String::as_str) {
@@ -288,8 +329,8 @@ impl Table {
     pub(super) async fn release(&self, grant: &Grant) -> Result<Release> {
         let claim = &grant.claim;
         if claim.mode.is_exclusive() {
-            let answer = self.ask_to_free(&claim.key, &id(claim), grant.fencing_token).await;
-            // The queue orders the waiters, so a client that steps back only has to let the first one begin.
+            let answer = self.send_release(&claim.key, &id(claim), grant.fencing_token).await;
+            // The queue orders the waiters, so a client that yields the lock only has to let the first one go ahead.
             grant.report_waiters(answer.as_ref().is_ok_and(has_woken).into(), 1);
             let released = answer.and_then(|answer| self.read_release(&answer));
             return released.map_err(|failure| explain(failure, NAME, "release").with_key(&claim.key));
@@ -302,7 +343,7 @@ impl Table {
         if claim.mode.is_exclusive() {
             self.free(&claim.key, &id(claim), None, "abandon").await?;
         } else {
-            let released = undone(self.release_hold(claim, None).await);
+            let released = ignore_missing_function(self.release_hold(claim, None).await);
             released.map_err(|failure| explain(failure, NAME, "abandon").with_key(&claim.key))?;
         }
         self.leave(claim, "abandon").await?;
@@ -310,7 +351,7 @@ impl Table {
         Ok(Undone::MayStillLand)
     }
 
-    /// Releases the lock if `id` holds it: with this token, or with any if there is none.
+    /// Releases the lock if the claim `id` holds it with `token`. `None` matches any token.
     pub(super) async fn free(
         &self,
         key: &LockKey,
@@ -318,11 +359,11 @@ impl Table {
         token: Option<FencingToken>,
         operation: &'static str,
     ) -> Result<Release> {
-        let released = self.ask_to_free(key, id, token).await.and_then(|answer| self.read_release(&answer));
+        let released = self.send_release(key, id, token).await.and_then(|answer| self.read_release(&answer));
         released.map_err(|failure| explain(failure, NAME, operation).with_key(key))
     }
 
-    async fn ask_to_free(&self, key: &LockKey, id: &str, token: Option<FencingToken>) -> Result<Answer, Failure> {
+    async fn send_release(&self, key: &LockKey, id: &str, token: Option<FencingToken>) -> Result<Answer, Failure> {
         let values = [Value::Text(key.as_str()), Value::Text(id), Value::Integer(stored(token))];
         if token.is_some() {
             let call = Call { key: key.clone(), id: id.to_owned(), number: stored(token), label: None };
@@ -332,7 +373,15 @@ impl Table {
         }
     }
 
-    pub(super) fn read_release(&self, answer: &Answer) -> Result<Release, Failure> {
+    async fn release_hold(&self, claim: &Claim, token: Option<FencingToken>) -> Result<Release, Failure> {
+        self.read_release(&self.groups().release_hold(claim, token).await?)
+    }
+
+    pub(super) async fn release_group(&self, key: &LockKey, token: FencingToken) -> Result<Release, Failure> {
+        self.read_release(&self.groups().release_group(key, token).await?)
+    }
+
+    fn read_release(&self, answer: &Answer) -> Result<Release, Failure> {
         let Some(was_held) = answer.rows.first().map_or(Ok(None), |row| row.try_get("was_held"))? else {
             return if answer.is_repeated { Err(Failure::Repeated(None)) } else { Ok(Release::NotHeld) };
         };
@@ -345,9 +394,13 @@ impl Table {
         let values = [Value::Text(claim.key.as_str()), Value::Text(&entry)];
         let left = match claim.mode.is_exclusive() {
             true => self.connections.run(&self.statements.leave, &values).await.map(drop),
-            false => undone(self.connections.run(&self.statements.share.leave, &values).await),
+            false => ignore_missing_function(self.connections.run(&self.statements.share.leave, &values).await),
         };
         left.map_err(|failure| explain(failure, NAME, operation).with_key(&claim.key))
+    }
+
+    pub(super) fn groups(&self) -> Groups<'_> {
+        Groups { connections: &self.connections, statements: &self.statements }
     }
 
     pub(super) fn blockers(&self) -> Blockers<'_> {

@@ -1,5 +1,5 @@
-//! Sends the readers and permits of one key together. Their requests would only wait for each other at the group's row,
-//! and use up the connections meanwhile.
+//! Sends the attempts of one key's readers and permits in one request. Separate requests would only wait for each other
+//! at the group's row, and use up the connections meanwhile.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,11 +26,11 @@ const BATCH: usize = 100;
 pub(super) struct Arrival {
     pub(super) claim: Claim,
     pub(super) ttl: Duration,
-    /// Its ticket in the store's queue or 0, if it waits.
+    /// The ticket in the store's queue, or 0 before the claim has one. `None` if the claim does not wait.
     pub(super) ticket: Option<i64>,
 }
 
-/// The attempts that are not sent yet. Each runtime has its own, because another one may stand still.
+/// The attempts that are not sent yet. Each runtime has its own queues, because another runtime may not be running.
 #[derive(Clone, Default)]
 pub(super) struct Arrivals(Arc<Mutex<Queues>>);
 
@@ -42,7 +42,7 @@ struct Pending {
     caller: oneshot::Sender<Result<Answer>>,
 }
 
-/// Empties one queue. It is a task, so that a caller that is not polled delays no other.
+/// Sends the attempts of one queue. It runs as a task, so that a caller that is not polled delays no other caller.
 struct Sender {
     arrivals: Arrivals,
     /// `None` once it has removed the queue.
@@ -71,12 +71,12 @@ impl Arrivals {
             let (connections, statements) = (Arc::clone(connections), Arc::clone(statements));
             tokio::spawn(Sender { arrivals: self.clone(), queue: Some(queue), connections, statements }.run());
         }
-        // The time for the request that is on its way, and for this one.
-        let limit = connections.longest_request().saturating_mul(2);
-        let answer = match timeout(limit, answer).await {
+        // Allow time for the batch that is in flight, and then for the batch with this attempt.
+        let max_wait = connections.longest_request().saturating_mul(2);
+        let answer = match timeout(max_wait, answer).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(_runtime_has_ended)) => Err(explain(Failure::Repeated(None), NAME, "acquire")),
-            Err(_elapsed) => Err(explain(Failure::Limit(limit), NAME, "acquire")),
+            Err(_elapsed) => Err(explain(Failure::Timeout(max_wait), NAME, "acquire")),
         };
         answer.map_err(|error| error.with_key(&key))
     }
@@ -90,7 +90,7 @@ impl Sender {
     async fn run(mut self) {
         while let Some(batch) = self.next_batch() {
             match self.send(&batch).await {
-                // The server cannot store the label of one claim.
+                // The server cannot store one of the labels. Send each claim alone, so that the others succeed.
                 Err(error)
                     if batch.len() > 1 && error.kind() == ErrorKind::InvalidInput && error.effect() == Effect::None =>
                 {
@@ -150,7 +150,7 @@ impl Drop for Sender {
     }
 }
 
-/// A caller that has gone treats its outcome as unknown.
+/// Gives each caller its row. A caller that has stopped waiting already treats its outcome as unknown.
 fn deliver(batch: Vec<Pending>, answer: Result<Answer>) {
     let callers = batch.into_iter().map(|pending| pending.caller);
     match answer {

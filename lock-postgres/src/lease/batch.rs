@@ -1,8 +1,8 @@
-//! Lets writers that are ready together, or that wait for a connection, share one statement and its commit.
+//! Lets writers share one statement and its commit, if they start together or are waiting for a connection.
 //!
 //! The statements in `sql/batch` serve only the common case: nobody waits for the lock, and no other transaction has
-//! locked its row. A claim without an answer is then sent alone, and so are all if the server refuses the batch. So a
-//! fenced row delays no other lock, and an error has the same words as without a batch.
+//! locked its row. Any other claim gets no row in the answer, and is sent again alone. If the server refuses the batch,
+//! every claim is sent again alone. So a fenced row delays no other lock, and each claim gets its own error.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use lock_core::{LockKey, Moment};
 use super::statements::Statements;
 use crate::error::{Failure, SharedFailure};
 use crate::wire::client::row::Row;
-use crate::wire::connections::{Answer, Connections, Turn};
+use crate::wire::connections::{Answer, Connections, Reservation};
 use crate::wire::value::Value;
 
 /// The batches of one step of the algorithm.
 pub(super) struct Batch {
     step: Step,
-    /// An answer has the row of its claim, if there is one.
+    /// Each call's answer has the row of its claim, or no row if the batch has skipped the claim.
     collected: Batches<Vec<Call>, Result<Answer, SharedFailure>>,
 }
 
@@ -29,12 +29,12 @@ pub(super) enum Step {
     Release,
 }
 
-/// What a batch needs of a claim.
+/// One claim's values in a batch.
 #[derive(Clone)]
 pub(super) struct Call {
     pub(super) key: LockKey,
     pub(super) id: String,
-    /// The ttl of an acquisition, or the token of a release.
+    /// The ttl of an acquisition in microseconds, or the token of a release.
     pub(super) number: i64,
     pub(super) label: Option<Arc<str>>,
 }
@@ -44,7 +44,7 @@ impl Batch {
         Self { step, collected: Batches::default() }
     }
 
-    /// Answers as the statement for one lock does, which has these `values`.
+    /// Runs `call` in a batch if possible. Otherwise it runs the statement for a single lock, with `values`.
     pub(super) async fn run(
         &self,
         connections: &Arc<Connections>,
@@ -57,10 +57,10 @@ impl Batch {
             Step::Release => &statements.release,
         };
         let bytes = call.key.as_str().len() + call.id.len() + call.label.as_deref().map_or(0, str::len);
-        let send = |calls, turn| send(self.step, Arc::clone(connections), Arc::clone(statements), calls, turn);
+        let send = |calls, reserved| send(self.step, Arc::clone(connections), Arc::clone(statements), calls, reserved);
         let running = self.collected.enter();
-        match running.in_turn(bytes, |calls| calls.push(call.clone()), connections.turn(), send).await? {
-            Outcome::Alone(turn) => connections.run_in(turn, alone, values).await,
+        match running.in_turn(bytes, |calls| calls.push(call.clone()), connections.reserve(), send).await? {
+            Outcome::Alone(reserved) => connections.run_in(reserved, alone, values).await,
             Outcome::Answered(Ok(answer)) => connections.run_unless(answer, alone, values).await,
             Outcome::Answered(Err(failure)) => Err(Failure::Shared(failure)),
         }
@@ -72,7 +72,7 @@ async fn send(
     connections: Arc<Connections>,
     statements: Arc<Statements>,
     calls: Vec<Call>,
-    turn: Turn,
+    reserved: Reservation,
 ) -> Vec<Result<Answer, SharedFailure>> {
     let names: Vec<_> = calls.iter().map(|call| call.key.as_str()).collect();
     let ids: Vec<_> = calls.iter().map(|call| &*call.id).collect();
@@ -80,8 +80,8 @@ async fn send(
     let labels: Vec<_> = calls.iter().map(|call| call.label.as_deref()).collect();
     let values = [Value::Texts(&names), Value::Texts(&ids), Value::Integers(&numbers), Value::Optionals(&labels)];
     let answer = match step {
-        Step::Acquire => connections.run_in(turn, &statements.acquire_batch, &values).await,
-        Step::Release => connections.run_in(turn, &statements.release_batch, &values[..3]).await,
+        Step::Acquire => connections.run_in(reserved, &statements.acquire_batch, &values).await,
+        Step::Release => connections.run_in(reserved, &statements.release_batch, &values[..3]).await,
     };
     let answers = match answer {
         Err(failure) if failure.is_refusal() => {
@@ -96,7 +96,7 @@ async fn send(
     }
 }
 
-/// Gives each call its row. Of two equal calls only the first gets it, because it has had its effect once.
+/// Gives each call its row. If two calls are equal, only the first gets the row, because the server applied only one.
 fn divide(Answer { sent_at, rows, is_repeated }: Answer, calls: &[Call]) -> Result<Vec<Answer>, Failure> {
     let by_claim = |row: Row| Ok(((row.try_get("name")?, row.try_get("claim")?), row));
     let mut rows = rows.into_iter().map(by_claim).collect::<sqlx::Result<HashMap<(String, String), Row>>>()?;

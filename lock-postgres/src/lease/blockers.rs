@@ -1,11 +1,12 @@
-//! Transactions that keep a lock from being granted although its lease has ended: finds, names and ends them.
+//! Finds, reports and ends *blockers*: transactions that keep a lock's row locked after its lease is over.
 //!
-//! To end one is safe: it can then commit nothing, and only then does the server unlock the row.
+//! Ending a blocker is safe, because the server unlocks the row only once the transaction can commit nothing more.
 //!
 //! A reader fences the row of its group, so its stalled transaction is ended only when the group has no hold left.
 //!
-//! A request also keeps the row locked until its commit ends, and for ever while a synchronous replica is away. Such a
-//! *pending* transaction holds no lock, so it is awaited, and counts as an outage if it outlasts the request limit.
+//! Our own requests also lock the row until they have committed, which takes for ever while no synchronous replica
+//! answers. Such a *pending* transaction is not a holder. The client waits for it, and reports an outage after the
+//! request timeout.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -23,17 +24,17 @@ use crate::wire::row::token;
 use crate::wire::statement::Statement;
 use crate::wire::value::{Value, literal};
 
-/// How often a client looks whether a transaction that it has ended is gone.
-const LOOK: Duration = Duration::from_millis(20);
+/// How often a client checks whether a transaction that it has ended is gone.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The first and the longest pause between two looks at a pending transaction.
+/// The first and the longest pause between two checks of a pending transaction.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
 
-/// How often a waiter asks which transaction blocks the lock. That reads all locks of the server.
+/// How often a waiter searches for blockers. A search is costly, because it reads all of `pg_locks`.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The SQLSTATE of a missing right.
-const NOT_ALLOWED: &str = "42501";
+/// The SQLSTATE of a missing permission.
+const PERMISSION_DENIED: &str = "42501";
 
 /// The requests about blockers.
 pub(crate) struct Blockers<'a> {
@@ -41,7 +42,7 @@ pub(crate) struct Blockers<'a> {
     pub(crate) statements: &'a Statements,
 }
 
-/// When one acquiring call has last searched for blockers, and whom it tells of them.
+/// Limits how often one acquisition searches for blockers, and reports them to the driver.
 pub(crate) struct Searches<'a> {
     pub(super) stop: &'a Stop,
     last: Mutex<Option<Moment>>,
@@ -55,7 +56,7 @@ pub(crate) struct Blocker {
     label: Option<String>,
     token: i64,
     xid: String,
-    /// A prepared transaction has a name instead of a process.
+    /// `None` for a prepared transaction, which has a `gid` instead.
     pid: Option<i32>,
     gid: Option<String>,
     user: Option<String>,
@@ -76,11 +77,11 @@ impl Blockers<'_> {
         Ok(found)
     }
 
-    /// Waits for pending transactions, and ends those whose clients have stopped, if this user may. Returns whether one
-    /// has gone, and a transaction that still blocks the lock.
+    /// Waits for a pending transaction, and ends stalled transactions if this user has permission. Returns whether any
+    /// transaction has ended, and a transaction that still blocks the lock.
     pub(crate) async fn clear(&self, key: &LockKey) -> Result<(bool, Option<Blocker>), Failure> {
         let (has_waited, blockers) = match self.await_pending(key).await {
-            // The server hides its views. This way needs none, but locks the row itself for a moment.
+            // The user may not read the system views. This fallback needs none, but briefly locks the row itself.
             Err(failure) if failure.is_refusal() => {
                 self.connections.run(&self.statements.await_writers, &[Value::Text(key.as_str())]).await?;
                 return Ok((false, None));
@@ -91,9 +92,9 @@ impl Blockers<'_> {
         Ok((has_waited || !ended.is_empty(), blockers.into_iter().find(|blocker| !ended.contains(&blocker.xid))))
     }
 
-    /// If only pending transactions have locked the row, waits for the first. Returns whether it did, and the others.
+    /// If all blockers are pending, waits for the first. Returns whether it waited, and those that are not pending.
     async fn await_pending(&self, key: &LockKey) -> Result<(bool, Vec<Blocker>), Failure> {
-        let limit = self.connections.current_limit();
+        let max_wait = self.connections.current_timeout();
         let (mut pause, mut awaited) = (PAUSES.0, None);
         loop {
             let (asked_at, mut found) = (Moment::now(), self.find(&self.statements.blockers, key.as_str()).await?);
@@ -102,16 +103,16 @@ impl Blockers<'_> {
                 found.retain(|one| !one.is_pending);
                 return Ok((awaited.is_some(), found));
             };
-            let (_, end) = awaited.get_or_insert_with(|| (pending.xid.clone(), Moment::now().saturating_add(limit)));
+            let (_, end) = awaited.get_or_insert_with(|| (pending.xid.clone(), Moment::now().saturating_add(max_wait)));
             if asked_at >= *end {
-                return Err(Failure::Uncommitted { by: pending.to_string(), limit });
+                return Err(Failure::Uncommitted { by: pending.to_string(), max_wait });
             }
             sleep(pause.min(end.remaining())).await;
             pause = PAUSES.1.min(pause * 2);
         }
     }
 
-    /// Ends all those of the grant with the token `seen`. Returns whether there was one.
+    /// Ends all blockers of the grant with the token `seen`. Returns whether there were any.
     pub(crate) async fn end_all(&self, key: &LockKey, seen: FencingToken) -> Result<bool, Failure> {
         let mut blockers = self.of(key).await?;
         blockers.retain(|blocker| token(blocker.token) == seen);
@@ -122,7 +123,7 @@ impl Blockers<'_> {
         }
     }
 
-    /// Ends these transactions, and waits for that. Returns the ids of those that are gone.
+    /// Ends these transactions, and waits up to the request timeout. Returns the ids of those that are gone.
     async fn end(
         &self,
         key: &LockKey,
@@ -131,19 +132,19 @@ impl Blockers<'_> {
         let mut ending = Vec::new();
         for blocker in blockers {
             match self.connections.run(&self.statements.end, &[Value::Text(&blocker.xid)]).await {
-                Err(failure) if failure.sqlstate().as_deref() == Some(NOT_ALLOWED) => {}
+                Err(failure) if failure.sqlstate().as_deref() == Some(PERMISSION_DENIED) => {}
                 Err(failure) => return Err(failure),
                 Ok(_) if blocker.pid.is_none() => {}
                 Ok(_) => {
                     tracing::warn!(
                         transaction = %blocker,
-                        "a transaction that has outlived its lease is ended"
+                        "ending a transaction that has outlived its lease"
                     );
                     ending.push(blocker.xid.clone());
                 }
             }
         }
-        let give_up_at = Moment::now().saturating_add(self.connections.limit());
+        let give_up_at = Moment::now().saturating_add(self.connections.request_timeout());
         while !ending.is_empty() {
             let left = self.find(&self.statements.blockers, key.as_str()).await?;
             let is_left = |xid: &String| left.iter().any(|blocker| blocker.xid == *xid);
@@ -151,7 +152,7 @@ impl Blockers<'_> {
                 ending.retain(|xid| !is_left(xid));
                 break;
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(ending)
     }
@@ -209,7 +210,7 @@ impl Blocker {
         inspection.remaining = Some(Duration::ZERO);
     }
 
-    /// How an operator ends it.
+    /// Tells an operator how to end the transaction.
     fn remedy(&self) -> String {
         match self.pid {
             Some(pid) => {

@@ -1,8 +1,11 @@
 //! The SQL that creates the tables and functions.
+//!
+//! The database stores each function's text, including its comments. After any change to that text, the migration
+//! replaces the function, which only its owner may do. So the SQL files that become functions must not be reworded.
 
 use super::statements::{ACQUIRE_FUNCTION, RELEASE_FUNCTION, Statements};
 use crate::wire::names::Names;
-use crate::wire::statement::LOCK_LIMIT;
+use crate::wire::statement::LOCK_TIMEOUT;
 use crate::wire::value::{Value, literal};
 
 const RELATIONS: &str = "'hasp_lease', 'hasp_lease_released', 'hasp_waiter'";
@@ -54,7 +57,7 @@ pub(crate) fn outdated(statements: &Statements, names: &Names) -> String {
     query.replace("{table}", &literal(&names.apply("hasp_lease")))
 }
 
-/// The quote of a block that names the schema. If the name contained the quote, the server would read its rest as SQL.
+/// Returns a dollar quote that the schema's name does not contain. Otherwise the name could end the quoted block.
 fn dollar_quote(tag: &str, names: &Names) -> String {
     let mut quote = format!("${tag}$");
     while names.schema().is_some_and(|schema| schema.contains(&quote)) {
@@ -96,8 +99,8 @@ fn functions(statements: &Statements) -> String {
     functions.join(",\n")
 }
 
-/// A function keeps its text, because only its owner could change it. This one lacks only what concerns the queue,
-/// which its callers behind a pooler do not enter.
+/// The acquire statement of version 0.1.1, so that the stored function does not change. The differences concern only
+/// the queue, which the function's callers do not enter, because they are behind a pooler.
 fn acquire_of_0_1_1(sql: &str) -> String {
     let sql = splice(sql, "ahead AS", "free AS", "");
     let sql = splice(&sql, "    AND (NOT EXISTS (SELECT FROM ahead)", "FOR UPDATE", "");
@@ -106,7 +109,7 @@ fn acquire_of_0_1_1(sql: &str) -> String {
     splice(&sql, "FROM least(", " - clock_timestamp()", "FROM l.expires_at")
 }
 
-/// This function keeps its text too. It takes any waiter that it wakes out of the queue.
+/// The release statement of version 0.1.1. It removes the woken waiter from the queue, even a reader or permit.
 fn release_of_0_1_1(sql: &str) -> String {
     splice(&splice(sql, "kept AS", "gone AS", ""), "\n        AND next.claim <", " RETURNING", "")
 }
@@ -127,12 +130,12 @@ fn without(sql: &str, parts: &[&str]) -> String {
     parts.iter().fold(sql.to_owned(), |sql, part| sql.replace(part, ""))
 }
 
-/// The functions for shared locks and permits. The client sets `synchronous_commit` and the limits for them.
+/// The functions for shared locks and permits. They rely on the client to set `synchronous_commit` and the timeouts.
 fn share_functions(reply: &str) -> [String; 7] {
     let request = |name: &str, parameters: &str, result: &str, body: &str| {
         function(name, &format!("(callers_table regclass, {parameters}) RETURNS {result}"), body)
     };
-    // Only the requests call these, and have set the `search_path`.
+    // These functions need no `search_path` of their own, because the request functions that call them have set it.
     let step = |name, signature, body| row(name, signature, false, body);
     [
         request(
@@ -160,7 +163,7 @@ fn share_functions(reply: &str) -> [String; 7] {
     ]
 }
 
-/// A function in PL/pgSQL keeps the plan of its statement; one in SQL would be planned for each call.
+/// Wraps a statement in a function. PL/pgSQL caches the plan, whereas an SQL function would be planned for each call.
 fn query(name: &str, parameters: &str, columns: &str, statement: &str) -> String {
     let body = format!(
         "#variable_conflict use_column
@@ -171,15 +174,15 @@ RETURN QUERY
 ;
 END
 ",
-        LOCK_LIMIT.as_millis(),
+        LOCK_TIMEOUT.as_millis(),
         statement.trim_end(),
     );
     function(name, &format!("({parameters}) RETURNS TABLE ({columns})"), &body)
 }
 
 fn function(name: &str, signature: &str, body: &str) -> String {
-    // A function uses the tables of its own schema. But older tables lack these two, and their client may find those of
-    // a later schema in its `search_path`. So these two use the caller's tables.
+    // A function normally uses the tables of its own schema. But a schema with an older migration lacks these two, and
+    // its client may find them in a later schema of its `search_path`. So they must use the caller's tables.
     row(name, signature, ![ACQUIRE_FUNCTION, RELEASE_FUNCTION].contains(&name), body)
 }
 

@@ -1,6 +1,6 @@
 //! Lets the renewals that wait for their connection share one statement.
 //!
-//! Only one statement renews at a time. At a slow server, a queue of them would take longer than the leases last.
+//! Only one renewal statement runs at a time. On a slow server, leases would expire in a queue of separate statements.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -11,20 +11,20 @@ use lock_core::{LockKey, Moment};
 use super::statements::Statements;
 use crate::error::{Failure, SharedFailure};
 use crate::wire::client::row::Row;
-use crate::wire::connections::{Answer, Connections, Turn};
+use crate::wire::connections::{Answer, Connections, Reservation};
 use crate::wire::value::Value;
 
-/// How many leases one statement renews, so that it ends well before its limit.
+/// The most leases that one statement renews, so that it finishes well within the request timeout.
 pub(super) const BATCH: usize = 1_000;
 
-/// How many leases of several calls share a statement while the server is quick. The keeper's calls are as large.
-const WHILE_QUICK: usize = 256;
+/// The most leases in a merged statement, unless the request timeout has grown. The keeper's calls have the same limit.
+const USUAL_BATCH: usize = 256;
 
-/// The size of a full batch of [`Batches`].
-const BYTES: usize = 64 * 1024;
+/// [`Batches`] measures calls in bytes, and a batch is full at this size. So we scale the number of leases to it.
+const BATCH_BYTES: usize = 64 * 1024;
 
-/// A call without an answer is sent alone.
-type Collected = Batches<Vec<Vec<Wanted>>, Option<Result<Renewed, SharedFailure>>>;
+/// The result is `None` for a call that was left out of its batch, and must be sent alone.
+type Collected = Batches<Vec<Vec<Extension>>, Option<Result<Renewed, SharedFailure>>>;
 
 /// The renewals of one client.
 #[derive(Default)]
@@ -38,15 +38,15 @@ pub(super) struct Renewals {
 pub(super) enum Rows {
     Leases,
     Holds,
-    /// The holds of one group, after a wait for its row. They share no statement with others.
+    /// The holds of one group. The statement waits for the group's row, so it is never merged with other calls.
     BusyGroup {
-        patience_ms: i64,
+        max_wait_ms: i64,
     },
 }
 
 /// The values of `renew.sql` for one lease.
 #[derive(Clone)]
-pub(super) struct Wanted {
+pub(super) struct Extension {
     pub(super) key: LockKey,
     pub(super) id: String,
     pub(super) ttl_micros: i64,
@@ -58,7 +58,7 @@ pub(super) struct Wanted {
 #[derive(Clone)]
 pub(super) struct Renewed {
     pub(super) sent_at: Moment,
-    /// By the id of the claim.
+    /// `renewed` or `locked`, by claim id. A claim that is missing has lost its lock.
     pub(super) answers: Arc<HashMap<String, String>>,
 }
 
@@ -68,20 +68,23 @@ impl Renewals {
         connections: &Arc<Connections>,
         statements: &Arc<Statements>,
         rows: Rows,
-        wanted: &[Wanted],
+        extensions: &[Extension],
     ) -> Result<Renewed, Failure> {
         let request = Request { connections: Arc::clone(connections), statements: Arc::clone(statements), rows };
         let running = match rows {
             Rows::Leases => self.of_leases.enter(),
             Rows::Holds => self.of_holds.enter(),
-            Rows::BusyGroup { .. } => return request.send(wanted, connections.renewal_turn().await?).await,
+            Rows::BusyGroup { .. } => return request.send(extensions, connections.reserve_for_renewal().await?).await,
         };
-        let size = wanted.len() * BYTES / connections.grown_limit().map_or(WHILE_QUICK, |_| BATCH);
-        let send = |calls, turn| request.clone().send_together(calls, turn);
-        match running.in_turn(size, |calls| calls.push(wanted.to_vec()), connections.renewal_turn(), send).await? {
-            Outcome::Alone(turn) => request.send(wanted, turn).await,
+        let size = extensions.len() * BATCH_BYTES / connections.grown_timeout().map_or(USUAL_BATCH, |_| BATCH);
+        let send = |calls, reserved| request.clone().send_together(calls, reserved);
+        match running
+            .in_turn(size, |calls| calls.push(extensions.to_vec()), connections.reserve_for_renewal(), send)
+            .await?
+        {
+            Outcome::Alone(reserved) => request.send(extensions, reserved).await,
             Outcome::Answered(Some(renewed)) => renewed.map_err(Failure::Shared),
-            Outcome::Answered(None) => request.send(wanted, connections.renewal_turn().await?).await,
+            Outcome::Answered(None) => request.send(extensions, connections.reserve_for_renewal().await?).await,
         }
     }
 }
@@ -94,33 +97,37 @@ struct Request {
 }
 
 impl Request {
-    /// Leaves out a call that has a claim of an earlier one. The statement would apply only one of their ttls, and its
-    /// answer would not say which.
-    async fn send_together(self, calls: Vec<Vec<Wanted>>, turn: Turn) -> Vec<Option<Result<Renewed, SharedFailure>>> {
-        let (mut ids, mut wanted, mut are_sent) = (HashSet::new(), Vec::new(), Vec::new());
+    /// Sends the calls in one statement, but leaves out a call that repeats a claim of an earlier call. The statement
+    /// would apply only one of the two ttls, and its answer would not say which.
+    async fn send_together(
+        self,
+        calls: Vec<Vec<Extension>>,
+        reserved: Reservation,
+    ) -> Vec<Option<Result<Renewed, SharedFailure>>> {
+        let (mut ids, mut extensions, mut are_sent) = (HashSet::new(), Vec::new(), Vec::new());
         for call in calls {
             let is_distinct = call.iter().all(|one| !ids.contains(&one.id));
             are_sent.push(is_distinct);
             if is_distinct {
                 ids.extend(call.iter().map(|one| one.id.clone()));
-                wanted.extend(call);
+                extensions.extend(call);
             }
         }
-        let renewed = self.send(&wanted, turn).await.map_err(SharedFailure::from);
+        let renewed = self.send(&extensions, reserved).await.map_err(SharedFailure::from);
         are_sent.into_iter().map(|is_sent| is_sent.then(|| renewed.clone())).collect()
     }
 
-    async fn send(&self, wanted: &[Wanted], turn: Turn) -> Result<Renewed, Failure> {
-        let (statement, patience_ms) = match self.rows {
+    async fn send(&self, extensions: &[Extension], reserved: Reservation) -> Result<Renewed, Failure> {
+        let (statement, max_wait_ms) = match self.rows {
             Rows::Leases => (&self.statements.renew, None),
             Rows::Holds => (&self.statements.share.renew, Some(0)),
-            Rows::BusyGroup { patience_ms } => (&self.statements.share.renew_busy, Some(patience_ms)),
+            Rows::BusyGroup { max_wait_ms } => (&self.statements.share.renew_busy, Some(max_wait_ms)),
         };
-        let names: Vec<_> = wanted.iter().map(|one| one.key.as_str()).collect();
-        let ids: Vec<_> = wanted.iter().map(|one| &*one.id).collect();
-        let ttls: Vec<_> = wanted.iter().map(|one| one.ttl_micros).collect();
-        let are_last: Vec<_> = wanted.iter().map(|one| one.is_last).collect();
-        let tokens: Vec<_> = wanted.iter().map(|one| one.token).collect();
+        let names: Vec<_> = extensions.iter().map(|one| one.key.as_str()).collect();
+        let ids: Vec<_> = extensions.iter().map(|one| &*one.id).collect();
+        let ttls: Vec<_> = extensions.iter().map(|one| one.ttl_micros).collect();
+        let are_last: Vec<_> = extensions.iter().map(|one| one.is_last).collect();
+        let tokens: Vec<_> = extensions.iter().map(|one| one.token).collect();
         let mut values = vec![
             Value::Texts(&names),
             Value::Texts(&ids),
@@ -128,8 +135,8 @@ impl Request {
             Value::Booleans(&are_last),
             Value::Integers(&tokens),
         ];
-        values.extend(patience_ms.map(Value::Integer));
-        let Answer { sent_at, rows, .. } = self.connections.run_in(turn, statement, &values).await?;
+        values.extend(max_wait_ms.map(Value::Integer));
+        let Answer { sent_at, rows, .. } = self.connections.run_in(reserved, statement, &values).await?;
         let read = |row: &Row| Ok((row.try_get("claim")?, row.try_get("answer")?));
         Ok(Renewed { sent_at, answers: Arc::new(rows.iter().map(read).collect::<sqlx::Result<_>>()?) })
     }

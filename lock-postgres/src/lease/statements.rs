@@ -1,14 +1,14 @@
 use crate::wire::names::Names;
 use crate::wire::statement::Statement;
 
-/// The function that acquires a lock. A migration of version 0.1.0 writes a text into `hasp_acquire` with which a late
-/// request shortens a lease, and may do so at any time. It does not know this name.
+/// The function that acquires a lock. It is not `hasp_acquire`, because a client of version 0.1.0 may overwrite that
+/// function at any time with its own version, in which a delayed request can shorten a lease.
 pub(crate) const ACQUIRE_FUNCTION: &str = "hasp_acquire_v2";
 
 /// The function that releases a grant. `hasp_release` takes no token.
 pub(crate) const RELEASE_FUNCTION: &str = "hasp_release_v2";
 
-/// The statements, with the names of one installation.
+/// The statements, with the client's prefix and schema filled in.
 #[derive(Debug)]
 pub(crate) struct Statements {
     pub(crate) acquire: Statement,
@@ -31,12 +31,12 @@ pub(crate) struct Statements {
     pub(crate) share: ShareStatements,
 }
 
-/// The statements for shared locks and permits. All but `holds` call a function. They pass it the table that this
-/// client's writers use, and it refuses to work on another one, as it would after its schema was renamed.
+/// The statements for shared locks and permits. All but `holds` call a function, and pass it the table that this
+/// client's writers use. The function fails if it would use a different table, as happens after a schema is renamed.
 #[derive(Debug)]
 pub(crate) struct ShareStatements {
     pub(crate) acquire: Statement,
-    /// As `acquire`, for waiters with short leases.
+    /// As `acquire`, but also shortens the queue entries of waiters with a short ttl.
     pub(crate) acquire_short: Statement,
     pub(crate) renew: Statement,
     pub(crate) release: Statement,
@@ -50,7 +50,7 @@ pub(crate) struct ShareStatements {
 }
 
 impl Statements {
-    /// `change` may change the SQL of each statement. A changed statement calls no function.
+    /// The lab rewrites statements with `change`. A rewritten statement is never replaced by its stored function.
     pub(crate) fn new(names: &Names, mut change: impl FnMut(&str) -> String) -> Self {
         let mut statement = |name: &str, function: Option<&str>, sql: &str| {
             let original = format!("/* hasp {name} */ {sql}");

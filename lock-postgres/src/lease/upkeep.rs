@@ -1,4 +1,4 @@
-//! Keeps the table small: deletes old rows, and reports what keeps the server from doing its part.
+//! Keeps the table small: deletes old rows, and warns of a long transaction that stops VACUUM from freeing space.
 
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,22 +12,22 @@ use crate::error::Failure;
 use crate::wire::connections::{Answer, Connections};
 use crate::wire::value::Value;
 
-/// How often one client looks after the table.
+/// How often one client sweeps the table and checks for a long transaction.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// If `sweep.sql` deletes as many rows as this, more may be left. A client also sweeps after half as many releases,
-/// because it may end before the interval has passed.
+/// If `sweep.sql` deletes this many rows, more may be left. A client also sweeps after half as many releases, because
+/// its program may exit before [`INTERVAL`] has passed.
 const BATCH: i64 = 1_000;
 
-/// The valid retentions.
-pub(crate) const RETENTIONS: RangeInclusive<Duration> = Duration::from_secs(60)..=Duration::from_secs(366 * 86_400);
+pub(crate) const VALID_RETENTIONS: RangeInclusive<Duration> =
+    Duration::from_secs(60)..=Duration::from_secs(366 * 86_400);
 
 #[derive(Debug)]
 pub(crate) struct Upkeep {
     connections: Arc<Connections>,
     statements: Arc<Statements>,
     pub(crate) retention: Duration,
-    /// When the last whole run began, and how many locks were released since the last sweep.
+    /// When the last periodic upkeep began, and how many locks were released since the last sweep.
     last: Mutex<(Moment, i64)>,
 }
 
@@ -36,14 +36,14 @@ impl Upkeep {
         Arc::new(Self { connections, statements, retention, last: Mutex::new((Moment::now(), 0)) })
     }
 
-    /// Deletes one batch of old rows when a client connects, because a short program ends before any later run.
+    /// Deletes one batch of old rows when a client connects, because a short program exits before any later sweep.
     pub(crate) async fn run_at_start(&self) {
         if let Err(failure) = self.sweep().await {
-            tracing::debug!(error = ?failure, "old rows stay until the next minute");
+            tracing::debug!(error = ?failure, "cannot delete old rows; the next sweep tries again");
         }
     }
 
-    /// Starts a run in the background if one is due, so that no lock waits for it.
+    /// Counts the `released` locks, and starts the upkeep if it is due. It runs in the background, and delays no lock.
     pub(crate) fn run_if_due(self: &Arc<Self>, released: i64) {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
         let (began, releases) = &mut *last;
@@ -57,7 +57,7 @@ impl Upkeep {
         tokio::spawn(async move {
             let ran = if is_time { upkeep.run().await } else { upkeep.sweep().await.map(drop) };
             if let Err(failure) = ran {
-                tracing::debug!(error = ?failure, "old rows stay until the next minute");
+                tracing::debug!(error = ?failure, "cannot delete old rows; the next sweep tries again");
             }
         });
     }
@@ -74,7 +74,7 @@ impl Upkeep {
                 client,
                 age,
                 megabytes,
-                "the table of the locks grows, because this transaction has been open for so long; end it, and run \
+                "the lock table is growing, because this transaction has been open for a long time; end it, and run \
                  VACUUM FULL on the table if it must be small again"
             );
         }

@@ -1,4 +1,4 @@
-//! Wakes waiters by the messages that releases send.
+//! Wakes waiters with the notifications that releases send (LISTEN and NOTIFY).
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -15,32 +15,32 @@ use super::NAME;
 use crate::error::{Failure, explain};
 use crate::wire::client::Client;
 use crate::wire::login::Profile;
-use crate::wire::server::{Limits, Server};
+use crate::wire::server::{Server, Timeouts};
 
 /// How long the connection is kept without a waiter, because a client that competes for a lock soon waits again.
 const LINGER: Duration = Duration::from_secs(10);
 
 /// The pause before the client connects again. After each failure it is four times as long, up to
 /// [`wait::PROOF_INTERVAL`], because the server may be overloaded.
-const RECONNECT: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// An entry in the queue lasts for the ttl of its claim, within these limits. The statements have the same numbers.
+/// A queue entry lasts for the ttl of its claim, within these bounds. The SQL files repeat these numbers.
 pub(super) const LONGEST_ENTRY: Duration = Duration::from_secs(20);
 const SHORTEST_ENTRY: Duration = Duration::from_secs(2);
 
-/// How soon a waiter must ask again to keep its entry.
+/// How soon a waiter must retry to keep its queue entry alive.
 pub(super) fn heartbeat(ttl: Duration) -> Duration {
     ttl.clamp(SHORTEST_ENTRY, LONGEST_ENTRY) * 2 / 5
 }
 
-/// One connection that receives the messages for all waiters of this client.
+/// One connection that receives the notifications for all waiters of this client.
 #[derive(Clone)]
 pub(crate) struct WakeUps(Arc<Shared>);
 
 struct Shared {
     server: Arc<Server>,
     channel: String,
-    limits: Limits,
+    timeouts: Timeouts,
     /// Reports whether the connection is alive, and wakes all waiters when it is lost and restored.
     connection: Signal,
     state: Mutex<State>,
@@ -48,7 +48,7 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    waiters: HashMap<LockKey, Vec<Arc<Bell>>>,
+    waiters: HashMap<LockKey, Vec<Arc<Notifier>>>,
     listener: Option<Listener>,
 }
 
@@ -59,7 +59,7 @@ struct Listener {
     seen_at: Moment,
 }
 
-struct Bell {
+struct Notifier {
     claim: String,
     /// A release has woken this waiter.
     woken: Notify,
@@ -70,21 +70,21 @@ struct Bell {
 /// A claim that waits. It stops listening when this is dropped.
 pub(crate) struct Waiter {
     key: LockKey,
-    bell: Arc<Bell>,
+    notifier: Arc<Notifier>,
     wake_ups: WakeUps,
     ticket: AtomicI64,
 }
 
 impl WakeUps {
-    pub(crate) fn new(server: Arc<Server>, channel: String, limits: Limits) -> Self {
+    pub(crate) fn new(server: Arc<Server>, channel: String, timeouts: Timeouts) -> Self {
         let connection = Signal::new();
-        Self(Arc::new(Shared { server, channel, limits, connection, state: Mutex::default() }))
+        Self(Arc::new(Shared { server, channel, timeouts, connection, state: Mutex::default() }))
     }
 
     pub(crate) fn wait_for(&self, key: &LockKey, claim: &str) -> Waiter {
-        let bell = Arc::new(Bell { claim: claim.to_owned(), woken: Notify::new(), is_next: Notify::new() });
-        self.0.state().waiters.entry(key.clone()).or_default().push(Arc::clone(&bell));
-        Waiter { key: key.clone(), bell, wake_ups: self.clone(), ticket: AtomicI64::new(0) }
+        let notifier = Arc::new(Notifier { claim: claim.to_owned(), woken: Notify::new(), is_next: Notify::new() });
+        self.0.state().waiters.entry(key.clone()).or_default().push(Arc::clone(&notifier));
+        Waiter { key: key.clone(), notifier, wake_ups: self.clone(), ticket: AtomicI64::new(0) }
     }
 
     /// Ends the connection if nobody waits.
@@ -102,7 +102,7 @@ impl WakeUps {
         let mut state = self.0.state();
         let is_alive = |listener: &Listener| {
             let age = Moment::now().saturating_duration_since(listener.seen_at);
-            let is_new = age < wait::PROOF_INTERVAL.saturating_add(self.0.limits.connect);
+            let is_new = age < wait::PROOF_INTERVAL.saturating_add(self.0.timeouts.connect);
             !listener.task.is_finished() && (is_new || self.0.connection.is_proven())
         };
         if state.listener.as_ref().is_some_and(is_alive) {
@@ -121,8 +121,8 @@ impl Waiter {
         self.ticket.load(Ordering::Relaxed)
     }
 
-    /// Notes the ticket, makes sure that messages arrive, and returns whether they do already. Call it whenever the
-    /// lock is busy. When the connection is ready, it wakes the waiter, because an earlier message was missed.
+    /// Stores the ticket, starts the listener if necessary, and returns whether it is already connected. Call it
+    /// whenever the lock is busy. A listener wakes all waiters when it connects, in case they have missed a release.
     pub(crate) fn listen(&self, ticket: i64) -> bool {
         self.ticket.store(ticket, Ordering::Relaxed);
         self.wake_ups.keep_listening();
@@ -131,15 +131,15 @@ impl Waiter {
 }
 
 impl WakeSource for Waiter {
-    /// If a release has woken the waiter before this one, that one may have stopped. So this one tries too, unless it
-    /// learns within the floor that the lock was released again.
+    /// A release wakes the first waiter, which may have stopped. So the second waiter wakes too, after [`wait::FLOOR`].
+    /// Each further release that names it as second shows that the queue is moving, and restarts this delay.
     fn woken(&self) -> impl Future<Output = ()> + Send {
-        let (bell, connection) = (&self.bell, &self.wake_ups.0.connection);
-        let (woken, restored, is_next) = (bell.woken.notified(), connection.woken(), bell.is_next.notified());
+        let (notifier, connection) = (&self.notifier, &self.wake_ups.0.connection);
+        let (woken, restored, is_next) = (notifier.woken.notified(), connection.woken(), notifier.is_next.notified());
         async move {
             let the_first_may_have_stopped = async {
                 is_next.await;
-                while timeout(wait::FLOOR, bell.is_next.notified()).await.is_ok() {}
+                while timeout(wait::FLOOR, notifier.is_next.notified()).await.is_ok() {}
             };
             tokio::select! {
                 () = woken => {}
@@ -158,7 +158,7 @@ impl Drop for Waiter {
     fn drop(&mut self) {
         let mut state = self.wake_ups.0.state();
         if let Some(waiters) = state.waiters.get_mut(&self.key) {
-            waiters.retain(|bell| !Arc::ptr_eq(bell, &self.bell));
+            waiters.retain(|notifier| !Arc::ptr_eq(notifier, &self.notifier));
             if waiters.is_empty() {
                 state.waiters.remove(&self.key);
             }
@@ -167,13 +167,13 @@ impl Drop for Waiter {
 }
 
 async fn listen(shared: Arc<Shared>) {
-    let mut pause = RECONNECT;
+    let mut pause = RECONNECT_DELAY;
     while let Err(failure) = shared.receive().await {
         let error = explain(failure, NAME, "listen");
         tracing::debug!(%error, "the connection for wake-ups is lost; waiters poll until it is restored");
         if shared.connection.is_proven() {
             shared.connection.doubt();
-            pause = RECONNECT;
+            pause = RECONNECT_DELAY;
         }
         if !shared.is_needed() {
             return;
@@ -187,13 +187,13 @@ async fn listen(shared: Arc<Shared>) {
 }
 
 impl Shared {
-    /// Receives messages until nobody has waited for some time.
+    /// Connects, and delivers notifications until nobody has waited for [`LINGER`].
     async fn receive(&self) -> Result<(), Failure> {
         let profile = Profile { listens: true, ..Profile::default() };
-        let mut listener = self.server.log_in_once(&profile, self.limits).await?;
+        let mut listener = self.server.log_in_once(&profile, self.timeouts).await?;
         let mut sent_at = Moment::now();
         self.send(&mut listener, &format!("LISTEN \"{}\"", self.channel)).await?;
-        self.connection.prove(sent_at, self.limit());
+        self.connection.prove(sent_at, self.current_timeout());
         self.connection.wake();
 
         let mut unused_since = Moment::now();
@@ -204,26 +204,26 @@ impl Shared {
                 Err(_elapsed) => {
                     sent_at = Moment::now();
                     self.send(&mut listener, "").await?;
-                    self.connection.prove(sent_at, self.limit());
+                    self.connection.prove(sent_at, self.current_timeout());
                 }
             }
             let mut state = self.state();
             if !state.waiters.is_empty() {
                 unused_since = Moment::now();
             } else if Moment::now().saturating_duration_since(unused_since) > LINGER {
-                // Under the lock, so that a new waiter starts a new listener.
+                // The mutex is still held, so any new waiter sees that it must start a listener.
                 state.listener = None;
                 return Ok(());
             }
         }
     }
 
-    /// Returns whether the listener, which has no connection, must try again. If it does not ask for some time, it is
-    /// replaced, because its runtime may stand still.
+    /// Returns whether a disconnected listener must reconnect, and records that its task is still running. A listener
+    /// that stops calling this is replaced, because its runtime may no longer be running.
     fn is_needed(&self) -> bool {
         let mut state = self.state();
         if state.waiters.is_empty() {
-            // Under the lock, so that a new waiter starts a new listener.
+            // The mutex is still held, so any new waiter sees that it must start a listener.
             state.listener = None;
         } else if let Some(listener) = &mut state.listener {
             listener.seen_at = Moment::now();
@@ -232,21 +232,21 @@ impl Shared {
     }
 
     async fn send(&self, listener: &mut Client, sql: &str) -> Result<(), Failure> {
-        let answer = self.server.limit.timeout(self.limits.request, listener.text(sql)).await;
-        answer.map_err(Failure::Limit)?.map(drop).map_err(Failure::Request)
+        let answer = self.server.adaptive_timeout.timeout(self.timeouts.request, listener.text(sql)).await;
+        answer.map_err(Failure::Timeout)?.map(drop).map_err(Failure::Request)
     }
 
-    fn limit(&self) -> Duration {
-        self.server.limit.grown().unwrap_or(self.limits.request)
+    fn current_timeout(&self) -> Duration {
+        self.server.adaptive_timeout.grown().unwrap_or(self.timeouts.request)
     }
 
     fn deliver(&self, message: &str) {
         let Some([first, second, name]) = read_message(message) else { return };
-        for bell in self.state().waiters.get(name).into_iter().flatten() {
-            if bell.claim == first {
-                bell.woken.notify_waiters();
-            } else if bell.claim == second {
-                bell.is_next.notify_waiters();
+        for notifier in self.state().waiters.get(name).into_iter().flatten() {
+            if notifier.claim == first {
+                notifier.woken.notify_waiters();
+            } else if notifier.claim == second {
+                notifier.is_next.notify_waiters();
             }
         }
     }
@@ -256,7 +256,7 @@ impl Shared {
     }
 }
 
-/// Returns the claim of the first waiter, that of the second one (empty if there is none), and the name of the lock.
+/// Splits a notification into the first waiter's claim, the second waiter's claim (or ""), and the key.
 pub(crate) fn read_message(message: &str) -> Option<[&str; 3]> {
     let (claims, name) = message.split_once(' ')?;
     let (first, second) = claims.split_once(',').unwrap_or((claims, ""));

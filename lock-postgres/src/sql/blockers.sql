@@ -3,11 +3,11 @@
 -- Finds the transactions that have locked the row of a lock whose lease has ended, so that nobody can get it. The row's
 -- xmax is the id of one such transaction, or of a group of them (a multixact). SQL cannot tell which, so both are tried.
 --
--- A transaction is stalled if it waits for its client inside a statement, where the limit for idle ones does not apply,
--- and the lease has been over for a second. Only its own role, and members of pg_read_all_stats, see that.
+-- A transaction is stalled if it waits for its client inside a statement, where the idle timeout does not apply, and
+-- the lease has been over for a second. Only its own role, and members of pg_read_all_stats, can see this state.
 --
--- A transaction is pending if only the server keeps it from ending. That is one that waits for a replica, or a request
--- that writes the row, unless it is seen to wait for its client after a second.
+-- A transaction is pending if only the server keeps it from ending: it waits for a replica, or it writes to the table.
+-- A writing transaction no longer counts as pending if it is over a second old and waits for its client.
 WITH ended AS MATERIALIZED (
     SELECT l.name, l.claim, l.label, l.token, l.tableoid AS table_id, l.xmax AS marker,
         -- A released group keeps the end of its longest hold, which may be that of another client.

@@ -1,6 +1,6 @@
-//! Tries the addresses of one name.
+//! Tries the IP addresses of one hostname.
 //!
-//! They may be different servers, so they do not race. An address loses its place only if it does not answer.
+//! They may be different servers, so they are tried in order, and not all at once.
 
 use std::collections::VecDeque;
 use std::io;
@@ -13,39 +13,39 @@ use tokio::time::sleep;
 
 use crate::error::Failure;
 
-/// An address that has not replied to the first packet by then is tried again after the others, without this limit.
-const REPLY_LIMIT: Duration = Duration::from_millis(500);
+/// An address that does not accept the TCP connection in this time is retried after the others, without this timeout.
+const TCP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The least time that a login has for itself, as in `psql`.
-const LEAST_SHARE: Duration = Duration::from_secs(2);
+/// The shortest time that a login runs before the next address is tried, as in `psql`.
+const MIN_SHARE: Duration = Duration::from_secs(2);
 
-/// Calls `open` with an address, and the limit for its TCP connection. A login that outlasts its share of `limit` goes
-/// on beside the next one, because all may be slow.
+/// Calls `open` with each address and its TCP timeout. Each login gets an equal share of `connect_timeout`. After that
+/// the next login starts, but the earlier one keeps running, because all addresses may be slow.
 pub(super) async fn first_that_answers<T: Send, F: Future<Output = Result<T, Failure>> + Send>(
     addresses: &[IpAddr],
-    limit: Duration,
+    connect_timeout: Duration,
     open: impl Fn(IpAddr, Option<Duration>) -> F + Send,
 ) -> Result<T, Failure> {
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
-    let share = LEAST_SHARE.max(limit / count.max(1));
-    let mut untried = VecDeque::from_iter(addresses.iter().map(|one| (*one, (count > 1).then_some(REPLY_LIMIT))));
+    let share = MIN_SHARE.max(connect_timeout / count.max(1));
+    let mut untried = VecDeque::from_iter(addresses.iter().map(|one| (*one, (count > 1).then_some(TCP_TIMEOUT))));
     let mut running = FuturesUnordered::new();
     let mut last = Failure::Connect(io::Error::other("failed to lookup address").into());
     loop {
-        if let Some((address, reply_limit)) = untried.pop_front() {
-            let login = open(address, reply_limit);
-            running.push(async move { (address, reply_limit, login.await) });
+        if let Some((address, tcp_timeout)) = untried.pop_front() {
+            let login = open(address, tcp_timeout);
+            running.push(async move { (address, tcp_timeout, login.await) });
         }
         let ended = tokio::select! {
             biased;
             ended = running.next() => ended,
             () = sleep(share), if !untried.is_empty() => continue,
         };
-        let Some((address, reply_limit, connected)) = ended else { return Err(last) };
+        let Some((address, tcp_timeout, connected)) = ended else { return Err(last) };
         match connected {
-            Err(failure) if failure.is_silent() && reply_limit.is_some() => untried.push_back((address, None)),
+            Err(failure) if failure.is_silent() && tcp_timeout.is_some() => untried.push_back((address, None)),
             Err(failure) if failure.says("database does not allow writes") => last = Failure::Replica,
-            Err(failure) if failure.is_unreached() => last = failure,
+            Err(failure) if failure.is_unreachable() => last = failure,
             connected => return connected,
         }
     }
@@ -69,10 +69,10 @@ mod tests {
             ([[0, 7000], [0, 7000]], (0, 7000)),
             ([[800, 0], [800, 0]], (0, 1800)),
         ] {
-            let open = |address, limit: Option<Duration>| async move {
+            let open = |address, tcp_timeout: Option<Duration>| async move {
                 let at = usize::from(address != addresses[0]);
                 let [connection, login] = times[at].map(Duration::from_millis);
-                let connected = timeout(limit.unwrap_or(Duration::MAX), sleep(connection)).await;
+                let connected = timeout(tcp_timeout.unwrap_or(Duration::MAX), sleep(connection)).await;
                 connected.map_err(|elapsed| Failure::Connect(io::Error::from(elapsed).into()))?;
                 sleep(login).await;
                 Ok(at)

@@ -1,10 +1,10 @@
 //! One connection, of either client library.
 //!
-//! A URL uses `tokio-postgres`, which can connect as `psql` does. A pool stays with sqlx, because its options do not
-//! say which TLS library and which authorities the program was built with.
+//! A URL normally uses `tokio-postgres`, which can follow `psql` more closely. `from_pool` uses sqlx, because a pool's
+//! options do not say which TLS library and which CAs the program was built with.
 
-pub(crate) mod driven;
 pub(crate) mod row;
+pub(crate) mod tokio_connection;
 
 use std::io;
 
@@ -12,8 +12,8 @@ use futures_util::TryStreamExt as _;
 use sqlx::postgres::{PgConnection, PgListener};
 use sqlx::{Executor as _, Result};
 
-use self::driven::Driven;
 use self::row::Row;
+use self::tokio_connection::TokioConnection;
 use super::value::Value;
 
 /// Dropping it closes the socket at once.
@@ -24,9 +24,9 @@ pub(crate) struct Client {
 }
 
 pub(super) enum Library {
-    Tokio(Box<Driven>),
+    Tokio(Box<TokioConnection>),
     Sqlx(PgConnection),
-    /// In sqlx, only this type receives messages.
+    /// In sqlx, only this type receives notifications.
     SqlxListener(Box<PgListener>),
 }
 
@@ -35,7 +35,7 @@ impl Client {
     pub(crate) async fn prepared(&mut self, sql: &str, values: &[Value<'_>]) -> Result<Vec<Row>> {
         let query = || values.iter().fold(sqlx::query(sql), |query, value| value.bind(query));
         let rows = match &mut self.library {
-            Library::Tokio(driven) => return driven.prepared(sql, values).await,
+            Library::Tokio(connection) => return connection.prepared(sql, values).await,
             Library::Sqlx(connection) => connection.fetch_all(query()),
             Library::SqlxListener(listener) => listener.fetch_all(query()),
         };
@@ -48,10 +48,10 @@ impl Client {
         self.text_into(sql, &mut rows).await.map(|()| rows)
     }
 
-    /// As [`text`](Self::text), but the rows before an error stay.
+    /// As [`text`](Self::text), but `rows` keeps the rows that arrived before an error.
     pub(crate) async fn text_into(&mut self, sql: &str, rows: &mut Vec<Row>) -> Result<()> {
         let mut reply = match &mut self.library {
-            Library::Tokio(driven) => return driven.text_into(sql, rows).await,
+            Library::Tokio(connection) => return connection.text_into(sql, rows).await,
             Library::Sqlx(connection) => connection.fetch(sql),
             Library::SqlxListener(listener) => listener.fetch(sql),
         };
@@ -61,22 +61,22 @@ impl Client {
         Ok(())
     }
 
-    /// Waits for the reply to a request that was dropped. Fails if that has left a failed transaction open.
+    /// Waits for the reply to a cancelled request. Fails if that request has left an aborted transaction open.
     pub(crate) async fn catch_up(&mut self) -> Result<()> {
         self.text("/* hasp ping */ SELECT").await.map(drop)
     }
 
-    /// Tells the server that this connection ends, if it was made from a URL.
+    /// Closes a `tokio-postgres` connection cleanly. A connection of sqlx is only dropped.
     pub(crate) async fn log_out(self) {
-        if let Library::Tokio(driven) = self.library {
-            driven.log_out().await;
+        if let Library::Tokio(connection) = self.library {
+            connection.log_out().await;
         }
     }
 
-    /// The next message after a LISTEN. It is cancel safe.
+    /// Waits for the next notification after a LISTEN. It is cancel safe.
     pub(crate) async fn message(&mut self) -> Result<String> {
         let message = match &mut self.library {
-            Library::Tokio(driven) => return driven.message().await,
+            Library::Tokio(connection) => return connection.message().await,
             Library::SqlxListener(listener) => listener.try_recv().await?,
             Library::Sqlx(_) => unreachable!("the profile of a listener asks for the other type"),
         };

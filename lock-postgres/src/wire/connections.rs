@@ -8,32 +8,32 @@ use tokio::runtime::Handle;
 use super::client::Client;
 use super::client::row::Row;
 use super::login::Profile;
-use super::pool::{Lent, Pool, Purpose, longest_wait};
-use super::server::{Limits, Server};
-use super::statement::{LOCK_LIMIT, Statement};
+use super::pool::{Checkout, Pool, Purpose, longest_wait};
+use super::server::{Server, Timeouts};
+use super::statement::{LOCK_TIMEOUT, Statement};
 use super::value::Value;
 use crate::error::Failure;
 
-/// How often one call sends a statement that the server undid because of a conflict.
-const TRIES: u32 = 4;
+/// The most times that one call sends its statement.
+const MAX_TRIES: u32 = 4;
 
-/// How long a migration may take, in request limits.
-const MIGRATION: u32 = 10;
+/// The timeout of a migration, as a multiple of the request timeout.
+const MIGRATION_TIMEOUT_FACTOR: u32 = 10;
 
 /// The SQLSTATE of a statement that took too long, or that an operator has stopped.
 const CANCELLED: &str = "57014";
 
-/// Begins the text of a transaction. After a wait, its statements see what others have committed, and they do not
-/// conflict with those of other locks. The default of the database or the role may be another level.
+/// Overrides the default isolation level of the database or role. At this level, a statement that has waited sees what
+/// others have committed, and does not conflict with the statements of other locks.
 const READ_COMMITTED: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 
-/// Connections that only we use. A pool of the client crate sends a further request whenever a connection is taken.
-/// And if a program waited for locks with all connections of its own pool, the holders of the locks could not renew them.
+/// Sends requests over the locks' own connections. An sqlx pool would send an extra request for each checkout. And if
+/// tasks that wait for locks used up the program's pool, the holders could not renew their locks.
 pub(crate) struct Connections {
     server: Arc<Server>,
     profile: Arc<Profile>,
     has_pooler: bool,
-    limits: Limits,
+    timeouts: Timeouts,
     count: usize,
     /// One for each runtime.
     pools: Mutex<Vec<Arc<Pool>>>,
@@ -45,79 +45,79 @@ pub(crate) struct Answer {
     /// The instant before the request was sent.
     pub(crate) sent_at: Moment,
     pub(crate) rows: Vec<Row>,
-    /// Whether it was sent before, over a connection that was closed. The server may have applied it twice.
+    /// Whether an earlier copy of the request failed with unknown effect. The server may have applied both.
     pub(crate) is_repeated: bool,
 }
 
-/// A connection for the first try of a request.
-pub(crate) struct Turn {
+/// A connection that is reserved for the first try of a request.
+pub(crate) struct Reservation {
     pool: Arc<Pool>,
     purpose: Purpose,
-    /// When the wait for it began.
+    /// When the wait for the connection began.
     began: Moment,
-    lent: Lent,
+    checkout: Checkout,
 }
 
 impl Connections {
     /// At most `count` requests and a renewal run at the same time on one runtime.
-    pub(crate) fn new(server: Arc<Server>, has_pooler: bool, count: usize, limits: Limits) -> Self {
-        let settings = if has_pooler { Vec::new() } else { settings(limits.request) };
+    pub(crate) fn new(server: Arc<Server>, has_pooler: bool, count: usize, timeouts: Timeouts) -> Self {
+        let settings = if has_pooler { Vec::new() } else { settings(timeouts.request) };
         let profile = Arc::new(Profile { settings, ..Profile::default() });
-        Self { server, profile, has_pooler, limits, count, pools: Mutex::default() }
+        Self { server, profile, has_pooler, timeouts, count, pools: Mutex::default() }
     }
 
     pub(crate) fn has_pooler(&self) -> bool {
         self.has_pooler
     }
 
-    pub(crate) fn limit(&self) -> Duration {
-        self.limits.request
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.timeouts.request
     }
 
-    pub(crate) fn grown_limit(&self) -> Option<Duration> {
-        self.server.limit.grown()
+    pub(crate) fn grown_timeout(&self) -> Option<Duration> {
+        self.server.adaptive_timeout.grown()
     }
 
-    pub(crate) fn current_limit(&self) -> Duration {
-        self.grown_limit().unwrap_or(self.limits.request)
+    pub(crate) fn current_timeout(&self) -> Duration {
+        self.grown_timeout().unwrap_or(self.timeouts.request)
     }
 
     /// How long a request may take, with its wait for a connection.
     pub(crate) fn longest_request(&self) -> Duration {
-        longest_wait(self.limits).saturating_add(self.limit().saturating_mul(2))
+        longest_wait(self.timeouts).saturating_add(self.request_timeout().saturating_mul(2))
     }
 
-    /// Runs one statement. If the server had closed the connection while it was idle, the statement is sent again over
-    /// another one, so it must be one that may be repeated.
+    /// Runs one statement, which must be safe to repeat. If the server has closed the connection while it was idle, the
+    /// statement is sent again over another connection.
     ///
     /// If the future is dropped, its connection is closed, because a reply may still arrive on it.
     pub(crate) async fn run(&self, statement: &Statement, values: &[Value<'_>]) -> Result<Answer, Failure> {
-        self.request(Sql::Statement(statement, values), self.limit()).await
+        self.request(Sql::Statement(statement, values), self.request_timeout()).await
     }
 
-    /// Waits for a connection, before it is known what will be sent on it. This is cancel safe.
-    pub(crate) async fn turn(&self) -> Result<Turn, Failure> {
-        self.turn_for(Purpose::Other).await
+    /// Reserves a connection, so that a batch can keep growing during the wait. This is cancel safe.
+    pub(crate) async fn reserve(&self) -> Result<Reservation, Failure> {
+        self.reserve_for(Purpose::Other).await
     }
 
-    /// As [`turn`](Self::turn), but ahead of all other requests.
-    pub(crate) async fn renewal_turn(&self) -> Result<Turn, Failure> {
-        self.turn_for(Purpose::Renewal).await
+    /// As [`reserve`](Self::reserve), but ahead of all other requests.
+    pub(crate) async fn reserve_for_renewal(&self) -> Result<Reservation, Failure> {
+        self.reserve_for(Purpose::Renewal).await
     }
 
-    async fn turn_for(&self, purpose: Purpose) -> Result<Turn, Failure> {
+    async fn reserve_for(&self, purpose: Purpose) -> Result<Reservation, Failure> {
         let (pool, began) = (self.pool(), Moment::now());
-        Ok(Turn { lent: pool.take(purpose).await?, pool, purpose, began })
+        Ok(Reservation { checkout: pool.take(purpose).await?, pool, purpose, began })
     }
 
-    /// As [`run`](Self::run), in this turn.
+    /// As [`run`](Self::run), on the reserved connection.
     pub(crate) async fn run_in(
         &self,
-        turn: Turn,
+        reserved: Reservation,
         statement: &Statement,
         values: &[Value<'_>],
     ) -> Result<Answer, Failure> {
-        self.request_in(turn, Sql::Statement(statement, values), self.limit()).await
+        self.request_in(reserved, Sql::Statement(statement, values), self.request_timeout()).await
     }
 
     /// Runs `first`, and `second` if that answers with no row.
@@ -150,7 +150,7 @@ impl Connections {
     /// Runs SQL text of several statements in one transaction.
     pub(crate) async fn execute(&self, sql: &str) -> Result<Answer, Failure> {
         let sql = format!("{READ_COMMITTED}; {sql}");
-        self.request(Sql::Text(&sql), self.limit().saturating_mul(MIGRATION)).await
+        self.request(Sql::Text(&sql), self.request_timeout().saturating_mul(MIGRATION_TIMEOUT_FACTOR)).await
     }
 
     /// Ends the idle connections of this runtime.
@@ -158,15 +158,15 @@ impl Connections {
         self.pool().log_out().await;
     }
 
-    /// Connects, and checks that this is the primary server and not a pooler (unless the options name one).
+    /// Connects, and checks that the server is a primary. A pooler is an error unless the options declare it.
     pub(crate) async fn check(&self) -> Result<(), Failure> {
-        // Another session than the one that we have configured can only come from a pooler.
+        // Our login sets `hasp.direct`, so a session without it can only come from a pooler.
         let sql = format!(
             "{READ_COMMITTED}; SELECT coalesce(current_setting('hasp.direct', true), '') = 'yes', pg_is_in_recovery()"
         );
-        // A pooler logs in to the server only now.
-        let limit = if self.has_pooler { self.limits.connect } else { self.limit() };
-        let Answer { rows, .. } = self.request(Sql::Text(&sql), limit).await?;
+        // A pooler logs in to the server only at the first query, so allow the time for a login.
+        let request_timeout = if self.has_pooler { self.timeouts.connect } else { self.request_timeout() };
+        let Answer { rows, .. } = self.request(Sql::Text(&sql), request_timeout).await?;
         let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
         match (row.try_get(0)?, row.try_get(1)?) {
             (_, true) => Err(Failure::Replica),
@@ -175,67 +175,76 @@ impl Connections {
         }
     }
 
-    async fn request(&self, sql: Sql<'_>, limit: Duration) -> Result<Answer, Failure> {
-        self.request_in(self.turn().await?, sql, limit).await
+    async fn request(&self, sql: Sql<'_>, request_timeout: Duration) -> Result<Answer, Failure> {
+        self.request_in(self.reserve().await?, sql, request_timeout).await
     }
 
-    async fn request_in(&self, turn: Turn, sql: Sql<'_>, limit: Duration) -> Result<Answer, Failure> {
-        let Turn { pool, purpose, began, mut lent } = turn;
+    async fn request_in(
+        &self,
+        reserved: Reservation,
+        sql: Sql<'_>,
+        request_timeout: Duration,
+    ) -> Result<Answer, Failure> {
+        let Reservation { pool, purpose, began, mut checkout } = reserved;
         let (mut tries, mut is_repeated) = (1, false);
         let failure = loop {
             let sent_at = Moment::now();
-            let failure = match self.send_within(limit, &pool, &mut lent, sql).await {
+            let failure = match self.send_within(request_timeout, &pool, &mut checkout, sql).await {
                 Ok(rows) => return Ok(Answer { sent_at, rows, is_repeated }),
                 Err(failure) => failure,
             };
             if failure.sqlstate().as_deref() == Some(CANCELLED) {
-                // The server has the same limit, and may reach it first.
-                self.server.limit.note_delay(Moment::now().saturating_duration_since(sent_at));
+                // The server's `statement_timeout` equals our request timeout, and may expire first.
+                self.server.adaptive_timeout.note_delay(Moment::now().saturating_duration_since(sent_at));
             }
             is_repeated |= failure.is_closed() || matches!(failure, Failure::Partial(_));
             let may_be_outdated = failure.is_closed() || failure.is_read_only();
             let may_repeat = failure.may_be_repeated()
                 || matches!(failure, Failure::Outdated(_))
-                || may_be_outdated && lent.was_open_before(began);
-            if !may_repeat || tries == TRIES {
+                || may_be_outdated && checkout.was_open_before(began);
+            if !may_repeat || tries == MAX_TRIES {
                 break failure;
             }
             tries += 1;
-            drop(lent);
-            lent = match pool.take(purpose).await {
-                Ok(lent) => lent,
+            drop(checkout);
+            checkout = match pool.take(purpose).await {
+                Ok(checkout) => checkout,
                 Err(failure) => break failure,
             };
         };
         Err(if is_repeated { Failure::Repeated(Some(failure.into())) } else { failure })
     }
 
-    /// Sends a request once, and decides which connections are used further.
+    /// Sends a request once. The outcome decides whether this connection and the idle ones are reused.
     async fn send_within(
         &self,
-        limit: Duration,
+        request_timeout: Duration,
         pool: &Pool,
-        lent: &mut Lent,
+        checkout: &mut Checkout,
         sql: Sql<'_>,
     ) -> Result<Vec<Row>, Failure> {
-        let answer = self.server.limit.timeout(limit, self.send_as_current_role(lent.for_request(), sql)).await;
+        let answer = self
+            .server
+            .adaptive_timeout
+            .timeout(request_timeout, self.send_as_current_role(checkout.for_request(), sql))
+            .await;
         let answer = answer.unwrap_or_else(|waited| {
-            lent.await_late_reply(waited);
-            Err(if self.has_pooler { Failure::PoolerLimit(waited) } else { Failure::Limit(waited) })
+            checkout.await_late_reply(waited);
+            Err(if self.has_pooler { Failure::PoolerTimeout(waited) } else { Failure::Timeout(waited) })
         });
         match &answer {
-            Err(failure) if !failure.keeps_connection() => pool.doubt_the_idle(),
-            // It may have stopped between BEGIN and COMMIT.
+            Err(failure) if !failure.keeps_connection() => pool.suspect_idle(),
+            // Close the connection, because the script may have stopped between BEGIN and COMMIT.
             Err(failure) if sql.is_script() && failure.sqlstate().as_deref() == Some(CANCELLED) => {}
-            _ => lent.keep(),
+            _ => checkout.keep(),
         }
         answer
     }
 
-    /// Sends a request, and finds out whether a refusal concerns only the role of this connection.
+    /// Sends a request. A refusal becomes `Outdated` if this connection's role has been replaced or dropped.
     async fn send_as_current_role(&self, client: &mut Client, sql: Sql<'_>) -> Result<Vec<Row>, Failure> {
         match self.send(client, sql).await {
-            Err(failure) if failure.may_lack_right() && Box::pin(self.server.is_outdated(client)).await? => {
+            Err(failure) if failure.may_lack_permission() && Box::pin(self.server.is_outdated(client)).await? => {
                 Err(Failure::Outdated(failure.into()))
             }
             answer => answer,
@@ -243,20 +252,20 @@ impl Connections {
     }
 
     async fn send(&self, client: &mut Client, sql: Sql<'_>) -> Result<Vec<Row>, Failure> {
-        let grown = self.grown_limit();
-        let limit = millis(grown.unwrap_or(self.limits.request));
+        let grown = self.grown_timeout();
+        let timeout_ms = millis(grown.unwrap_or(self.timeouts.request));
         let text = match sql {
             Sql::Text(text) => text.to_owned(),
             Sql::Statement(statement, values) if self.has_pooler => {
                 let statement = statement.for_pooler(values);
                 format!(
-                    "{READ_COMMITTED}; SET LOCAL statement_timeout = {limit}; SET LOCAL jit = off; \
+                    "{READ_COMMITTED}; SET LOCAL statement_timeout = {timeout_ms}; SET LOCAL jit = off; \
                      SET LOCAL client_min_messages = warning; {statement}"
                 )
             }
-            // The server must wait longer, too. Text also spares a slow server the round trip that prepares it.
+            // The server's timeout must grow with ours. Text also saves the round trip that prepares a statement.
             Sql::Statement(statement, values) if grown.is_some() => {
-                format!("SET LOCAL statement_timeout = {limit}; {}", statement.with_values(values))
+                format!("SET LOCAL statement_timeout = {timeout_ms}; {}", statement.with_values(values))
             }
             Sql::Statement(statement, values) if statement.is_script => statement.with_values(values),
             Sql::Statement(statement, values) => return Ok(client.prepared(&statement.sql, values).await?),
@@ -277,7 +286,7 @@ impl Connections {
             return Arc::clone(own);
         }
         pools.retain(|other| !other.has_ended());
-        let own = Arc::new(Pool::new(Arc::clone(&self.server), Arc::clone(&self.profile), self.limits, self.count));
+        let own = Arc::new(Pool::new(Arc::clone(&self.server), Arc::clone(&self.profile), self.timeouts, self.count));
         pools.push(Arc::clone(&own));
         own
     }
@@ -303,24 +312,24 @@ impl Sql<'_> {
 }
 
 /// The settings of our sessions.
-fn settings(limit: Duration) -> Vec<(&'static str, String)> {
+fn settings(request_timeout: Duration) -> Vec<(&'static str, String)> {
     vec![
         // A grant must be on disk, and on the synchronous replicas, before the client acts on it.
         ("synchronous_commit", "on".to_owned()),
-        // Only a warning tells that the wait for them was cancelled.
+        // The server reports a cancelled wait for the replicas only as a warning.
         ("client_min_messages", "warning".to_owned()),
         ("default_transaction_isolation", r"read\ committed".to_owned()),
-        ("lock_timeout", millis(LOCK_LIMIT.min(limit / 2)).to_string()),
-        ("statement_timeout", millis(limit).to_string()),
-        // With a large table, the server would compile a listing for seconds.
+        ("lock_timeout", millis(LOCK_TIMEOUT.min(request_timeout / 2)).to_string()),
+        ("statement_timeout", millis(request_timeout).to_string()),
+        // With a large table, the server would spend seconds compiling the query that lists locks.
         ("jit", "off".to_owned()),
-        // A plan from the time of a small table would read the whole table for each lock, however it has grown since.
+        // A plan that was cached while the table was small would keep scanning the whole table as it grows.
         ("enable_seqscan", "off".to_owned()),
         ("hasp.direct", "yes".to_owned()),
     ]
 }
 
-/// A limit in the range of the server's settings, where 0 means none.
-fn millis(limit: Duration) -> i32 {
-    i32::try_from(limit.as_millis()).unwrap_or(i32::MAX).max(1)
+/// A timeout as a value for the server's settings. It is at least 1, because 0 turns a timeout off.
+fn millis(request_timeout: Duration) -> i32 {
+    i32::try_from(request_timeout.as_millis()).unwrap_or(i32::MAX).max(1)
 }

@@ -13,20 +13,20 @@ use tokio_postgres::config::{ChannelBinding, SslMode};
 use tokio_postgres::{Config, NoTls};
 
 use super::addresses;
-use super::client::driven::Driven;
+use super::client::tokio_connection::TokioConnection;
 use super::client::{Client, Library};
 use super::tls::{self, Connector};
 use crate::address::Address;
 use crate::address::hosts::Host;
 use crate::error::{Failure, convert};
 
-/// What a connection needs beside the settings of the program.
+/// What a connection needs in addition to the program's settings.
 #[derive(Debug, Default)]
 pub(crate) struct Profile {
-    /// The settings of the session. A pooler refuses them, or forgets them.
+    /// The settings of the session. Empty behind a pooler, which would refuse or forget them.
     pub(crate) settings: Vec<(&'static str, String)>,
     pub(crate) application_name: Option<&'static str>,
-    /// Whether it receives the messages of LISTEN.
+    /// Whether the connection receives notifications.
     pub(crate) listens: bool,
 }
 
@@ -37,19 +37,19 @@ pub(super) struct Attempt {
     user: String,
     /// At least one. The second is tried if the server refuses the first.
     passwords: Vec<String>,
-    /// The certificates, and a connector with them. A problem matters only if the server speaks TLS.
+    /// The certificates, and a connector that uses them. An error here matters only if the connection uses TLS.
     tls: Result<(Login, Connector), String>,
-    limit: Duration,
+    connect_timeout: Duration,
     pub(super) uses_files: bool,
 }
 
 impl Attempt {
-    /// What is set in `login` replaces that of the address.
+    /// Reads the passwords and certificates. The credentials in `login` override those of the address.
     pub(super) async fn prepare(
         address: Arc<Address>,
         host: usize,
         login: Login,
-        limit: Duration,
+        connect_timeout: Duration,
     ) -> Result<Self, Failure> {
         let has_password = login.password().is_some() || address.password.is_some();
         let may_block = !has_password || address.security.may_read_files();
@@ -58,12 +58,12 @@ impl Attempt {
             let user = login.user().unwrap_or(&address.user).to_owned();
             let password = login.password().or(address.password.as_deref()).map(str::to_owned);
             let found = if password.is_none() { address.passfiles.find(&host, &user) } else { Vec::new() };
-            let uses_files = !found.is_empty() || security.certificate.is_some() || security.authority.is_some();
+            let uses_files = !found.is_empty() || security.certificate.is_some() || security.ca.is_some();
             let passwords = if found.is_empty() { vec![password.unwrap_or_default()] } else { found };
             let tls = security.prepare(login, |login| tls::connector(security, &host, login));
-            Self { address, host, user, passwords, tls, limit, uses_files }
+            Self { address, host, user, passwords, tls, connect_timeout, uses_files }
         };
-        // The program may keep all threads for blocking work busy.
+        // Avoid `spawn_blocking` if possible, because the program may keep all blocking threads busy.
         if !may_block {
             return Ok(read());
         }
@@ -83,13 +83,13 @@ impl Attempt {
     async fn with_password(&self, password: &str, profile: &Profile, is_first: bool) -> Result<Client, Failure> {
         let security = &self.address.security;
         let mode = if self.host.is_socket() { PgSslMode::Disable } else { security.mode };
-        let has_authority = self.tls.as_ref().is_ok_and(|(login, _)| login.authority().is_some());
+        let has_ca = self.tls.as_ref().is_ok_and(|(login, _)| login.authority().is_some());
         let is_bound = security.channel_binding == ChannelBinding::Require;
 
         // The program has turned TLS on in sqlx instead of in this crate.
         if !cfg!(feature = "tls-no-provider") && sqlx_core::net::tls::available() && !matches!(mode, PgSslMode::Disable)
         {
-            if is_first && (has_authority || is_bound) {
+            if is_first && (has_ca || is_bound) {
                 tracing::warn!(
                     "sqlx ignores `channel_binding`, and does not check `sslrootcert` as psql does; enable the feature \
                      `tls` of lock-postgres"
@@ -102,15 +102,15 @@ impl Attempt {
             && !sqlx_core::net::tls::available()
             && !matches!(mode, PgSslMode::Disable);
         match self.with_mode(mode, self.config(password, profile)).await {
-            Ok(mut driven) => {
-                driven.set_listens(profile.listens);
-                Ok(Client { library: Library::Tokio(driven.into()), user: self.user.clone() })
+            Ok(mut connection) => {
+                connection.set_listens(profile.listens);
+                Ok(Client { library: Library::Tokio(connection.into()), user: self.user.clone() })
             }
             Err(failure) if failure.says("iteration count exceeds") && !is_bound && !loses_tls => {
-                let is_checked = has_authority && security.needs_tls() && !self.host.is_socket();
+                let is_checked = has_ca && security.needs_tls() && !self.host.is_socket();
                 if is_first && is_checked {
                     tracing::warn!(
-                        "the system's authorities are trusted beside `sslrootcert`, because the password has more than \
+                        "the system's CAs are trusted in addition to `sslrootcert`, because the password has more than \
                          100000 iterations; set it again with a lower scram_iterations"
                     );
                 }
@@ -120,8 +120,8 @@ impl Attempt {
         }
     }
 
-    /// With `allow` and `prefer`, it tries the other kind of connection if the server's rules refuse the first.
-    async fn with_mode(&self, mode: PgSslMode, config: Config) -> Result<Driven, Failure> {
+    /// With `allow` and `prefer`, a login that the server's rules refuse is retried with TLS switched on or off.
+    async fn with_mode(&self, mode: PgSslMode, config: Config) -> Result<TokioConnection, Failure> {
         let (first, second) = match mode {
             PgSslMode::Disable => (SslMode::Disable, None),
             PgSslMode::Allow => (SslMode::Disable, Some(SslMode::Require)),
@@ -137,41 +137,42 @@ impl Attempt {
         }
     }
 
-    /// The library would go on to the next address of a name after a wrong password, and return only the last error.
-    async fn at_any_address(&self, config: &Config, mode: SslMode) -> Result<Driven, Failure> {
+    /// Resolves the hostname and tries its addresses. `tokio-postgres` would go on to the next address after a wrong
+    /// password, and return only the last error.
+    async fn at_any_address(&self, config: &Config, mode: SslMode) -> Result<TokioConnection, Failure> {
         if self.host.is_socket() {
             return self.open(config.clone(), mode).await;
         }
         let found = lookup_host((&*self.host.target, self.host.port)).await;
         let found: Vec<_> = found.map_err(|error| Failure::Connect(error.into()))?.map(|one| one.ip()).collect();
-        let open = |address, reply_limit| {
+        let open = |address, tcp_timeout| {
             let mut config = config.clone();
             config.hostaddr(address);
-            if let Some(limit) = reply_limit {
-                config.connect_timeout(limit);
+            if let Some(tcp_timeout) = tcp_timeout {
+                config.connect_timeout(tcp_timeout);
             }
             self.open(config, mode)
         };
-        addresses::first_that_answers(&found, self.limit, open).await
+        addresses::first_that_answers(&found, self.connect_timeout, open).await
     }
 
-    async fn open(&self, mut config: Config, mode: SslMode) -> Result<Driven, Failure> {
+    async fn open(&self, mut config: Config, mode: SslMode) -> Result<TokioConnection, Failure> {
         let failed = |error| Failure::Connect(convert(error));
         match (&self.tls, mode) {
             (_, SslMode::Disable) => {}
             (Ok((_, tls)), _) => {
-                return config.ssl_mode(mode).connect(tls.to_owned()).await.map(Driven::new).map_err(failed);
+                return config.ssl_mode(mode).connect(tls.to_owned()).await.map(TokioConnection::new).map_err(failed);
             }
             (Err(problem), _) => {
                 // This only asks whether the server speaks TLS.
                 match config.ssl_mode(SslMode::Require).connect(NoTls).await.map(drop).map_err(failed) {
                     Err(failure) if failure.lacks_tls() && mode == SslMode::Prefer => {}
-                    Err(failure) if failure.is_unreached() => return Err(failure),
+                    Err(failure) if failure.is_unreachable() => return Err(failure),
                     _ => return Err(Failure::Certificates(problem.clone())),
                 }
             }
         }
-        config.ssl_mode(SslMode::Disable).connect(NoTls).await.map(Driven::new).map_err(failed)
+        config.ssl_mode(SslMode::Disable).connect(NoTls).await.map(TokioConnection::new).map_err(failed)
     }
 
     fn config(&self, password: &str, profile: &Profile) -> Config {
@@ -190,7 +191,7 @@ impl Attempt {
     /// For the logins that sqlx can do, and `tokio-postgres` cannot.
     async fn leave_to_sqlx(&self, mode: PgSslMode, password: &str, profile: &Profile) -> Result<Client, Failure> {
         let config = &self.address.config;
-        // Only a URL can give sqlx `options` as text. With a password there, it does not read `.pgpass`.
+        // sqlx accepts `options` as text only in a URL. The empty password stops it from reading `.pgpass`.
         let mut url = url::Url::parse("postgres://?password=").expect("the URL is valid");
         for (name, value) in [
             ("dbname", config.get_dbname().or(Some(""))),
@@ -222,8 +223,8 @@ pub(super) async fn with_sqlx(options: PgConnectOptions, login: &Login, profile:
     if let Some((certificate, key)) = login.certificate() {
         options = options.ssl_client_cert_from_pem(certificate).ssl_client_key_from_pem(key);
     }
-    if let Some(authority) = login.authority() {
-        options = options.ssl_root_cert_from_pem(authority.into());
+    if let Some(ca) = login.authority() {
+        options = options.ssl_root_cert_from_pem(ca.into());
     }
     if let Some(name) = profile.application_name {
         options = options.application_name(name);
@@ -235,7 +236,7 @@ pub(super) async fn with_sqlx(options: PgConnectOptions, login: &Login, profile:
     if !profile.listens {
         return Ok(Client { library: Library::Sqlx(options.connect().await.map_err(Failure::Connect)?), user });
     }
-    // The listener of sqlx needs a pool. The caller limits the login.
+    // sqlx's listener needs a pool. Its timeout is long, because the caller applies the connect timeout.
     let pool = PgPoolOptions::new().max_connections(1).acquire_timeout(Duration::from_secs(3600));
     let pool = pool.idle_timeout(None).max_lifetime(None).connect_lazy_with(options);
     let mut listener = PgListener::connect_with(&pool).await.map_err(Failure::Connect)?;

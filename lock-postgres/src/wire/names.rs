@@ -3,8 +3,7 @@ use lock_core::Result;
 use super::value::literal;
 use crate::error::invalid;
 
-/// The longest prefix. With it, the names of all tables, indexes and functions fit into the 63 bytes that the server
-/// reads of a name.
+/// The longest prefix with which all our names fit into PostgreSQL's limit of 63 bytes.
 const MAX_PREFIX: usize = 32;
 
 /// The names of our tables, functions and channel: a prefix, in a schema.
@@ -27,7 +26,10 @@ impl Names {
             ));
         }
         if schema.is_some_and(|schema| schema.is_empty() || schema.contains('\0')) {
-            return Err(invalid("connect", "the schema has no valid name; leave it out to use the `search_path`"));
+            return Err(invalid(
+                "connect",
+                "the schema name is empty or contains a zero byte; leave it out to use the `search_path`",
+            ));
         }
         Ok(Self { prefix: prefix.to_owned(), schema: schema.map(str::to_owned) })
     }
@@ -40,8 +42,8 @@ impl Names {
         Self { prefix: self.prefix.clone(), schema: None }
     }
 
-    /// The statement that precedes the call of a function if the schema is named. A function may look for its tables in
-    /// the `search_path` of its caller: all of them do after a migration of version 0.1.0 with the default options.
+    /// The statement that sets the `search_path` before a function call, if the options name a schema. Some functions
+    /// find their tables through the caller's path. After a default migration of version 0.1.0, all of them do.
     pub(crate) fn enter_schema(&self) -> Option<String> {
         self.search_path().map(|path| format!("SET LOCAL search_path = {path}; "))
     }
@@ -51,8 +53,8 @@ impl Names {
         self.schema().map(|schema| format!("{}, pg_temp", quoted(schema)))
     }
 
-    /// Returns `sql` with these names instead of `hasp_...`. A name in quotes gets no schema: an index and a channel have
-    /// none. The exception is `'hasp_lease'::regclass`.
+    /// Puts the prefix and the schema into each `hasp_...` name in `sql`. A quoted name gets no schema, because the
+    /// name of an index or a channel cannot have one. The exception is `'hasp_lease'::regclass`.
     pub(crate) fn apply(&self, sql: &str) -> String {
         if let Some((before, after)) = sql.split_once("'hasp_lease'::regclass") {
             let table = literal(&self.apply("hasp_lease"));
@@ -73,7 +75,7 @@ impl Names {
         applied
     }
 
-    /// The channel of the messages that wake waiters. A message names a claim, so several schemas can share the channel.
+    /// The channel that wakes waiters. Each notification names a claim, so several schemas can share the channel.
     pub(crate) fn channel(&self) -> String {
         format!("{}_waiter", self.prefix)
     }

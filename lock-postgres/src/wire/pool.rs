@@ -1,4 +1,4 @@
-//! The connections of one runtime, and who gets the next one.
+//! The connection pool of one runtime.
 //!
 //! A request that finds no idle connection takes whichever comes first: a new one, or one that another request returns.
 //! So while logins are slow or refused, the connections that work serve all requests, and renewals first.
@@ -18,14 +18,14 @@ use tokio::time::sleep;
 
 use super::client::Client;
 use super::login::Profile;
-use super::server::{Limits, Server};
+use super::server::{Server, Timeouts};
 use crate::error::{Failure, SharedFailure};
 
-/// How long a request waits for a connection that is in use, in request limits. Each becomes free within one.
-const QUEUE: u32 = 10;
+/// How many request timeouts a request waits for a busy connection. Each request ahead of it takes at most one.
+const QUEUE_TIMEOUT_FACTOR: u32 = 10;
 
 /// The pause after a refused login while other connections work.
-const PAUSE: Duration = Duration::from_millis(100);
+const LOGIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// What a connection is wanted for, in the order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,17 +38,18 @@ pub(crate) enum Purpose {
 pub(crate) struct Pool {
     server: Arc<Server>,
     profile: Arc<Profile>,
-    limits: Limits,
+    timeouts: Timeouts,
     runtime: Handle,
-    /// A task that ends with the runtime.
-    life: AbortHandle,
+    /// An idle task that ends when the runtime shuts down.
+    runtime_probe: AbortHandle,
     state: Mutex<State>,
 }
 
 struct State {
     idle: Vec<Open>,
-    /// They were idle when another connection failed, and may be as dead. They are used only if a login fails, too.
-    doubted: Vec<Open>,
+    /// Connections that answered late, or were idle when another failed. They are used only if a login fails or is
+    /// slow.
+    suspects: Vec<Open>,
     /// One for each purpose.
     queues: [Queue; 2],
     /// The task that opens a connection. It outlives the request that needed it.
@@ -60,32 +61,32 @@ struct State {
 struct Open {
     connection: Client,
     since: Moment,
-    /// The number of logins when it was first in doubt. It serves only until the next one, which may have found another
-    /// primary.
-    doubted_at: Option<u64>,
+    /// The value of `State::logins` when the connection first became suspect. It is discarded after the next successful
+    /// login, which may have found another primary.
+    suspect_since: Option<u64>,
 }
 
 impl Open {
-    fn doubt(mut self, logins: u64) -> Self {
-        self.doubted_at.get_or_insert(logins);
+    fn into_suspect(mut self, logins: u64) -> Self {
+        self.suspect_since.get_or_insert(logins);
         self
     }
 
     fn is_replaced(&self, logins: u64) -> bool {
-        self.doubted_at.is_some_and(|at| at != logins)
+        self.suspect_since.is_some_and(|at| at != logins)
     }
 }
 
 struct Queue {
-    /// The requests, and since when they wait.
-    waiting: VecDeque<(oneshot::Sender<Result<Lent, Failure>>, Moment)>,
+    /// The waiting requests, and when each began to wait.
+    waiting: VecDeque<(oneshot::Sender<Result<Checkout, Failure>>, Moment)>,
     /// How many connections are in use for this purpose, and how many may be.
-    lent: usize,
-    most: usize,
+    in_use: usize,
+    capacity: usize,
 }
 
 /// A connection in use. Dropping it returns it to the pool, or closes it if a reply may still arrive on it.
-pub(crate) struct Lent {
+pub(crate) struct Checkout {
     open: Option<Open>,
     is_reusable: bool,
     purpose: Purpose,
@@ -94,15 +95,15 @@ pub(crate) struct Lent {
 
 impl Pool {
     /// A pool for the current runtime, with up to `count` connections, and one more while a renewal runs.
-    pub(crate) fn new(server: Arc<Server>, profile: Arc<Profile>, limits: Limits, count: usize) -> Self {
-        let queues = [1, count].map(|most| Queue { waiting: VecDeque::new(), lent: 0, most });
-        let state = Mutex::new(State { idle: Vec::new(), doubted: Vec::new(), queues, login: None, logins: 0 });
+    pub(crate) fn new(server: Arc<Server>, profile: Arc<Profile>, timeouts: Timeouts, count: usize) -> Self {
+        let queues = [1, count].map(|capacity| Queue { waiting: VecDeque::new(), in_use: 0, capacity });
+        let state = Mutex::new(State { idle: Vec::new(), suspects: Vec::new(), queues, login: None, logins: 0 });
         Self {
             server,
             profile,
-            limits,
+            timeouts,
             runtime: Handle::current(),
-            life: tokio::spawn(pending::<()>()).abort_handle(),
+            runtime_probe: tokio::spawn(pending::<()>()).abort_handle(),
             state,
         }
     }
@@ -112,23 +113,25 @@ impl Pool {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.life.is_finished()
+        self.runtime_probe.is_finished()
     }
 
-    /// Waits for a connection. A renewal waits only one request limit for a login, so that its holder learns why the
-    /// lease is running out. Its repetition gets the connection.
-    pub(crate) async fn take(self: &Arc<Self>, purpose: Purpose) -> Result<Lent, Failure> {
+    /// Waits for a connection. A renewal gives up on a slow login early, so that its holder learns why the lease is
+    /// running out. The login continues, and the next renewal gets the connection.
+    pub(crate) async fn take(self: &Arc<Self>, purpose: Purpose) -> Result<Checkout, Failure> {
         let (sender, mut receiver) = oneshot::channel();
         self.state().queue(purpose).waiting.push_back((sender, Moment::now()));
         self.serve();
-        if let Ok(Ok(answer)) = timeout(self.limits.request, &mut receiver).await {
+        if let Ok(Ok(answer)) = timeout(self.timeouts.request, &mut receiver).await {
             return answer;
         }
-        self.state().trust_the_doubted();
+        self.state().reuse_suspects();
         self.serve();
         let rest = match purpose {
-            Purpose::Renewal if !self.state().queue(purpose).is_full() => self.server.limit.grown().unwrap_or_default(),
-            _ => longest_wait(self.limits),
+            Purpose::Renewal if !self.state().queue(purpose).is_full() => {
+                self.server.adaptive_timeout.grown().unwrap_or_default()
+            }
+            _ => longest_wait(self.timeouts),
         };
         if let Ok(Ok(answer)) = timeout(rest, receiver).await {
             return answer;
@@ -136,25 +139,25 @@ impl Pool {
         let mut state = self.state();
         let queue = state.queue(purpose);
         Err(if queue.is_full() {
-            Failure::AllInUse(queue.most)
+            Failure::AllInUse(queue.capacity)
         } else {
-            Failure::SlowLogin(self.limits.request.max(rest))
+            Failure::SlowLogin(self.timeouts.request.max(rest))
         })
     }
 
-    /// Prefers new connections to those that are idle now, because another one has failed.
-    pub(crate) fn doubt_the_idle(&self) {
+    /// Marks the idle connections as suspect after another has failed, so that new connections are preferred.
+    pub(crate) fn suspect_idle(&self) {
         let mut state = self.state();
         let (idle, logins) = (mem::take(&mut state.idle), state.logins);
-        state.doubted.extend(idle.into_iter().map(|open| open.doubt(logins)));
+        state.suspects.extend(idle.into_iter().map(|open| open.into_suspect(logins)));
     }
 
     /// Ends the idle connections.
     pub(crate) async fn log_out(&self) {
         let idle = mem::take(&mut self.state().idle);
         for open in idle {
-            // After the timeout, the socket is closed all the same.
-            let _ = timeout(self.limits.request, open.connection.log_out()).await;
+            // After a timeout, dropping the connection closes its socket anyway.
+            let _ = timeout(self.timeouts.request, open.connection.log_out()).await;
         }
     }
 
@@ -164,36 +167,36 @@ impl Pool {
         if open.is_replaced(state.logins) {
             return;
         }
-        state.doubted.push(open);
-        let is_overdue = |since: &Moment| since.saturating_add(self.limits.request).remaining().is_zero();
+        state.suspects.push(open);
+        let is_overdue = |since: &Moment| since.saturating_add(self.timeouts.request).remaining().is_zero();
         let mut waiting = state.queues.iter().flat_map(|queue| &queue.waiting);
         if waiting.any(|(waiter, since)| !waiter.is_closed() && is_overdue(since)) {
-            state.trust_the_doubted();
+            state.reuse_suspects();
         }
         drop(state);
         self.serve();
     }
 
-    /// Gives the idle connections to those who wait, and starts a login if that is not enough.
+    /// Gives the idle connections to waiting requests, and starts a login if there are too few.
     fn serve(self: &Arc<Self>) {
         loop {
             let mut state = self.state();
             let mut purposes = [Purpose::Renewal, Purpose::Other].into_iter();
-            let Some(purpose) = purposes.find(|purpose| state.queue(*purpose).wants_one()) else { return };
+            let Some(purpose) = purposes.find(|purpose| state.queue(*purpose).can_serve_next()) else { return };
             let Some(open) = state.idle.pop() else {
                 if state.login.as_ref().is_none_or(AbortHandle::is_finished) {
                     let (server, profile) = (Arc::clone(&self.server), Arc::clone(&self.profile));
-                    let login = add_connection(Arc::downgrade(self), server, profile, self.limits);
+                    let login = add_connection(Arc::downgrade(self), server, profile, self.timeouts);
                     state.login = Some(self.runtime.spawn(login).abort_handle());
                 }
                 return;
             };
             let queue = state.queue(purpose);
             let (waiter, _) = queue.waiting.pop_front().expect("it wants a connection");
-            queue.lent += 1;
+            queue.in_use += 1;
             drop(state);
-            // If the waiter has just gone, the connection returns.
-            drop(waiter.send(Ok(Lent { open: Some(open), is_reusable: true, purpose, pool: Arc::clone(self) })));
+            // If the request has just been cancelled, dropping the connection returns it to the pool.
+            drop(waiter.send(Ok(Checkout { open: Some(open), is_reusable: true, purpose, pool: Arc::clone(self) })));
         }
     }
 
@@ -204,27 +207,27 @@ impl Pool {
 
 impl Drop for Pool {
     fn drop(&mut self) {
-        self.life.abort();
+        self.runtime_probe.abort();
         if let Some(login) = &self.state().login {
             login.abort();
         }
     }
 }
 
-/// How long a request waits for a connection after its first request limit.
-pub(crate) fn longest_wait(limits: Limits) -> Duration {
-    limits.request.saturating_mul(QUEUE).max(limits.connect)
+/// How much longer a request waits for a connection after one request timeout has passed.
+pub(crate) fn longest_wait(timeouts: Timeouts) -> Duration {
+    timeouts.request.saturating_mul(QUEUE_TIMEOUT_FACTOR).max(timeouts.connect)
 }
 
-async fn add_connection(pool: Weak<Pool>, server: Arc<Server>, profile: Arc<Profile>, limits: Limits) {
+async fn add_connection(pool: Weak<Pool>, server: Arc<Server>, profile: Arc<Profile>, timeouts: Timeouts) {
     let began = Moment::now();
-    let login = server.log_in(&profile, limits).await;
+    let login = server.log_in(&profile, timeouts).await;
     let Some(alive) = pool.upgrade() else { return };
     let must_pause = alive.state().note_login(login, began);
     if must_pause {
         alive.serve();
         drop(alive);
-        sleep(PAUSE).await;
+        sleep(LOGIN_RETRY_DELAY).await;
     }
     let Some(pool) = pool.upgrade() else { return };
     pool.state().login = None;
@@ -236,35 +239,35 @@ impl State {
         &mut self.queues[purpose as usize]
     }
 
-    fn trust_the_doubted(&mut self) {
-        self.idle.append(&mut self.doubted);
+    fn reuse_suspects(&mut self) {
+        self.idle.append(&mut self.suspects);
     }
 
-    /// A login has found a primary, which may not be theirs.
-    fn drop_the_doubted(&mut self) {
+    /// Closes the suspect connections after a login has found a primary, because they may lead to a different server.
+    fn close_suspects(&mut self) {
         self.logins += 1;
-        self.doubted.clear();
+        self.suspects.clear();
         self.idle.retain(|open| !open.is_replaced(self.logins));
     }
 
-    /// Returns whether the login has failed, and other connections will serve those who wait.
+    /// Records a login's result. Returns `true` if it has failed, but other connections can serve the waiting requests.
     fn note_login(&mut self, login: Result<Client, Failure>, began: Moment) -> bool {
         let failure = match login {
             Ok(connection) => {
-                self.drop_the_doubted();
-                self.idle.push(Open { connection, since: Moment::now(), doubted_at: None });
+                self.close_suspects();
+                self.idle.push(Open { connection, since: Moment::now(), suspect_since: None });
                 return false;
             }
             Err(failure) => failure,
         };
         if matches!(failure, Failure::TwoPrimaries | Failure::UnknownRole(..)) {
-            self.drop_the_doubted();
+            self.close_suspects();
         }
-        self.trust_the_doubted();
-        if !self.idle.is_empty() || self.queues.iter().any(|queue| queue.lent > 0) {
+        self.reuse_suspects();
+        if !self.idle.is_empty() || self.queues.iter().any(|queue| queue.in_use > 0) {
             return true;
         }
-        // The server may have recovered before a later request came, so that one gets another login.
+        // Fail only the requests that are older than this login. The server may have recovered for the later ones.
         let waiting = self.queues.iter_mut().flat_map(|queue| {
             let earlier = queue.waiting.partition_point(|(_, since)| *since <= began);
             queue.waiting.drain(..earlier).map(|(waiter, _)| waiter)
@@ -284,11 +287,11 @@ impl State {
 
 impl Queue {
     fn is_full(&self) -> bool {
-        self.lent >= self.most
+        self.in_use >= self.capacity
     }
 
     /// Whether the first waiter may have a connection now.
-    fn wants_one(&mut self) -> bool {
+    fn can_serve_next(&mut self) -> bool {
         while self.waiting.front().is_some_and(|(waiter, _)| waiter.is_closed()) {
             self.waiting.pop_front();
         }
@@ -296,7 +299,7 @@ impl Queue {
     }
 }
 
-impl Lent {
+impl Checkout {
     /// The connection, for a request. It is closed afterwards, unless [`keep`](Self::keep) is called.
     pub(crate) fn for_request(&mut self) -> &mut Client {
         self.is_reusable = false;
@@ -311,13 +314,13 @@ impl Lent {
     /// The request has timed out after `waited`. If its reply arrives after all, the connection may serve again.
     pub(crate) fn await_late_reply(&mut self, waited: Duration) {
         let Some(open) = self.open.take() else { return };
-        let (mut open, pool) = (open.doubt(self.pool.state().logins), Arc::downgrade(&self.pool));
+        let (mut open, pool) = (open.into_suspect(self.pool.state().logins), Arc::downgrade(&self.pool));
         let since = Moment::now();
-        self.pool.server.limit.await_late_reply(waited, async move {
+        self.pool.server.adaptive_timeout.await_late_reply(waited, async move {
             match (open.connection.catch_up().await, pool.upgrade()) {
                 (Ok(()), Some(pool)) => {
-                    // Before a request gets the connection.
-                    pool.server.limit.note_delay(waited + Moment::now().saturating_duration_since(since));
+                    // Let the request timeout grow before another request gets this connection.
+                    pool.server.adaptive_timeout.note_delay(waited + Moment::now().saturating_duration_since(since));
                     pool.take_back(open);
                     true
                 }
@@ -331,11 +334,11 @@ impl Lent {
     }
 }
 
-impl Drop for Lent {
+impl Drop for Checkout {
     fn drop(&mut self) {
         let mut state = self.pool.state();
         let open = self.open.take_if(|open| self.is_reusable && !open.is_replaced(state.logins));
-        state.queue(self.purpose).lent -= 1;
+        state.queue(self.purpose).in_use -= 1;
         state.idle.extend(open);
         drop(state);
         self.pool.serve();

@@ -17,9 +17,9 @@ use super::replicas;
 use crate::address::hosts::Host;
 use crate::error::Failure;
 
-/// A former primary may have been made read-only. If that is set only for a database or a role, its open sessions go on
-/// renewing locks.
-const ASK: &str = "/* hasp primary */ SELECT pg_is_in_recovery() OR (
+/// Asks whether the whole server is read-only, as a former primary may be, and when it started. A read-only setting of
+/// a database or role does not count, because sessions that are already open go on renewing locks.
+const ROLE_QUERY: &str = "/* hasp primary */ SELECT pg_is_in_recovery() OR (
         SELECT setting = 'on' AND source IN ('configuration file', 'command line')
         FROM pg_settings WHERE name = 'default_transaction_read_only'),
     extract(epoch FROM pg_postmaster_start_time())::text";
@@ -34,14 +34,14 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Asks the known primary, and then all other hosts at once. After the first primary, the others have a quarter of
-    /// `limit` to answer. Two primaries would both grant a lock, so neither is used. The known one is no exception,
-    /// because a client may have missed the failover that has replaced it.
+    /// Asks the known primary, and then all other hosts at once. Once a primary has answered, the others have at least
+    /// a quarter of the request timeout to answer. Two primaries would both grant a lock, so neither is used. This
+    /// applies to the known primary too, because the client may have missed a failover.
     pub(super) async fn run<F: Future<Output = Result<Client, Failure>> + Send>(
         &self,
         hosts: &[Host],
         connect: impl Fn(usize) -> F + Send + Sync,
-        limit: Duration,
+        request_timeout: Duration,
     ) -> Result<Client, Failure> {
         let known = || self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let favourite = known().filter(|_| self.asks_known_first.swap(false, Ordering::Relaxed));
@@ -55,7 +55,7 @@ impl Search {
                 Some((host, Ok(primary))) => break (host, primary),
                 Some((host, Err(failure))) => failures.push((host, failure)),
                 None => {
-                    // A wrong password says more than a host that is down, and that says more than a replica.
+                    // Report the most useful failure: a wrong password, then a host that is down, then a replica.
                     let weight = |one: &Failure| (one.is_refused_secret(), !matches!(one, Failure::Replica));
                     return Err(failures
                         .into_iter()
@@ -65,8 +65,9 @@ impl Search {
                 }
             }
         };
-        // If logins are slow, those of the other hosts are, too.
-        let until = Moment::now().saturating_add((limit / 4).max(Moment::now().saturating_duration_since(began)));
+        // If this login was slow, give the other hosts as much time.
+        let until =
+            Moment::now().saturating_add((request_timeout / 4).max(Moment::now().saturating_duration_since(began)));
         while let Ok(Some((other, answer))) = timeout(until.remaining(), answers.next()).await {
             match answer {
                 Ok(rival) if rival.started != primary.started => return Err(Failure::TwoPrimaries),
@@ -74,12 +75,14 @@ impl Search {
                 Err(failure) => failures.push((other, failure)),
             }
         }
-        // A client that stays with its primary goes on, so that a replica's restart costs no lock.
+        // A host that refuses the login may be a former primary with holders, so it must be proven to be a replica. A
+        // client that stays with its known primary skips the proof, so that a replica's restart costs no lock.
         failures.retain(|(_, failure)| failure.may_leave_sessions());
         if *known() != Some(host) {
             for (other, refusal) in failures {
                 let proof =
-                    timeout(limit, Box::pin(replicas::is_streaming(&mut primary.client, hosts, host, other))).await;
+                    timeout(request_timeout, Box::pin(replicas::is_streaming(&mut primary.client, hosts, host, other)))
+                        .await;
                 if !matches!(proof, Ok(Ok(true))) {
                     tracing::debug!(?proof, "the primary does not show that a host is its replica");
                     return Err(Failure::UnknownRole(hosts[other].to_string(), refusal.into()));
@@ -94,7 +97,7 @@ impl Search {
 
 struct Primary {
     client: Client,
-    /// Tells two servers apart, but not two poolers or addresses of one server.
+    /// The server's start time. It identifies the server, whichever pooler or address leads to it.
     started: String,
 }
 
@@ -102,7 +105,7 @@ impl Primary {
     /// Fails if no session of the server can write.
     async fn ask(mut client: Client) -> Result<Self, Failure> {
         let ask = async {
-            let row = client.text(ASK).await?.pop().ok_or(sqlx::Error::RowNotFound)?;
+            let row = client.text(ROLE_QUERY).await?.pop().ok_or(sqlx::Error::RowNotFound)?;
             Ok((row.try_get(0)?, row.try_get(1)?))
         };
         let (is_read_only, started) = ask.await.map_err(Failure::Connect)?;

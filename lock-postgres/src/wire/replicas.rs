@@ -1,9 +1,9 @@
-//! Lets the primary prove that a host which refuses our login is its replica, and so no second primary.
+//! Asks the primary to prove that a host which refuses our login is its replica, and not a second primary.
 //!
-//! - The primary knows a replica only by its IP address. That means the same to us only if we reach the primary at its
-//!   own address and port, without a tunnel or a pooler.
-//! - If several hosts share an IP address, each needs a stream from there.
-//! - A replica that was cut off and promoted stays in the list for a minute. So it must confirm a new log record.
+//! - The primary knows a replica only by its IP address. We can compare that address with ours only if we reach the
+//!   primary at its own address and port, without a tunnel or a pooler.
+//! - If several hosts share an IP address, there must be as many replication streams from that address.
+//! - A replica that was cut off and promoted stays listed for a minute. So a replica must confirm a new WAL record.
 
 use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
@@ -17,18 +17,21 @@ use super::client::Client;
 use super::value::literal;
 use crate::address::hosts::Host;
 
-/// A transaction with an id writes a record when it commits, but waits for no replica.
+/// Reads the server's address and WAL position. The transaction id makes the commit write a new WAL record, but this
+/// commit waits for no replica.
 const MARK: &str = "/* hasp primary */ SELECT host(inet_server_addr()), inet_server_port(),
     pg_current_wal_insert_lsn()::text, pg_current_xact_id()::text";
 
-/// A backup replays nothing, and a logical subscriber has a database. Without `pg_read_all_stats` there is no row.
+/// The streams of physical replicas. This excludes backups, which replay nothing, and logical subscribers, which have a
+/// database. A user without `pg_read_all_stats` gets no rows.
 const STREAMS: &str = "FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid)
     WHERE r.replay_lsn IS NOT NULL AND a.datid IS NULL";
 
-/// How often the client looks whether the record is confirmed.
-const LOOK: Duration = Duration::from_millis(50);
+/// How often the client checks whether the record is confirmed.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Whether `other` streams from `primary`, to which `client` is connected. It waits while the stream is silent.
+/// Whether `other` streams from `primary`, to which `client` is connected. It waits for the confirmation for as long as
+/// the stream is listed, so the caller needs a timeout.
 pub(super) async fn is_streaming(
     client: &mut Client,
     hosts: &[Host],
@@ -53,7 +56,7 @@ pub(super) async fn is_streaming(
         if is_proven || !is_among(&addresses[other], &listed, &all) {
             return Ok(is_proven);
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

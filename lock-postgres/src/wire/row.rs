@@ -17,19 +17,19 @@ pub(crate) enum Reply {
         /// For a hold, the claim in the row of its group.
         group: Option<String>,
     },
-    /// The rest of the lease, and the ticket in the queue with whether the queue was empty until now.
+    /// The lock is busy.
     Held {
         /// The token of the holder, in the answer to a writer.
         holder: Option<FencingToken>,
         remaining: Duration,
+        /// If the claim waits: its ticket, and whether it has just entered an empty queue.
         entered: Option<(i64, bool)>,
-        /// Only waiters are in the way of this reader or permit, and a transaction may be in theirs.
+        /// Only earlier waiters keep this reader or permit from the lock, and a transaction may be blocking them.
         may_be_blocked: bool,
     },
     /// The lock is free, but it is the turn of an earlier reader or permit.
-    Behind {
-        ticket: i64,
-    },
+    Behind { ticket: i64 },
+    /// The lock is free, but another transaction has locked its row.
     Locked,
 }
 
@@ -69,17 +69,17 @@ pub(crate) fn token(value: i64) -> FencingToken {
     FencingToken::new(value.unsigned_abs())
 }
 
-/// The token as a value of a statement. No row has 0.
+/// The token as a statement's argument. `None` becomes 0, which no grant has.
 pub(crate) fn stored(token: Option<FencingToken>) -> i64 {
     token.map_or(0, |token| token.value().cast_signed())
 }
 
-/// A ttl that has been checked and rounded.
+/// Converts a ttl that has already been checked and rounded.
 pub(crate) fn micros(ttl: Duration) -> i64 {
     i64::try_from(ttl.as_micros()).expect("365 days are fewer than 2^63 microseconds")
 }
 
-/// From microseconds; a lease that has just ended has none left.
+/// Converts a remaining time, which is negative if the lease has just expired.
 pub(crate) fn duration(micros: i64) -> Duration {
     Duration::from_micros(u64::try_from(micros).unwrap_or(0))
 }

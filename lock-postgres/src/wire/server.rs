@@ -1,4 +1,4 @@
-//! Opens connections: to which host, with which secrets, and within which limit.
+//! Opens connections: chooses the host, reloads the secrets, and applies the connect timeout.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::error::{self, Failure};
 /// Where the address and the login come from.
 pub(crate) enum Source {
     Address(Arc<Address>),
-    /// Its options may change, because some passwords expire after minutes.
+    /// Each login reads the pool's options again, because some passwords expire after minutes.
     Pool(PgPool),
 }
 
@@ -37,7 +37,7 @@ impl Source {
 
 /// How long a request and a login may take.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct Timeouts {
     pub(crate) request: Duration,
     pub(crate) connect: Duration,
 }
@@ -50,59 +50,68 @@ pub(crate) struct Server {
     may_rotate: AtomicBool,
     has_logged_in: AtomicBool,
     search: Search,
-    pub(crate) limit: RequestLimit,
+    /// Lengthens the default request timeout while the server is slow.
+    pub(crate) adaptive_timeout: RequestLimit,
 }
 
 impl Server {
-    pub(crate) fn new(source: Source, secrets: Option<Secrets>, limit: RequestLimit) -> Self {
+    pub(crate) fn new(source: Source, secrets: Option<Secrets>, adaptive_timeout: RequestLimit) -> Self {
         let may_rotate = AtomicBool::new(secrets.is_some() || matches!(source, Source::Pool(_)));
-        Self { source, secrets, may_rotate, has_logged_in: AtomicBool::new(false), search: Search::default(), limit }
+        Self {
+            source,
+            secrets,
+            may_rotate,
+            has_logged_in: AtomicBool::new(false),
+            search: Search::default(),
+            adaptive_timeout,
+        }
     }
 
-    /// The URL may raise the connect limit.
-    pub(crate) fn limits(&self, request: Duration, connect: Duration) -> Limits {
-        let written = if let Source::Address(address) = &self.source { address.connect_limit } else { Duration::ZERO };
-        Limits { request, connect: connect.max(request).max(written) }
+    /// The URL may raise the connect timeout.
+    pub(crate) fn timeouts(&self, request: Duration, connect: Duration) -> Timeouts {
+        let written =
+            if let Source::Address(address) = &self.source { address.connect_timeout } else { Duration::ZERO };
+        Timeouts { request, connect: connect.max(request).max(written) }
     }
 
     /// Connects and logs in.
     ///
-    /// A login that takes long may be slow, as on a database that wakes up, or its packets may be lost for good. So the
-    /// first one has all of the connect limit, and beside it a further one is tried in each request limit.
-    pub(crate) async fn log_in(&self, profile: &Profile, limits: Limits) -> Result<Client, Failure> {
+    /// A login may be merely slow, as on a database that wakes up, or its packets may be lost for good. So the first
+    /// login gets the whole connect timeout. Meanwhile an additional login starts after each request timeout.
+    pub(crate) async fn log_in(&self, profile: &Profile, timeouts: Timeouts) -> Result<Client, Failure> {
         let further = async {
-            let mut turn = Box::pin(sleep(limits.request));
+            let mut delay = Box::pin(sleep(timeouts.request));
             loop {
-                turn.await;
-                turn = Box::pin(sleep(limits.request));
-                if let Ok(Ok(client)) = timeout(limits.request, self.log_in_once(profile, limits)).await {
+                delay.await;
+                delay = Box::pin(sleep(timeouts.request));
+                if let Ok(Ok(client)) = timeout(timeouts.request, self.log_in_once(profile, timeouts)).await {
                     return client;
                 }
             }
         };
         tokio::select! {
             biased;
-            first = self.log_in_once(profile, limits) => first,
+            first = self.log_in_once(profile, timeouts) => first,
             client = further => Ok(client),
         }
     }
 
-    pub(crate) async fn log_in_once(&self, profile: &Profile, limits: Limits) -> Result<Client, Failure> {
+    pub(crate) async fn log_in_once(&self, profile: &Profile, timeouts: Timeouts) -> Result<Client, Failure> {
         let began = Instant::now();
-        let connected = timeout(limits.connect, Box::pin(self.connect(profile, limits))).await;
-        let connected = connected.map_err(|_elapsed| Failure::SlowLogin(limits.connect))?;
+        let connected = timeout(timeouts.connect, Box::pin(self.connect(profile, timeouts))).await;
+        let connected = connected.map_err(|_elapsed| Failure::SlowLogin(timeouts.connect))?;
         let has_worked = self.has_logged_in.fetch_or(connected.is_ok(), Ordering::Relaxed);
-        connected.inspect(|_| self.limit.note_login(began.elapsed())).map_err(|failure| {
-            // `tokio-postgres` takes a server that cannot start a process for one without TLS.
-            let may_pass = self.may_rotate() && failure.is_refused_secret()
+        connected.inspect(|_| self.adaptive_timeout.note_login(began.elapsed())).map_err(|failure| {
+            // If a server cannot start a process, `tokio-postgres` wrongly reports that it has no TLS.
+            let may_be_temporary = self.may_rotate() && failure.is_refused_secret()
                 || failure.is_refused_by_proxy()
                 || failure.lacks_tls();
-            if has_worked && may_pass { Failure::Outdated(failure.into()) } else { failure }
+            if has_worked && may_be_temporary { Failure::Outdated(failure.into()) } else { failure }
         })
     }
 
-    /// Whether the role of this connection has been replaced or dropped. The server leaves its sessions open, without
-    /// any right.
+    /// Whether this connection's role has been replaced or dropped. The server leaves a dropped role's sessions open,
+    /// but without any permissions.
     pub(crate) async fn is_outdated(&self, client: &mut Client) -> Result<bool, Failure> {
         const NO_SUCH_ROLE: &str = "42704";
 
@@ -134,7 +143,7 @@ impl Server {
         }
     }
 
-    async fn connect(&self, profile: &Profile, limits: Limits) -> Result<Client, Failure> {
+    async fn connect(&self, profile: &Profile, timeouts: Timeouts) -> Result<Client, Failure> {
         let login = self.login().await;
         let address = match &self.source {
             Source::Address(address) => address,
@@ -143,14 +152,14 @@ impl Server {
         let is_first = !self.has_logged_in.load(Ordering::Relaxed);
         let login = &login;
         let connect = |host| async move {
-            let attempt = Attempt::prepare(Arc::clone(address), host, login.clone(), limits.connect).await?;
+            let attempt = Attempt::prepare(Arc::clone(address), host, login.clone(), timeouts.connect).await?;
             self.may_rotate.fetch_or(attempt.uses_files, Ordering::Relaxed);
             attempt.connect(profile, is_first).await
         };
         if address.hosts.len() == 1 {
             return connect(0).await;
         }
-        self.search.run(&address.hosts, connect, limits.request).await
+        self.search.run(&address.hosts, connect, timeouts.request).await
     }
 }
 

@@ -4,15 +4,15 @@ use std::time::Duration;
 use super::names::Names;
 use super::value::{self, Value};
 
-/// How long one of our statements waits for a lock of another transaction. It waits only if another client creates the
-/// same lock at the same moment, or if somebody else has locked our tables.
-pub(crate) const LOCK_LIMIT: Duration = Duration::from_millis(500);
+/// How long a statement waits for another transaction's lock, as when two clients insert the same row, or when somebody
+/// has locked our tables.
+pub(crate) const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// One statement. Our own connections prepare it. Through a pooler, another client may get the server's session with
-/// our prepared statements. So there we call a function with the same text, or else send the text with its values.
+/// One statement. A direct connection prepares it. Behind a pooler, each request may run in a different session, so the
+/// client calls a stored function instead, or sends the text with its values filled in.
 #[derive(Debug)]
 pub(crate) struct Statement {
-    /// The text with the names of this installation.
+    /// The text with the client's prefix and schema.
     pub(crate) sql: String,
     /// The text with the default names.
     pub(crate) template: String,
@@ -59,7 +59,7 @@ impl Statement {
             }
             _ => format!(
                 "SET LOCAL synchronous_commit = on; SET LOCAL lock_timeout = {}; {}",
-                LOCK_LIMIT.as_millis(),
+                LOCK_TIMEOUT.as_millis(),
                 self.with_values(values)
             ),
         }
@@ -67,7 +67,7 @@ impl Statement {
 
     /// The text with `values` in place of `$1` to `$9`.
     pub(crate) fn with_values(&self, values: &[Value<'_>]) -> String {
-        // The comments name parameters too, and a value with a line break would end its comment.
+        // Remove the comments first. They mention parameters too, and a value with a line break would escape from them.
         let lines = self.template.lines().map(|line| line.split_once("--").map_or(line, |(code, _)| code));
         let code = lines.collect::<Vec<_>>().join("\n");
         let mut parts = code.split('$');

@@ -15,11 +15,11 @@ use self::verifier::{Trust, Verifier};
 use crate::address::hosts::Host;
 use crate::address::security::Security;
 
-/// It blocks if it reads the system's authorities.
+/// Blocks the thread if it has to read the system's CA certificates.
 pub(super) fn connector(security: &Security, host: &Host, login: &Login) -> Result<Connector, String> {
     let trust = match (security.mode, login.authority()) {
         (Require | VerifyCa | VerifyFull, Some(pem)) => Trust::Named {
-            authorities: certificates(pem, "sslrootcert")?,
+            ca_certificates: certificates(pem, "sslrootcert")?,
             checks_name: matches!(security.mode, VerifyFull),
         },
         (VerifyCa | VerifyFull, None) => Trust::System(rustls_native_certs::load_native_certs().certs),
@@ -35,13 +35,13 @@ pub(super) fn connector(security: &Security, host: &Host, login: &Login) -> Resu
     }
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| "there is no private key in `sslkey`")?;
     config.with_client_auth_cert(chain, key).map(Connector::new).map_err(|error| match error {
-        Error::InconsistentKeys(_) => "the key belongs to another certificate than `sslcert`".to_owned(),
-        Error::InvalidCertificate(_) => "`sslcert` is damaged or of X.509 version 1".to_owned(),
-        _ => "the key is none of RSA with 2048 to 4096 bits, P-256, P-384 and Ed25519".to_owned(),
+        Error::InconsistentKeys(_) => "the key does not match the certificate in `sslcert`".to_owned(),
+        Error::InvalidCertificate(_) => "`sslcert` is damaged or uses X.509 version 1".to_owned(),
+        _ => "the key must be RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519".to_owned(),
     })
 }
 
 fn certificates(pem: &str, parameter: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let found = tls::certificates(pem.trim_start().as_bytes());
-    found.filter(|found| !found.is_empty()).ok_or_else(|| format!("`{parameter}` contains no whole certificate"))
+    found.filter(|found| !found.is_empty()).ok_or_else(|| format!("`{parameter}` contains no complete certificate"))
 }

@@ -13,7 +13,7 @@ use sqlx::{Executor as _, PgConnection, Row as _};
 
 use crate::fixture::{BRIEF, Fixture, lease_at, patient};
 
-/// No renewal falls into a test, and no limit of the fence ends.
+/// No renewal falls into a test, and no timeout of the fence ends.
 const LONG: Duration = Duration::from_secs(600);
 
 async fn hold(fixture: &Fixture, key: &str) -> LockGuard {
@@ -172,14 +172,14 @@ async fn a_long_statement_ends_when_its_holder_dies() {
     let _next = soon(fixture.locks().await.lock("a").unwrap().acquire()).await.unwrap();
 }
 
-/// Before PostgreSQL 17 there is only the idle limit.
+/// Before PostgreSQL 17 there is only the idle timeout.
 #[tokio::test]
-async fn a_longer_limit_of_the_program_turns_no_limit_of_the_fence_off() {
+async fn a_longer_timeout_of_the_program_turns_no_timeout_of_the_fence_off() {
     let fixture = Fixture::start().await;
     let mut connection = fixture.connection().await;
-    let limits = "SELECT set_config(name, '1h', false) FROM pg_settings
+    let timeouts = "SELECT set_config(name, '1h', false) FROM pg_settings
         WHERE name IN ('transaction_timeout', 'idle_in_transaction_session_timeout')";
-    connection.execute(limits).await.unwrap();
+    connection.execute(timeouts).await.unwrap();
     let lock = fixture.locks().await.lock("a").unwrap();
     let guard = lock.clone().with_lease(Term::fixed(BRIEF)).acquire().await.unwrap();
     let _transaction = guard.begin_fenced(&mut connection).await.unwrap();

@@ -53,7 +53,7 @@ async fn a_wrong_address_is_an_error_of_the_constructor() {
 }
 
 #[tokio::test]
-async fn missing_tables_and_rights_are_named() {
+async fn missing_tables_and_permissions_are_named() {
     let server = Fixture::empty().server;
     let lease = lease_at(&server.url()).await.unwrap();
     let missing = lease.try_acquire(&claim("a", LONG)).await.unwrap_err();
@@ -62,12 +62,12 @@ async fn missing_tables_and_rights_are_named() {
     lease.try_acquire(&claim("a", LONG)).await.unwrap().expect("the lock is free");
 
     server.query("CREATE ROLE someone LOGIN").unwrap();
-    // Before PostgreSQL 15, every user had this right.
+    // Before PostgreSQL 15, every user had this permission.
     server.query("REVOKE CREATE ON SCHEMA public FROM PUBLIC").unwrap();
     let theirs = lease_at(&format!("postgres://someone@{}/hasp", server.addr())).await.unwrap();
     theirs.migrate().await.expect("there is nothing to do");
     server.query("ALTER FUNCTION hasp_renew RESET search_path").unwrap();
-    assert_says(&theirs.migrate().await.unwrap_err(), Rejected, "grant the user this right");
+    assert_says(&theirs.migrate().await.unwrap_err(), Rejected, "grant the user this permission");
     let refused = theirs.try_acquire(&claim("b", LONG)).await.unwrap_err();
     assert_says(&refused, Rejected, "permission denied for table hasp_");
     server.query("GRANT CREATE ON SCHEMA public TO someone").unwrap();

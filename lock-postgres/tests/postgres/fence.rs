@@ -111,21 +111,25 @@ async fn a_client_that_stops_in_a_fenced_transaction_delays_the_next_holder_for_
 
 /// A fixed lease is never renewed, so its transaction must end soon after it, even if the client is busy in it.
 #[tokio::test]
-async fn the_transaction_of_a_fixed_lease_has_a_limit_if_the_server_knows_one() {
+async fn the_transaction_of_a_fixed_lease_has_a_timeout_if_the_server_knows_one() {
     let fixture = Fixture::start().await;
     let mut connection = fixture.connection().await;
     let lock = fixture.locks().await.lock("orders/42").unwrap().with_lease(Lease::fixed(HOUR));
     let guard = lock.acquire().await.unwrap();
     let mut transaction = guard.begin_fenced(&mut connection).await.unwrap();
-    let limit = "SELECT current_setting('server_version_num')::int, setting::int FROM (SELECT) AS always
+    let setting = "SELECT current_setting('server_version_num')::int, setting::int FROM (SELECT) AS always
         LEFT JOIN pg_settings ON name = 'transaction_timeout'";
-    let row = transaction.fetch_one(limit).await.unwrap();
-    let (version, limit): (i32, Option<i32>) = (row.get(0), row.get(1));
-    assert_eq!(limit.is_some_and(|limit| (1..=3_601_000).contains(&limit)), version >= 170_000, "{version}: {limit:?}");
+    let row = transaction.fetch_one(setting).await.unwrap();
+    let (version, setting): (i32, Option<i32>) = (row.get(0), row.get(1));
+    assert_eq!(
+        setting.is_some_and(|setting| (1..=3_601_000).contains(&setting)),
+        version >= 170_000,
+        "{version}: {setting:?}"
+    );
 }
 
 #[tokio::test]
-async fn a_shorter_limit_of_the_program_stays() {
+async fn a_shorter_timeout_of_the_program_stays() {
     let fixture = Fixture::start().await;
     let mut connection = fixture.connection().await;
     let guard =
@@ -133,10 +137,10 @@ async fn a_shorter_limit_of_the_program_stays() {
     for (own, expected) in [("0", None), ("5min", Some(300_000)), ("2h", None)] {
         connection.execute(format!("SET idle_in_transaction_session_timeout = '{own}'").as_str()).await.unwrap();
         let mut transaction = guard.begin_fenced(&mut connection).await.unwrap();
-        let limit = "SELECT setting::int FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'";
-        let limit: i32 = transaction.fetch_one(limit).await.unwrap().get(0);
+        let setting = "SELECT setting::int FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'";
+        let setting: i32 = transaction.fetch_one(setting).await.unwrap().get(0);
         let of_the_lease = i32::try_from(guard.remaining().as_millis()).unwrap() + 1_000..=3_601_000;
-        assert!(expected.map_or(of_the_lease, |own| own..=own).contains(&limit), "{own}: {limit}");
+        assert!(expected.map_or(of_the_lease, |own| own..=own).contains(&setting), "{own}: {setting}");
     }
 }
 

@@ -12,7 +12,7 @@ pub(crate) const MIGRATION_0_1_0: &str = include_str!("migration-0.1.0.sql");
 
 pub(crate) const EXPIRE: &str = "UPDATE hasp_lease SET expires_at = clock_timestamp()";
 
-/// A limit or a ttl whose end a test awaits. It outlasts the stalls of a busy machine.
+/// A timeout or a ttl whose end a test awaits. It outlasts the stalls of a busy machine.
 pub(crate) const BRIEF: Duration = Duration::from_secs(4);
 
 /// Removes what a test has left on a server.
@@ -110,8 +110,8 @@ impl Fixture {
 
     /// Lets `role` log in and use locks.
     pub(crate) fn add_user(&self, role: &str) {
-        let rights = "SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter";
-        self.server.query(&format!("CREATE ROLE {role} LOGIN; GRANT {rights} TO {role}")).unwrap();
+        let permissions = "SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter";
+        self.server.query(&format!("CREATE ROLE {role} LOGIN; GRANT {permissions} TO {role}")).unwrap();
     }
 
     /// The first column of the first row.
@@ -125,7 +125,7 @@ pub(crate) async fn connect(url: &str) -> PgConnection {
     url.parse::<PgConnectOptions>().unwrap().extra_float_digits(None).connect().await.unwrap()
 }
 
-/// The default options, with a request limit that no slow machine reaches.
+/// The default options, with a request timeout that no slow machine reaches.
 pub(crate) fn patient() -> LeaseOptions {
     LeaseOptions::new().with_request_limit(Duration::from_secs(10))
 }

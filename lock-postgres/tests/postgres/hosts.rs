@@ -147,11 +147,11 @@ async fn a_full_host_is_passed_over_only_while_the_primary_proves_that_it_is_a_r
         PgConnection::connect(&replica.url_as("app")).await.is_err()
     })
     .await;
-    let connect = async |hosts: &[SocketAddr], limit| {
-        Lease::connect_with(&url(hosts).replace("hasp@", "app@"), patient().with_request_limit(limit)).await
+    let connect = async |hosts: &[SocketAddr], request_timeout| {
+        Lease::connect_with(&url(hosts).replace("hasp@", "app@"), patient().with_request_limit(request_timeout)).await
     };
-    let is_refused = async |hosts: &[SocketAddr], limit| {
-        connect(hosts, limit).await.is_err_and(|error| error.to_string().contains("may be a former primary"))
+    let is_refused = async |hosts: &[SocketAddr], request_timeout| {
+        connect(hosts, request_timeout).await.is_err_and(|error| error.to_string().contains("may be a former primary"))
     };
     let both = [primary.server.addr(), replica.addr()];
     assert!(is_refused(&both, LONG).await, "the user may not see the streams");

@@ -87,16 +87,16 @@ async fn a_login_that_is_too_slow_for_one_renewal_serves_the_next() {
 }
 
 #[tokio::test]
-async fn a_login_ends_at_the_connect_limit() {
+async fn a_login_ends_at_the_connect_timeout() {
     let silent = WrongAddress::silent().unwrap();
     let options = LeaseOptions::new().with_connect_limit(Duration::from_millis(1500));
     let error = Lease::connect_with(&format!("postgres://hasp@{}/hasp", silent.addr()), options).await.unwrap_err();
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None));
-    assert!(error.to_string().contains("within 1.5s") && error.to_string().contains("connect limit"), "{error}");
+    assert!(error.to_string().contains("within 1.5s") && error.to_string().contains("connect timeout"), "{error}");
 }
 
 #[tokio::test]
-async fn a_lost_login_does_not_cost_the_connect_limit() {
+async fn a_lost_login_does_not_cost_the_connect_timeout() {
     let fixture = Fixture::start().await;
     let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
     let lost = proxy.when(Request::command("connect")).hold_request();

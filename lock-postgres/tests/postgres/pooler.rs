@@ -57,10 +57,10 @@ async fn a_fence_works_through_the_pooler() {
     guard.begin_fenced(&mut connection).await.unwrap().commit().await.unwrap();
     fixture.server.query("UPDATE hasp_lease SET claim = 'another'").unwrap();
     assert_eq!(guard.begin_fenced(&mut connection).await.unwrap_err().kind(), ErrorKind::Lost);
-    // The limits that the fence has set ended with its transaction.
+    // The timeouts that the fence has set ended with its transaction.
     let mut transaction = connection.begin().await.unwrap();
-    let limit = sqlx::raw_sql("SHOW idle_in_transaction_session_timeout").fetch_one(&mut *transaction).await.unwrap();
-    assert_eq!(sqlx::Row::get::<String, _>(&limit, 0), "0");
+    let setting = sqlx::raw_sql("SHOW idle_in_transaction_session_timeout").fetch_one(&mut *transaction).await.unwrap();
+    assert_eq!(sqlx::Row::get::<String, _>(&setting, 0), "0");
 }
 
 /// The pooler gives the session to the next client with all its settings.

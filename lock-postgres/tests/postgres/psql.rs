@@ -15,7 +15,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 
 use crate::fixture::{lease_at, patient};
 
-type Authority = CertifiedIssuer<'static, KeyPair>;
+type Ca = CertifiedIssuer<'static, KeyPair>;
 
 /// A certificate and its key.
 type Identity = (String, String);
@@ -28,36 +28,36 @@ fn settings(common_name: &str, names: &[&str], last_year: i32) -> CertificatePar
     settings
 }
 
-fn authority(name: &str, last_year: i32) -> Authority {
+fn new_ca(name: &str, last_year: i32) -> Ca {
     let mut settings = settings(name, &["db.test"], last_year);
     settings.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     CertifiedIssuer::self_signed(settings, KeyPair::generate().unwrap()).unwrap()
 }
 
-fn issue(authority: &Authority, common_name: &str, names: &[&str], last_year: i32) -> Identity {
+fn issue(ca: &Ca, common_name: &str, names: &[&str], last_year: i32) -> Identity {
     let key = KeyPair::generate().unwrap();
-    (settings(common_name, names, last_year).signed_by(&key, authority).unwrap().pem(), key.serialize_pem())
+    (settings(common_name, names, last_year).signed_by(&key, ca).unwrap().pem(), key.serialize_pem())
 }
 
 /// A server with TLS and our tables. Its users `tls`, `plain`, `scram` and `cert` may log in only in that way.
 struct Hosted {
     server: PostgresServer,
-    folder: TempFolder,
-    authority: Authority,
+    directory: TempFolder,
+    ca: Ca,
     psql: PathBuf,
 }
 
 impl Hosted {
     async fn start() -> Self {
-        let (folder, authority) = (TempFolder::new("hasp-psql-").unwrap(), authority("ours", 4000));
+        let (directory, ca) = (TempFolder::new("hasp-psql-").unwrap(), new_ca("ours", 4000));
         // The server may run as another user.
-        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let rules = "local all all trust\nhost all hasp all trust\nhostssl all tls all trust\n\
                      hostnossl all plain all trust\nhost all scram all scram-sha-256\nhostssl all cert all cert\n";
-        let (certificate, key) = issue(&authority, "server", &["db.test", "127.0.0.1"], 4000);
+        let (certificate, key) = issue(&ca, "server", &["db.test", "127.0.0.1"], 4000);
         let mut builder = PostgresServer::builder().tls(&certificate, &key);
-        for (setting, text) in [("hba_file", rules), ("ssl_ca_file", &authority.pem())] {
-            let path = folder.path().join(setting);
+        for (setting, text) in [("hba_file", rules), ("ssl_ca_file", &ca.pem())] {
+            let path = directory.path().join(setting);
             fs::write(&path, text).unwrap();
             builder = builder.config(setting, path.to_str().unwrap());
         }
@@ -67,12 +67,12 @@ impl Hosted {
             server.query(&format!("CREATE ROLE {user} LOGIN IN ROLE hasp PASSWORD 'secret'")).unwrap();
         }
         let programs = server.query("SELECT setting FROM pg_config WHERE name = 'BINDIR'").unwrap();
-        Self { psql: Path::new(programs[0][0].as_ref().unwrap()).join("psql"), server, folder, authority }
+        Self { psql: Path::new(programs[0][0].as_ref().unwrap()).join("psql"), server, directory, ca }
     }
 
     /// Returns the path, escaped for a quoted value of a connection string.
     fn write(&self, name: &str, text: &str) -> String {
-        let path = self.folder.path().join(name);
+        let path = self.directory.path().join(name);
         fs::write(&path, text).unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
         path.to_str().unwrap().replace('\'', r"\'")
@@ -99,7 +99,7 @@ impl Hosted {
     async fn verdict(&self, rest: &str) -> bool {
         let address = self.address(rest);
         let mut psql = Command::new(&self.psql);
-        psql.env_clear().env("HOME", self.folder.path()).env("PGGSSENCMODE", "disable");
+        psql.env_clear().env("HOME", self.directory.path()).env("PGGSSENCMODE", "disable");
         psql.envs(env::var_os("LD_LIBRARY_PATH").map(|path| ("LD_LIBRARY_PATH", path)));
         let theirs = psql.args(["-Xwc", "", &address]).output().unwrap();
         let ours = lease_at(&address).await.map(drop);
@@ -111,12 +111,12 @@ impl Hosted {
 #[tokio::test]
 async fn each_mode_accepts_the_certificates_that_psql_accepts() {
     let hosted = Hosted::start().await;
-    let (ours, own, expired) = (&hosted.authority, authority("own", 4000), authority("expired", 2000));
+    let (ours, own, expired) = (&hosted.ca, new_ca("own", 4000), new_ca("expired", 2000));
     let mut long = settings("long", &["db.test"], 4000);
     (long.is_ca, long.serial_number) = (IsCa::Ca(BasicConstraints::Unconstrained), Some(vec![1; 23].into()));
     let long = CertifiedIssuer::self_signed(long, KeyPair::generate().unwrap()).unwrap();
     let trusted = hosted.write("trusted", &[ours.pem(), own.pem(), expired.pem(), long.pem()].concat());
-    let itself = |authority: &Authority| (authority.pem(), authority.key().serialize_pem());
+    let itself = |ca: &Ca| (ca.pem(), ca.key().serialize_pem());
     let strings = ["prefer", "require", "verify-ca", "verify-full", "verify-full host=127.0.0.1"]
         .map(|mode| format!("sslrootcert='{trusted}' sslmode={mode}"));
     for (server, identity, expected) in [
@@ -128,8 +128,8 @@ async fn each_mode_accepts_the_certificates_that_psql_accepts() {
         ("self-signed", itself(&own), "yyyy-"),
         ("self-signed with too long a serial number", itself(&long), "yyyy-"),
         ("self-signed and expired", itself(&expired), "y----"),
-        ("self-signed and unknown", itself(&authority("own", 4000)), "y----"),
-        ("of another authority", issue(&authority("ours", 4000), "server", &["db.test"], 4000), "y----"),
+        ("self-signed and unknown", itself(&new_ca("own", 4000)), "y----"),
+        ("of another CA", issue(&new_ca("ours", 4000), "server", &["db.test"], 4000), "y----"),
     ] {
         hosted.present(&identity);
         assert!(hosted.verdict("sslmode=require").await, "{server}");
@@ -150,16 +150,16 @@ async fn a_certificate_that_is_exchanged_after_the_first_connection_is_refused()
     let proxy = Proxy::start_opaque(hosted.server.addr()).unwrap();
     for mode in ["require", "verify-ca", "verify-full"] {
         let name = if mode == "verify-full" { "db.test" } else { "other.test" };
-        hosted.present(&issue(&hosted.authority, "server", &[name], 4000));
-        let trusted = hosted.write("trusted", &hosted.authority.pem());
+        hosted.present(&issue(&hosted.ca, "server", &[name], 4000));
+        let trusted = hosted.write("trusted", &hosted.ca.pem());
         let string = format!("port={} sslrootcert='{trusted}' sslmode={mode}", proxy.addr().port());
         let lease = lease_at(&hosted.address(&string)).await.unwrap();
 
-        let other = authority("other", 4000);
+        let other = new_ca("other", 4000);
         hosted.present(&issue(&other, "server", &[name], 4000));
         assert!(!hosted.verdict(&string).await);
         // A file that goes away does not turn the check off.
-        fs::remove_file(hosted.folder.path().join("trusted")).unwrap();
+        fs::remove_file(hosted.directory.path().join("trusted")).unwrap();
         proxy.cut_connections();
         let error = lease.list("").await.unwrap_err();
         assert!(error.to_string().contains("certificate of the server is not accepted"), "{error}");
@@ -172,7 +172,7 @@ async fn a_certificate_that_is_exchanged_after_the_first_connection_is_refused()
 #[tokio::test]
 async fn each_kind_of_login_works_where_it_does_with_psql() {
     let hosted = Hosted::start().await;
-    let (certificate, key) = issue(&hosted.authority, "cert", &[], 4000);
+    let (certificate, key) = issue(&hosted.ca, "cert", &[], 4000);
     let (certificate, key) = (hosted.write("certificate", &certificate), hosted.write("key", &key));
     for (string, expected) in [
         ("user=scram password=secret sslmode=require channel_binding=require", true),
@@ -208,8 +208,8 @@ async fn each_kind_of_login_works_where_it_does_with_psql() {
 async fn a_client_certificate_can_be_replaced() {
     let hosted = Hosted::start().await;
     let login = |last_year| {
-        let (certificate, key) = issue(&hosted.authority, "cert", &[], last_year);
-        Login::new().with_user("cert").with_certificate(certificate, key).with_authority(hosted.authority.pem())
+        let (certificate, key) = issue(&hosted.ca, "cert", &[], last_year);
+        Login::new().with_user("cert").with_certificate(certificate, key).with_authority(hosted.ca.pem())
     };
     let proxy = Proxy::start_opaque(hosted.server.addr()).unwrap();
     let (url, secrets) = (hosted.server.url_at(proxy.addr()) + "?sslmode=verify-full", Secrets::new(login(4000)));
@@ -228,8 +228,8 @@ async fn a_client_certificate_can_be_replaced() {
 async fn files_that_are_replaced_in_part_leave_the_last_ones_in_use_and_no_key_is_shown() {
     let hosted = Hosted::start().await;
     let proxy = Proxy::start_opaque(hosted.server.addr()).unwrap();
-    let [old, new] = [(); 2].map(|()| issue(&hosted.authority, "cert", &[], 4000));
-    let files = [("sslrootcert", &hosted.authority.pem()), ("sslcert", &old.0), ("sslkey", &old.1)]
+    let [old, new] = [(); 2].map(|()| issue(&hosted.ca, "cert", &[], 4000));
+    let files = [("sslrootcert", &hosted.ca.pem()), ("sslcert", &old.0), ("sslkey", &old.1)]
         .map(|(name, text)| format!("{name}='{}'", hosted.write(name, text)));
     let address =
         hosted.address(&format!("user=cert sslmode=require port={} {}", proxy.addr().port(), files.join(" ")));

@@ -24,9 +24,10 @@ async fn renew(lease: &Lease, held: &Grant) -> Result<(), ErrorKind> {
 async fn a_password_that_arrives_late_is_an_outage_but_a_wrong_one_at_the_start_is_not() {
     let fixture = Fixture::over(PostgresServer::builder().password("admin").start().unwrap()).await;
     fixture.add_user("app");
-    let (url, folder) = (format!("postgres://app@{}/hasp", fixture.server.addr()), TempFolder::new("hasp-").unwrap());
+    let (url, directory) =
+        (format!("postgres://app@{}/hasp", fixture.server.addr()), TempFolder::new("hasp-").unwrap());
     let (secrets, pool) = (Secrets::new(Login::new()), PgPool::connect_lazy(&url).unwrap());
-    let file = folder.path().join("passwords");
+    let file = directory.path().join("passwords");
     let rotate = |password| {
         fixture.server.query(&format!("ALTER ROLE app PASSWORD '{password}'")).unwrap();
         fixture.value("SELECT pg_terminate_backend(pid, 9000) FROM pg_stat_activity WHERE usename = 'app'");
@@ -73,7 +74,7 @@ async fn a_role_may_be_dropped_while_its_connections_stay_open() {
         requests().await;
 
         fixture.server.query("DROP OWNED BY former").unwrap();
-        assert_eq!(renew(&lease, &held).await, Err(ErrorKind::Rejected), "a missing right is no outage");
+        assert_eq!(renew(&lease, &held).await, Err(ErrorKind::Rejected), "a missing permission is no outage");
         if is_late {
             fixture.server.query("DROP ROLE former").unwrap();
             assert_eq!(renew(&lease, &held).await, Err(ErrorKind::Unavailable));

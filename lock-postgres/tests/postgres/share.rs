@@ -1,4 +1,4 @@
-//! Shared locks and permits: their rows, old clients beside them, fences and rights.
+//! Shared locks and permits: their rows, old clients beside them, fences and permissions.
 
 mod busy;
 mod faults;
@@ -144,18 +144,18 @@ async fn tables_of_0_1_0_serve_writers_and_tell_others_to_migrate() {
 }
 
 #[tokio::test]
-async fn holds_need_only_the_rights_of_a_writer_also_with_other_names() {
+async fn holds_need_only_the_permissions_of_a_writer_also_with_other_names() {
     let fixture = Fixture::start().await;
     let options = patient().with_prefix("p".repeat(32)).with_schema("It's \"ours\"");
     let schema = "\"It's \"\"ours\"\"\"";
     fixture.server.query(&format!("CREATE SCHEMA {schema}")).unwrap();
     fixture.lease_with(options.clone()).await.migrate().await.unwrap();
-    let rights = format!(
+    let permissions = format!(
         "CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA {schema} TO app;
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO app;
          ALTER ROLE app SET default_transaction_isolation = serializable"
     );
-    fixture.server.query(&rights).unwrap();
+    fixture.server.query(&permissions).unwrap();
     for pooler in [false, true] {
         let url = fixture.server.url_as("app");
         let lease = Lease::connect_with(&url, options.clone().with_pooler(pooler)).await.unwrap();

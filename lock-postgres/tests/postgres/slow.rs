@@ -30,7 +30,7 @@ async fn until_renewed(lease: &Lease, held: &Grant) {
 }
 
 #[tokio::test]
-async fn a_statement_may_run_for_longer_than_the_usual_limit() {
+async fn a_statement_may_run_for_longer_than_the_usual_timeout() {
     let fixture = Fixture::start().await;
     let (lease, held) = holder(&fixture.server.url()).await;
     let slow =

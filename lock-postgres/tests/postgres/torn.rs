@@ -49,7 +49,7 @@ async fn record(server: SocketAddr) -> (String, Recording) {
     (url, recording)
 }
 
-/// Sends `bytes` to the next connection, each reply after its request. It reads on, because a reset could overtake them.
+/// Sends `bytes` to the next connection, each reply after its request. It reads on, as a reset could overtake them.
 async fn play(listener: &TcpListener, bytes: &[u8], then_ends: bool) {
     let (mut connection, bytes) = (listener.accept().await.unwrap().0, bytes.to_vec());
     tokio::spawn(async move {

@@ -99,11 +99,11 @@ async fn a_newer_function_in_a_later_schema_does_not_lead_to_its_tables() {
 }
 
 #[tokio::test]
-async fn the_new_function_is_called_only_by_users_with_the_right() {
+async fn the_new_function_is_called_only_by_users_with_the_permission() {
     let fixture = Fixture::of_0_1_0();
-    let rights = "CREATE ROLE app LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app;
+    let permissions = "CREATE ROLE app LOGIN; GRANT SELECT, INSERT, UPDATE, DELETE ON hasp_lease, hasp_waiter TO app;
         ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC";
-    fixture.server.query(rights).unwrap();
+    fixture.server.query(permissions).unwrap();
     let proxy = Proxy::start_postgres(fixture.server.addr()).unwrap();
     let owner = Lease::connect_with(&fixture.server.url_at(proxy.addr()), pooled()).await.unwrap();
     owner.migrate().await.unwrap();

@@ -33,7 +33,7 @@ async fn rows_are_swept_a_day_after_the_release_or_the_end_of_the_lease() {
     drop(held);
 }
 
-/// `DELETE ... WHERE name IN (SELECT ... LIMIT 1000)` would wait for the open transaction, and then delete the new grant.
+/// `DELETE ... WHERE name IN (SELECT ... LIMIT 1000)` would wait for the open transaction, and delete the new grant.
 #[tokio::test]
 async fn a_sweep_does_not_delete_an_old_row_that_is_granted_meanwhile() {
     let fixture = Fixture::start().await;

@@ -68,7 +68,7 @@ async fn each_release_wakes_a_waiter_with_the_options_of_a_pool() {
     is_woken_by_each_release(&fixture, Arc::new(Lease::from_pool(&pool, patient()).await.unwrap())).await;
 }
 
-/// The holder takes the lock again at once. By itself, the waiter would not try so often within the limit.
+/// The holder takes the lock again at once. By itself, the waiter would not try so often within the timeout.
 async fn is_woken_by_each_release(fixture: &Fixture, client: Arc<dyn Backend>) {
     let mut holder = fixture.connection().await;
     let again = "SELECT hasp_release('a', 'holder'); SELECT hasp_acquire('a', 'holder', 300000000, NULL, false, 0)";

@@ -15,7 +15,7 @@ async fn a_fence_needs_the_name_the_claim_and_the_token() {
 
 /// The settings are stand-ins, because only PostgreSQL 17 on Linux has all of them.
 #[tokio::test]
-async fn a_fence_only_shortens_the_limits_of_its_transaction() {
+async fn a_fence_only_shortens_the_timeouts_of_its_transaction() {
     let stand_ins = [
         ("'idle_in_transaction_session_timeout'", "'test.idle'"),
         ("'transaction_timeout'", "'test.whole'"),
@@ -24,8 +24,8 @@ async fn a_fence_only_shortens_the_limits_of_its_transaction() {
     ];
     let session = Session::migrated_with("fence_limits", &stand_ins).await;
     session.run(&format!("{HELD}; SET test.idle = 0; SET test.probe = 0; SET test.system = linux")).await;
-    for (setting, limits, expected) in [
-        // Only this first case has no limit for the whole transaction, as on an older server.
+    for (setting, timeouts, expected) in [
+        // Only this first case has no timeout for the whole transaction, as on an older server.
         ("idle = 0", "5000, 5000", "5000 - 1000"),
         ("whole = 0", "5000, 0", "5000 0 1000"),
         ("whole = 0", "5000, 5000", "4999 5000 1000"),
@@ -37,7 +37,7 @@ async fn a_fence_only_shortens_the_limits_of_its_transaction() {
         ("probe = '9s'", "5000, 0", "5000 0 9s"),
         ("system = windows", "5000, 0", "5000 0 0"),
     ] {
-        let fence = format!("SET test.{setting}; SELECT hasp_fence('a', 'w', 7, {limits})");
+        let fence = format!("SET test.{setting}; SELECT hasp_fence('a', 'w', 7, {timeouts})");
         let read = "SELECT current_setting('test.idle'), current_setting('test.whole', true),
             current_setting('test.probe')";
         assert_eq!(session.answer_after(&fence, read).await, expected, "{fence}");

@@ -63,7 +63,7 @@ async fn a_migration_writes_only_what_is_missing_or_differs() {
 }
 
 #[tokio::test]
-async fn a_function_is_callable_only_in_its_schema_and_with_the_right() {
+async fn a_function_is_callable_only_in_its_schema_and_with_the_permission() {
     let session = Session::empty("callable").await;
     session.run("CREATE FUNCTION hasp_acquire_v2() RETURNS int LANGUAGE sql AS 'SELECT 1'").await;
     for (change, schema, expected) in [

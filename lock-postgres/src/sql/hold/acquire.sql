@@ -1,7 +1,7 @@
 -- $1 name; $2 to $6 as for a writer, but arrays with a value for each claim; $7 their sizes
 --
 -- Answers with a row for each claim, or with none if another request has the turn of `turn.sql`. A row is empty if the
--- lock has changed meanwhile. A waiter asks again when the entry of one before it ends, because that one may have died.
+-- lock has changed meanwhile. A waiter retries when an earlier entry expires, because its waiter may have died.
 --
 -- `may_be_blocked`: only waiters keep the claim from the lock, and a transaction has locked its row at some time.
 WITH turn AS MATERIALIZED (

@@ -1,5 +1,5 @@
--- Commits the statements before this text without waiting for the disk, which unlocks their rows. Without BEGIN, the
--- server would warn; with an earlier one, an error would leave the transaction open.
+-- Commits the preceding statements without waiting for the disk, which unlocks their rows. Without BEGIN, the server
+-- would warn. If BEGIN came before those statements, an error in them would leave the transaction open.
 SET LOCAL synchronous_commit = off;
 BEGIN;
 COMMIT;

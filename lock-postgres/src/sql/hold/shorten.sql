@@ -1,5 +1,5 @@
--- Follows `acquire.sql`, with its values. Its function lets each entry in the queue last for 20 s, and only a later
--- statement sees that entry. A waiter that dies must not delay others for longer than its lease.
+-- Shortens queue entries from 20 s to the ttl, so that a dead waiter delays others no longer than its lease. It follows
+-- `acquire.sql` with the same values, because only a later statement sees the entries that the function has written.
 UPDATE hasp_waiter
 SET until = least(until, clock_timestamp() + greatest(ttl, 2000000) * interval '1 microsecond')
 FROM unnest($2, $3, $7) AS asked (id, ttl, size)

@@ -21,10 +21,10 @@ type Fields = TbsCertificateInner<Raw>;
 #[derive(Debug)]
 pub(super) enum Trust {
     Anyone,
-    /// Everybody can get a certificate from these, so the name is always checked.
+    /// Anybody can get a certificate from a public CA, so the hostname is always checked.
     System(Vec<CertificateDer<'static>>),
     Named {
-        authorities: Vec<CertificateDer<'static>>,
+        ca_certificates: Vec<CertificateDer<'static>>,
         checks_name: bool,
     },
 }
@@ -45,34 +45,34 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (authorities, checks_name) = match &self.trust {
+        let (ca_certificates, checks_name) = match &self.trust {
             Trust::Anyone => return Ok(ServerCertVerified::assertion()),
-            Trust::System(authorities) => (authorities, true),
-            Trust::Named { authorities, checks_name } => (authorities, *checks_name),
+            Trust::System(ca_certificates) => (ca_certificates, true),
+            Trust::Named { ca_certificates, checks_name } => (ca_certificates, *checks_name),
         };
         let (parsed, fields) = (ParsedCertificate::try_from(certificate)?, fields(certificate));
         match &fields {
-            // rustls refuses a certificate that is its own authority.
-            Some(fields) if fields.issuer == fields.subject && authorities.iter().any(|one| one == certificate) => {
+            // A trusted self-signed certificate, which rustls would refuse if it is marked as a CA.
+            Some(fields) if fields.issuer == fields.subject && ca_certificates.iter().any(|one| one == certificate) => {
                 check_dates(certificate, now)?;
             }
             _ => {
                 let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(authorities.iter().cloned());
+                roots.add_parsable_certificates(ca_certificates.iter().cloned());
                 verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
             }
         }
         if checks_name && let Err(refusal) = verify_server_name(&parsed, name) {
             let target = ServerName::try_from(&*self.host.target);
             let names_hostaddr = target.is_ok_and(|target| verify_server_name(&parsed, &target).is_ok());
-            // rustls has not held such a name against the limits of an authority.
-            let has_old_name = matches!(self.trust, Trust::Named { .. })
+            // rustls has not checked a legacy name against the CAs' name constraints, so no CA may have any.
+            let has_legacy_name = matches!(self.trust, Trust::Named { .. })
                 && fields.is_some_and(|fields| {
-                    has_old_name(&fields, &name.to_str()) || has_old_name(&fields, &self.host.name)
+                    has_legacy_name(&fields, &name.to_str()) || has_legacy_name(&fields, &self.host.name)
                 })
-                && authorities.iter().all(may_sign_any_name)
+                && ca_certificates.iter().all(may_sign_any_name)
                 && intermediates.iter().all(may_sign_any_name);
-            if !names_hostaddr && !has_old_name {
+            if !names_hostaddr && !has_legacy_name {
                 return Err(refusal);
             }
         }
@@ -106,13 +106,14 @@ fn fields(certificate: &CertificateDer<'_>) -> Option<Fields> {
     CertificateInner::from_der(certificate).ok().map(|certificate| certificate.tbs_certificate)
 }
 
-fn may_sign_any_name(authority: &CertificateDer<'_>) -> bool {
-    fields(authority).is_some_and(|fields| matches!(fields.get::<NameConstraints>(), Ok(None)))
+fn may_sign_any_name(ca: &CertificateDer<'_>) -> bool {
+    fields(ca).is_some_and(|fields| matches!(fields.get::<NameConstraints>(), Ok(None)))
 }
 
-/// Whether the certificate names the host in a way that only libpq still accepts: with a final dot, an address as a DNS
-/// name, or by its common name if it has no alternative name of that kind.
-fn has_old_name(fields: &Fields, host: &str) -> bool {
+/// Whether the certificate names the host in a way that libpq accepts and rustls does not: with a final dot, with an IP
+/// address as a DNS name, or in its common name. The common name counts only if there is no alternative name of the
+/// host's kind (DNS or IP).
+fn has_legacy_name(fields: &Fields, host: &str) -> bool {
     let is_address = host.parse::<std::net::IpAddr>().is_ok();
     let fits = |name: &[u8]| match (name.strip_prefix(b"*."), host.split_once('.')) {
         (Some(domain), Some((_, rest))) => domain.eq_ignore_ascii_case(rest.as_bytes()),

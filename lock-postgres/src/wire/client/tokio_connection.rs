@@ -1,5 +1,5 @@
-//! A connection of `tokio-postgres` that has no task of its own. The request drives the socket, which saves two
-//! switches of tasks, and nothing is sent after its future has been dropped.
+//! A `tokio-postgres` connection without a background task: each request's future drives the socket. This saves two
+//! task switches, and ensures that nothing is sent after the future is dropped.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -20,23 +20,23 @@ use super::row::Row;
 use crate::error::{convert, unreplicated};
 use crate::wire::value::Value;
 
-pub(crate) struct Driven {
+pub(crate) struct TokioConnection {
     client: Client,
     socket: Socket,
-    /// With their SQL. There are only a few.
+    /// The prepared statements, by their SQL. There are too few to need a map.
     statements: Vec<(String, Statement)>,
 }
 
 struct Socket {
     events: BoxStream<'static, Result<AsyncMessage, Error>>,
-    /// Only a listener gets any, and it takes them after each request.
+    /// The unread notifications. Only a listener collects them, and it reads them after each request.
     messages: VecDeque<String>,
     listens: bool,
-    /// The warning of a commit that has stopped waiting for its replicas. The server then reports success.
+    /// The warning that a commit has stopped waiting for its replicas. The server still reports success.
     unreplicated: Option<sqlx::Error>,
 }
 
-impl Driven {
+impl TokioConnection {
     pub(crate) fn new<T>((client, mut connection): (Client, Connection<tokio_postgres::Socket, T>)) -> Self
     where
         T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -49,7 +49,7 @@ impl Driven {
         }
     }
 
-    /// Keeps the messages of LISTEN. Otherwise they are for another client of a pooler.
+    /// Sets whether to keep notifications. Behind a pooler, a connection may receive those of another client.
     pub(crate) const fn set_listens(&mut self, listens: bool) {
         self.socket.listens = listens;
     }
@@ -102,7 +102,7 @@ impl Socket {
                 return Poll::Ready(answer.map_err(convert));
             }
             let end = self.poll_end(context);
-            // What the server has said before the end comes first. Otherwise only the socket knows the cause.
+            // If the connection has closed, prefer the server's last reply. Without a reply, report the socket's error.
             match (request.as_mut().poll(context), end) {
                 (Poll::Ready(Err(error)), Poll::Ready(cause)) if error.is_closed() => Poll::Ready(Err(cause)),
                 (Poll::Ready(answer), _) => Poll::Ready(answer.map_err(convert)),
@@ -133,9 +133,9 @@ impl Socket {
     }
 }
 
-/// The library logs SQL text, which contains keys, with the crate `log`. This keeps it from the program's subscriber.
+/// Hides the library's `log` records from the program's subscriber, because they contain SQL text with keys.
 async fn unlogged<T>(request: impl Future<Output = T> + Send) -> T {
-    // Without one, setting ours would stop `tracing` from passing its events to `log`.
+    // If the program has no subscriber, setting one here would stop `tracing` from passing its events to `log`.
     if dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
         request.await
     } else {
