@@ -7,7 +7,7 @@ use crate::EtcdOptions;
 use crate::endpoints::login;
 use crate::error::{Failure, explain};
 
-/// Creates a client of one member for the questions of `hasp doctor`, with the secrets of `options`.
+/// Creates a client of one member for the checks of `hasp doctor`, with the secrets of `options`.
 pub async fn connect(url: &str, options: &EtcdOptions) -> Result<Client, Error> {
     login::connect(url, options.client.clone(), options.secrets.as_ref()).await.map_err(|failure| match failure {
         Failure::Connect(error) => error,

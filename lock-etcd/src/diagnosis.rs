@@ -7,16 +7,16 @@ use lock_core::{Advice, Effect, ErrorKind, Remedy};
 use tonic::{Code, ConnectError, Status};
 
 /// Part of rustls's message about a certificate that it does not trust.
-const DISTRUSTED: &str = "invalid peer certificate";
+const UNTRUSTED_CERTIFICATE: &str = "invalid peer certificate";
 
-/// Part of the server's message about a token that it does not know any more.
-const EXPIRED: &str = "invalid auth token";
+/// Part of the server's message about an auth token that it does not know any more.
+const TOKEN_EXPIRED: &str = "invalid auth token";
 
 /// Part of the server's message about a lease that an earlier request has created.
-pub(crate) const KNOWN_LEASE: &str = "lease already exists";
+pub(crate) const LEASE_EXISTS: &str = "lease already exists";
 
-/// Part of the server's message about a token that is older than the last change of a user.
-const OUTDATED: &str = "revision of auth store is old";
+/// Part of the server's message about an auth token that is older than the last change of a user.
+const TOKEN_OUTDATED: &str = "revision of auth store is old";
 
 /// Part of the server's message when it accepts no more writes.
 pub(crate) const FULL: &str = "space exceeded";
@@ -32,8 +32,8 @@ pub(crate) const TOO_MANY_BYTES: &[&str] = &["request is too large", "received m
 
 const CORRUPT: &str = "etcdserver: corrupt cluster";
 
-/// The refusals that end without a change to the client: with an alarm, or with the next login.
-pub(crate) const PASSING: &[&str] = &[FULL, CORRUPT, EXPIRED, OUTDATED];
+/// The refusals that end when an operator disarms an alarm, or when the client logs in again.
+pub(crate) const TEMPORARY: &[&str] = &[FULL, CORRUPT, TOKEN_EXPIRED, TOKEN_OUTDATED];
 
 const CHECK_LOGIN: Advice = Advice::about(Remedy::Login, "check user and password");
 const REPORT: &str = "search for this message, or report it as a bug";
@@ -62,11 +62,11 @@ impl Diagnosis {
     }
 }
 
-pub(crate) fn is_about_token(message: &str) -> bool {
-    message.contains(EXPIRED) || message.contains(OUTDATED)
+pub(crate) fn is_stale_token(message: &str) -> bool {
+    message.contains(TOKEN_EXPIRED) || message.contains(TOKEN_OUTDATED)
 }
 
-/// Whether the error is an answer. Only the errors of the transport have a source.
+/// Whether the server sent this error. A status has a source only if the transport created it.
 pub(crate) fn is_from_server(error: &ClientError) -> bool {
     matches!(error, ClientError::GRpcStatus(status) if chain(status).next().is_none())
 }
@@ -121,15 +121,15 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
         _ if has(&["authentication failed", "user name is empty", "user name not found"]) => {
             refused(K::Rejected, "refused the credentials", CHECK_LOGIN)
         }
-        _ if cause(status).contains(DISTRUSTED) => Diagnosis::of_endpoint(
+        _ if cause(status).contains(UNTRUSTED_CERTIFICATE) => Diagnosis::of_endpoint(
             K::Rejected,
             E::None,
             format!("the TLS certificate of {server} is not trusted ({})", cause(status)),
             Advice::about(
                 Remedy::Authority,
-                "trust its authority ({`TlsOptions::ca_certificate`, or `with_enabled_roots` for the system's, or \
+                "trust its CA ({`TlsOptions::ca_certificate`, or `with_enabled_roots` for the system's, or \
                  `Login::with_authority` if it is self-signed or the secrets have a certificate}), or correct the \
-                 names in it",
+                 names in the server's certificate",
             ),
         ),
         _ if refuses_certificate(status) => Diagnosis::of_endpoint(
@@ -197,7 +197,7 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
             refused(K::Rejected, "denies this user access", "grant readwrite on the prefix of the locks".into())
         }
         Code::Unauthenticated => refused(K::Rejected, "refused the login", CHECK_LOGIN),
-        // Words that we do not know may describe the state of this member, so the next one is asked.
+        // An unknown message may describe a fault of this member only, so the caller tries the next member.
         Code::Unimplemented => Diagnosis::of_endpoint(
             K::Unsupported,
             E::None,
@@ -211,8 +211,8 @@ fn diagnose_status(status: &Status, server: &str) -> Diagnosis {
     }
 }
 
-/// The refusals of etcd 3.4 to 3.7 (`rpctypes/error.go`, `lease/lessor.go`), by their words. The codes change between
-/// versions, and `togRPCError` sends some errors as `Unknown`.
+/// Recognises the refusals of etcd 3.4 to 3.7 (`rpctypes/error.go`, `lease/lessor.go`) by their messages. The codes
+/// change between versions, and `togRPCError` sends some errors as `Unknown`.
 fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
     use ErrorKind as K;
 
@@ -220,7 +220,7 @@ fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
         (&[NO_LEADER], K::Unavailable, "has no leader", "check that a majority of the members is up and connected"),
         (&["not a primary lessor", "etcdserver: not leader"], K::Unavailable, "is no longer the leader", "try again"),
         (&["not supported for learner"], K::Unavailable, "is a learner", "promote it, or add the voting members"),
-        (&["etcdserver: not capable"], K::Unavailable, "has not finished its start", "try again"),
+        (&["etcdserver: not capable"], K::Unavailable, "has not finished starting", "try again"),
         (&["too many requests"], K::Unavailable, "is overloaded", SEND_FEWER),
         (
             &[FULL],
@@ -234,7 +234,7 @@ fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
             "has found a member with damaged data",
             "replace the member that `etcdctl alarm list` names, and disarm the alarm",
         ),
-        (&[OUTDATED], K::Rejected, "has changed its users since this client logged in", "create a new client"),
+        (&[TOKEN_OUTDATED], K::Rejected, "has changed its users since this client logged in", "create a new client"),
         (
             &["authentication is not enabled"],
             K::Rejected,
@@ -249,7 +249,7 @@ fn known_refusal(message: &str, server: &str) -> Option<Diagnosis> {
             "use a shorter label or key, or raise --max-request-bytes",
         ),
         (&[TOO_MANY_OPERATIONS], K::Rejected, "refuses a transaction of this size", "set --max-txn-ops to at least 5"),
-        (&[KNOWN_LEASE], K::Backend, "refused a valid request", REPORT),
+        (&[LEASE_EXISTS], K::Backend, "refused a valid request", REPORT),
     ];
 
     let &(_, kind, what, remedy) =
@@ -277,7 +277,7 @@ fn is_foreign(status: &Status) -> bool {
     .any(|word| text.contains(word))
 }
 
-/// The innermost error of a status, which is the most specific one; without one, the status's own message.
+/// The message of the innermost error of a status, which is the most specific.
 fn cause(status: &Status) -> String {
     chain(status).last().map_or_else(|| status.message().to_owned(), ToString::to_string)
 }

@@ -1,4 +1,4 @@
-//! One client per endpoint, and a limit on every call.
+//! One client per endpoint, and a timeout on every call.
 //!
 //! A client over several endpoints sends a share of its requests to endpoints that are down or silent. So all requests
 //! go to one endpoint until it fails. A request that our cluster has certainly not applied then goes to the next
@@ -41,7 +41,7 @@ pub(crate) use self::keep_alive::KeepAlive;
 use self::vote::Vote;
 pub(crate) use self::watch::{ActiveWatch, WatchEvent, Watched};
 use crate::error::Failure;
-use crate::options::Limits;
+use crate::options::Timeouts;
 
 pub(crate) struct Endpoints {
     cluster: Arc<Cluster>,
@@ -49,7 +49,7 @@ pub(crate) struct Endpoints {
     current: AtomicUsize,
     answered: Notify,
     expects_new_secrets: AtomicBool,
-    limits: Limits,
+    timeouts: Timeouts,
 }
 
 impl Endpoints {
@@ -58,24 +58,32 @@ impl Endpoints {
         options: &ConnectOptions,
         secrets: Option<&Secrets>,
         cluster: Arc<Cluster>,
-        limits: Limits,
+        timeouts: Timeouts,
     ) -> Self {
-        let client = |endpoint| EndpointClient::managed(endpoint, options.clone(), secrets.cloned(), &cluster, limits);
+        let client =
+            |endpoint| EndpointClient::managed(endpoint, options.clone(), secrets.cloned(), &cluster, timeouts);
         let clients: Vec<_> = endpoints.into_iter().map(client).collect();
         // A random start, because otherwise the first member would serve every program.
         let current = AtomicUsize::new(fastrand::usize(..clients.len()));
-        Self { cluster, clients, current, answered: Notify::new(), expects_new_secrets: AtomicBool::new(false), limits }
+        Self {
+            cluster,
+            clients,
+            current,
+            answered: Notify::new(),
+            expects_new_secrets: AtomicBool::new(false),
+            timeouts,
+        }
     }
 
-    pub(crate) fn provided(client: Client, cluster: Arc<Cluster>, limits: Limits) -> Self {
-        let clients = vec![EndpointClient::provided(client, &cluster, limits)];
+    pub(crate) fn provided(client: Client, cluster: Arc<Cluster>, timeouts: Timeouts) -> Self {
+        let clients = vec![EndpointClient::provided(client, &cluster, timeouts)];
         Self {
             cluster,
             clients,
             current: AtomicUsize::new(0),
             answered: Notify::new(),
             expects_new_secrets: AtomicBool::new(false),
-            limits,
+            timeouts,
         }
     }
 
@@ -83,12 +91,12 @@ impl Endpoints {
     /// before any other call.
     pub(crate) async fn connect(&self, end: Moment) -> Result<(), Failure> {
         if self.clients.len() > 1 && self.cluster.id.get().is_none() {
-            self.adopt(Vote::take(&self.clients, self.limits, end).await?);
+            self.adopt(Vote::take(&self.clients, self.timeouts, end).await?);
         } else {
             self.connect_any(end).await?;
         }
         self.get(self.cluster.probe_key.as_bytes(), GetOptions::new().with_keys_only()).await?;
-        // A firewall may drop an idle connection before it is needed.
+        // Close the other connections, because a firewall may silently drop them while they are idle.
         let current = self.current.load(Ordering::Relaxed);
         for (_, client) in self.clients.iter().enumerate().filter(|(at, _)| *at != current) {
             client.disconnect();
@@ -107,19 +115,19 @@ impl Endpoints {
     }
 
     /// The longest that a call may take now.
-    pub(crate) fn limit(&self) -> Duration {
-        self.grown_limit().unwrap_or(self.limits.request)
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.grown_timeout().unwrap_or(self.timeouts.request)
     }
 
-    pub(crate) const fn usual_limit(&self) -> Duration {
-        self.limits.request
+    pub(crate) const fn configured_timeout(&self) -> Duration {
+        self.timeouts.request
     }
 
-    pub(crate) fn grown_limit(&self) -> Option<Duration> {
-        self.cluster.limit.grown()
+    pub(crate) fn grown_timeout(&self) -> Option<Duration> {
+        self.cluster.request_timeout.grown()
     }
 
-    /// Sends the transaction that `txn` builds. It builds it again for each further try.
+    /// Sends a transaction. Calls `txn` to build it for each attempt.
     pub(crate) async fn txn(&self, txn: impl Fn() -> Txn + Send + Sync) -> Result<TxnResponse, Failure> {
         self.call(&transaction(txn)).await
     }
@@ -147,7 +155,7 @@ impl Endpoints {
         .map(|answer| answer.ttl())
     }
 
-    /// Restarts the ttl of a lease. `note` gets each answer, also one that arrives after this call has failed.
+    /// Restarts the ttl of a lease. Calls `note` for each answer, even one that arrives after this call has failed.
     pub(crate) async fn keep_alive(
         &self,
         id: i64,
@@ -192,8 +200,8 @@ impl Endpoints {
     pub(crate) async fn watch_deletions(&self, watched: &Watched) -> Result<ActiveWatch, Failure> {
         let at = self.current.load(Ordering::Relaxed);
         self.call_idempotent(&|parts: &ClientParts| {
-            let signal = parts.heartbeat.subscribe(&parts.connection, self.usual_limit());
-            let events = parts.watches.subscribe(&parts.connection, watched, self.limit());
+            let signal = parts.heartbeat.subscribe(&parts.connection, self.configured_timeout());
+            let events = parts.watches.subscribe(&parts.connection, watched, self.request_timeout());
             async move { Ok(ActiveWatch { events: events.answered().await?, at, signal }) }
         })
         .await
@@ -204,10 +212,10 @@ impl Endpoints {
         self.answered.notified().await;
     }
 
-    /// The failure of a call that waited for another caller's request until the limit was over.
-    pub(crate) fn limit_failure(&self) -> Failure {
+    /// The failure of a call that timed out while it waited for another caller's request.
+    pub(crate) fn timeout_failure(&self) -> Failure {
         let current = &self.clients[self.current.load(Ordering::Relaxed)];
-        Failure::Limit(self.limit()).after(Vec::new(), current.name())
+        Failure::Timeout(self.request_timeout()).after(Vec::new(), current.name())
     }
 
     /// Moves on to the next endpoint, unless another caller has done so since `at` was current.
@@ -233,7 +241,7 @@ impl Endpoints {
         }
         let mut failures = Vec::new();
         while let Some((client, outcome)) = pending.next().await {
-            match outcome.unwrap_or(Err(Failure::NotConnected(self.limits.connect))) {
+            match outcome.unwrap_or(Err(Failure::NotConnected(self.timeouts.connect))) {
                 Ok(()) => return Ok(()),
                 Err(failure) => failures.push((Arc::clone(client.name()), failure)),
             }
@@ -241,8 +249,8 @@ impl Endpoints {
         Err(Failure::of_all(failures))
     }
 
-    /// Sends a request that is safe to apply twice. If there is no answer after half of the limit, this also sends it
-    /// to the next endpoint.
+    /// Sends a request that is safe to apply twice. If there is no answer after half of the request timeout, this also
+    /// sends it to the next endpoint.
     async fn call_idempotent<T, R, F>(&self, request: &R) -> Result<T, Failure>
     where
         R: Fn(&ClientParts) -> F + Send + Sync,
@@ -250,17 +258,17 @@ impl Endpoints {
         T: Answer,
     {
         let at = self.current.load(Ordering::Relaxed);
-        // In boxes, because every acquisition would carry the space for all the requests that it rarely sends.
+        // Boxed, so that these rarely used futures do not enlarge the future of every acquisition.
         let mut first = self.call(request).boxed();
         if self.clients.len() == 1 {
             return first.await;
         }
-        if let Ok(answer) = timeout(self.limit() / 2, &mut first).await {
+        if let Ok(answer) = timeout(self.request_timeout() / 2, &mut first).await {
             return answer;
         }
         self.rotate(at);
-        let second = timeout(self.limit() / 2, self.call(request)).boxed();
-        let second = second.map(|answer| answer.unwrap_or_else(|_elapsed| Err(self.limit_failure())));
+        let second = timeout(self.request_timeout() / 2, self.call(request)).boxed();
+        let second = second.map(|answer| answer.unwrap_or_else(|_elapsed| Err(self.timeout_failure())));
         let has_answered = |outcome: &Result<T, Failure>| !matches!(outcome, Err(failure) if failure.is_outage());
         match select(first, second).await {
             Either::Left((outcome, _)) if has_answered(&outcome) => outcome,
@@ -282,13 +290,13 @@ impl Endpoints {
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
         T: Answer,
     {
-        let end = Moment::now().saturating_add(self.limit());
+        let end = Moment::now().saturating_add(self.request_timeout());
         let mut tried = Vec::new();
         loop {
             let at = self.current.load(Ordering::Relaxed);
             let (at, parts) = match self.clients[at].usable() {
                 Some(parts) => (at, Ok(parts)),
-                // In a box, because every request would carry the space for this future.
+                // Boxed, so that this rarely used future does not enlarge the future of every request.
                 None => self.await_connection(at, &tried, end).boxed().await,
             };
             let failure = match parts {
@@ -327,9 +335,9 @@ impl Endpoints {
         tried: &[(Arc<str>, Failure)],
         end: Moment,
     ) -> (usize, Result<Arc<ClientParts>, Failure>) {
-        let limit = self.limit();
+        let limit = self.request_timeout();
         let another = async {
-            tokio::time::sleep(self.usual_limit() / 4).await;
+            tokio::time::sleep(self.configured_timeout() / 4).await;
             let mut pending = FuturesUnordered::new();
             for (other, client) in self.clients.iter().enumerate() {
                 if other != at && client.existing().is_some() && tried.iter().all(|(name, _)| name != client.name()) {

@@ -5,8 +5,8 @@ use etcd_client::Error as ClientError;
 use lock_core::{Advice, Effect, Error, ErrorKind, Remedy};
 
 use crate::diagnosis::{
-    Diagnosis, FULL, KNOWN_LEASE, NO_LEADER, PASSING, TOO_MANY_BYTES, TOO_MANY_OPERATIONS, diagnose, is_about_token,
-    is_from_server,
+    Diagnosis, FULL, LEASE_EXISTS, NO_LEADER, TEMPORARY, TOO_MANY_BYTES, TOO_MANY_OPERATIONS, diagnose, is_from_server,
+    is_stale_token,
 };
 
 /// The strategy's name in errors and tables.
@@ -19,10 +19,10 @@ pub(crate) enum Failure {
     Client(ClientError),
     /// The client could not connect or log in, so our request was not sent.
     Connect(ClientError),
-    /// There was no connection or no login within the limit, so our request was not applied.
+    /// There was no connection or no login within the timeout, so our request was not applied.
     NotConnected(Duration),
-    /// There was no answer within the limit.
-    Limit(Duration),
+    /// There was no answer within the timeout.
+    Timeout(Duration),
     /// The server does not have the lease: it has ended, or this member has not received it yet.
     LeaseGone,
     /// For a whole ttl, no answer has proven that the lease is alive. The server may have ended it, or may have
@@ -71,7 +71,7 @@ impl Failure {
         if self.is_refusal() { Self::Unidentified(Box::new(self)) } else { self }
     }
 
-    /// Takes an unidentified refusal for that of our cluster once more than half of all `endpoints` have sent one.
+    /// Accepts an unidentified refusal as our cluster's answer once more than half of all `endpoints` have refused.
     pub(crate) fn confirmed_by_majority(self, tried: &[(Arc<str>, Self)], endpoints: usize) -> Self {
         let refusals = 1 + tried.iter().filter(|(_, failure)| failure.is_unidentified()).count();
         match self {
@@ -80,12 +80,13 @@ impl Failure {
         }
     }
 
-    /// Turns an endpoint's fault into an outage if it is a refused certificate. A refused password is one already.
+    /// Turns a refused certificate into an outage, so that callers retry until new secrets arrive. A refused password
+    /// is already an outage at this point.
     pub(crate) fn until_new_secrets(self) -> Self {
         if self.diagnose("").kind == ErrorKind::Rejected { Self::Unidentified(Box::new(self)) } else { self }
     }
 
-    pub(crate) fn is_of_transport(&self) -> bool {
+    pub(crate) fn is_transport_error(&self) -> bool {
         matches!(self, Self::Client(error) | Self::Connect(error) if !is_from_server(error))
     }
 
@@ -98,7 +99,7 @@ impl Failure {
         !self.is_outage() && self.had_no_effect() && !self.needs_login()
     }
 
-    /// Whether this is a refusal of the kind `Rejected`, such as a wrong password or a missing right.
+    /// Whether this is a refusal of the kind `Rejected`, such as a wrong password or a missing permission.
     pub(crate) fn is_rejection(&self) -> bool {
         self.is_refusal() && self.diagnose("").kind == ErrorKind::Rejected
     }
@@ -108,27 +109,27 @@ impl Failure {
     }
 
     /// Whether the server said that a lease with this id exists: an earlier request of ours has created it.
-    pub(crate) fn is_known_lease(&self) -> bool {
-        self.says(&[KNOWN_LEASE])
+    pub(crate) fn is_existing_lease(&self) -> bool {
+        self.message_contains(&[LEASE_EXISTS])
     }
 
     /// Whether our token has expired, or is older than the last change of a user. Such a change invalidates every JWT.
     pub(crate) fn needs_login(&self) -> bool {
-        matches!(self, Self::Client(ClientError::GRpcStatus(status)) if is_about_token(status.message()))
+        matches!(self, Self::Client(ClientError::GRpcStatus(status)) if is_stale_token(status.message()))
     }
 
-    /// Whether the server accepts no more writes. It may still have applied this one (`quotaApplierV3`), so a caller
-    /// that has put the key of a lock must read it.
+    /// Whether the server accepts no more writes. It may still have applied the refused write (`quotaApplierV3`), so a
+    /// caller that has put the key of a lock must check whether the key exists.
     pub(crate) fn is_full(&self) -> bool {
-        self.says(&[FULL])
+        self.message_contains(&[FULL])
     }
 
     /// Whether the request has more operations or bytes than the server allows.
     pub(crate) fn is_too_large(&self) -> bool {
-        self.says(&[TOO_MANY_OPERATIONS]) || self.says(TOO_MANY_BYTES)
+        self.message_contains(&[TOO_MANY_OPERATIONS]) || self.message_contains(TOO_MANY_BYTES)
     }
 
-    /// Marks the failure of a read that was to show whether a write was applied.
+    /// Marks the failure of a read that checks whether a write was applied.
     pub(crate) fn after_write(self) -> Self {
         Self::AfterWrite(Box::new(self))
     }
@@ -145,13 +146,13 @@ impl Failure {
     }
 
     /// Whether the message of the last server contains one of these `words`.
-    fn says(&self, words: &[&str]) -> bool {
+    fn message_contains(&self, words: &[&str]) -> bool {
         match self {
             Self::Client(ClientError::GRpcStatus(status)) | Self::Connect(ClientError::GRpcStatus(status)) => {
                 words.iter().any(|word| status.message().contains(word))
             }
-            Self::AtEndpoints(tried) => tried.last().is_some_and(|(_, last)| last.says(words)),
-            Self::AfterWrite(failure) => failure.says(words),
+            Self::AtEndpoints(tried) => tried.last().is_some_and(|(_, last)| last.message_contains(words)),
+            Self::AfterWrite(failure) => failure.message_contains(words),
             _ => false,
         }
     }
@@ -165,17 +166,17 @@ impl Failure {
                 format!("{server} did not answer within {limit:?} while the client connected or logged in"),
                 Advice::about(
                     Remedy::ConnectLimit,
-                    "check that the member is up and that this is etcd's port, or raise {the connect limit} if logins \
-                     are slow",
+                    "check that the member is up and that this is etcd's port, or raise {the connect timeout} if \
+                     logins are slow",
                 ),
             ),
-            Self::Limit(limit) => Diagnosis::outage(
+            Self::Timeout(limit) => Diagnosis::outage(
                 Effect::Unknown,
                 format!("{server} did not answer within {limit:?}"),
                 Advice::about(
                     Remedy::RequestLimit,
                     "check that the member is up, that a majority of the members is up, and that this is etcd's port, \
-                     or raise {the request limit}",
+                     or raise {the request timeout}",
                 ),
             ),
             Self::LeaseGone => Diagnosis::outage(
@@ -223,7 +224,7 @@ impl Failure {
                 Diagnosis::outage(
                     Effect::None,
                     format!("the endpoints lead to different clusters ({})", named.join(", ")),
-                    "correct or remove those of the wrong cluster",
+                    "correct or remove the endpoints of the wrong cluster",
                 )
             }
             Self::AtEndpoints(tried) => {
@@ -243,7 +244,7 @@ impl Failure {
             Self::AtEndpoints(mut tried) => tried.pop()?.1.into_source(),
             Self::Unidentified(failure) | Self::AfterWrite(failure) => failure.into_source(),
             Self::NotConnected(_)
-            | Self::Limit(_)
+            | Self::Timeout(_)
             | Self::OtherCluster { .. }
             | Self::Disagreement(_)
             | Self::Secrets(..)
@@ -272,7 +273,7 @@ impl From<ClientError> for Failure {
 pub(crate) fn explain(failure: Failure, operation: &'static str) -> Error {
     let Diagnosis { kind, effect, problem, remedy, .. } = failure.diagnose("the server");
     let error = Error::new(kind, effect, NAME, operation, problem).with_advice(remedy);
-    let error = if failure.says(PASSING) { error.temporary() } else { error };
+    let error = if failure.message_contains(TEMPORARY) { error.temporary() } else { error };
     match failure.into_source() {
         Some(source) => error.with_source(source),
         None => error,

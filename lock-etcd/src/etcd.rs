@@ -13,12 +13,12 @@ use crate::error::{Failure, NAME, explain, invalid};
 use crate::guarantees::{self, whole_seconds};
 use crate::keys::{self, Layout};
 use crate::leases::{Leases, explain_without_effect};
-use crate::options::Limits;
+use crate::options::Timeouts;
 use crate::recipe::{ClaimKeys, GrantState, Position, QueueEntry, Releases, WaitOutcome, delete, grant, renewal};
 use crate::{EtcdOptions, listing};
 
-/// How often a claim is tried again with a new lease, because the lease that it was to use had ended.
-const LEASES_TRIED: u32 = 3;
+/// How often a claim tries to enter the queue, if its lease has ended or its key is in use.
+const ENTER_ATTEMPTS: u32 = 3;
 
 /// Keeps each lock as a queue of keys in etcd. Each key has a lease, and the create revisions give the order.
 ///
@@ -47,7 +47,7 @@ const LEASES_TRIED: u32 = 3;
 ///
 /// Renewed grants with the same ttl share one lease, the session. If the session is revoked, all of these locks are
 /// lost at once, and their guards report it. A fixed grant has its own lease. The server counts a ttl in whole seconds,
-/// so a ttl is rounded up. The server grants at least one and a half times its election time: 2 s with its defaults.
+/// so a ttl is rounded up. The server grants at least one and a half times its election timeout: 2 s with its defaults.
 ///
 /// `Locks::shutdown` revokes the sessions that no other `Locks` uses. Without a shutdown, they expire after their ttl.
 ///
@@ -97,18 +97,18 @@ impl Etcd {
     /// Connects to the cluster whose members are at `endpoints`, with `options`, and reads one key below the prefix.
     /// One reachable member is enough, if the cluster has a leader.
     ///
-    /// Unless the options name the cluster, more than half of the endpoints must lead to the same one, or else all that
-    /// answer within one request limit of the first. This backend never accepts another cluster afterwards, so create a
-    /// new one after a restore that changes the cluster's id.
+    /// Unless the options name the cluster, more than half of the endpoints must lead to the same one, or all that
+    /// answer must agree. After the first answer, the others have one request timeout. This backend never accepts
+    /// another cluster afterwards, so create a new one after a restore that changes the cluster's id.
     ///
     /// Each endpoint gets its own client, because a single client for all of them would send a share of the requests to
     /// a member that is down.
     ///
     /// # Errors
     ///
-    /// - `InvalidInput` if there is no endpoint, an endpoint is not an address, a limit is zero, the prefix has
+    /// - `InvalidInput` if there is no endpoint, an endpoint is not an address, a timeout is zero, the prefix has
     ///   control characters, or the secrets cannot be used.
-    /// - `Unavailable` if no member answers within the connect limit, or if the endpoints lead to different clusters
+    /// - `Unavailable` if no member answers within the connect timeout, or if the endpoints lead to different clusters
     ///   and none has a majority.
     /// - `Rejected` if the user may not read below the prefix, or if the endpoints lead to `etcd grpc-proxy`.
     ///
@@ -124,10 +124,10 @@ impl Etcd {
             return Err(invalid("connect", "there is no endpoint; give at least one, such as http://127.0.0.1:2379"));
         }
         let endpoints = endpoints::parse_all(urls)?;
-        // The library would log in as a part of the request, and so within its limit.
-        let client = options.limited_client().with_require_leader(true).with_auto_token_refresh(false);
+        // We refresh the auth token ourselves, because the library's login would have only the request timeout.
+        let client = options.client_with_connect_timeout().with_require_leader(true).with_auto_token_refresh(false);
         let secrets = options.secrets.clone();
-        Self::new(options, |cluster, limits| Endpoints::open(endpoints, &client, secrets.as_ref(), cluster, limits))
+        Self::new(options, |cluster, timeouts| Endpoints::open(endpoints, &client, secrets.as_ref(), cluster, timeouts))
             .await
     }
 
@@ -135,9 +135,9 @@ impl Etcd {
     /// `with_require_leader`; [`connect_with`](Etcd::connect_with) explains why one endpoint. The client's connection
     /// ends with the runtime on which the client was created.
     ///
-    /// Turn its pings on, because this backend cannot replace a silent connection of that client. Leave
-    /// `with_auto_token_refresh` off: this backend has the connect limit to replace an expired token, but the library
-    /// would have only the request limit.
+    /// Enable the client's keep-alive pings, because this backend cannot replace a silent connection of that client.
+    /// Leave `with_auto_token_refresh` off: this backend has the connect timeout to replace an expired token, but the
+    /// library would have only the request timeout.
     ///
     /// # Errors
     ///
@@ -152,25 +152,25 @@ impl Etcd {
                            `Client::update_user` on a clone of that client";
             return Err(invalid("connect", message));
         }
-        Self::new(options, |cluster, limits| Endpoints::provided(client, cluster, limits)).await
+        Self::new(options, |cluster, timeouts| Endpoints::provided(client, cluster, timeouts)).await
     }
 
-    async fn new(options: EtcdOptions, open: impl FnOnce(Arc<Cluster>, Limits) -> Endpoints + Send) -> Result<Self> {
-        let limits = options.limits().map_err(|message| invalid("connect", message))?;
+    async fn new(options: EtcdOptions, open: impl FnOnce(Arc<Cluster>, Timeouts) -> Endpoints + Send) -> Result<Self> {
+        let timeouts = options.timeouts().map_err(|message| invalid("connect", message))?;
         let (cluster_id, has_secrets) = (options.cluster_id, options.secrets.is_some());
-        let limit = RequestLimit::new(options.request_limit, options.has_default_request_limit());
+        let limit = RequestLimit::new(options.request_limit, options.has_default_request_timeout());
         let layout = Layout::new(options)?;
-        let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect"), limit), limits));
+        let endpoints = Arc::new(open(Cluster::new(cluster_id, layout.markers("connect"), limit), timeouts));
         let leases = Arc::new(Leases::new(Arc::clone(&endpoints), layout.clone()));
         let etcd = Self { endpoints, layout, leases, claim_keys: Arc::default(), releases: Releases::default() };
-        etcd.reach_cluster(Moment::now().saturating_add(limits.connect)).await?;
+        etcd.reach_cluster(Moment::now().saturating_add(timeouts.connect)).await?;
         if has_secrets {
             etcd.endpoints.expect_new_secrets();
         }
         Ok(etcd)
     }
 
-    /// Connects with one try for each endpoint, because a try may end at one that is silent or is not etcd.
+    /// Tries to connect once for each endpoint, because an attempt may fail at an endpoint that is silent or not etcd.
     async fn reach_cluster(&self, end: Moment) -> Result<()> {
         let mut untried = self.endpoints.count();
         loop {
@@ -209,13 +209,13 @@ impl Etcd {
                         Error::new(ErrorKind::Backend, Effect::None, NAME, "acquire", message).with_key(&claim.key)
                     );
                 }
-                Ok(Position::Gone) if tried < LEASES_TRIED => {}
-                Ok(Position::KeyInUse) if tried < LEASES_TRIED => entry.claim_key.switch_to_separate_key(),
+                Ok(Position::Gone) if tried < ENTER_ATTEMPTS => {}
+                Ok(Position::KeyInUse) if tried < ENTER_ATTEMPTS => entry.claim_key.switch_to_separate_key(),
                 Ok(position) => return Ok((entry, position)),
-                Err(Failure::LeaseGone) if tried < LEASES_TRIED => self.leases.mark_lost(&entry.lease),
-                Err(Failure::LeaseUnproven) if tried < LEASES_TRIED => {}
+                Err(Failure::LeaseGone) if tried < ENTER_ATTEMPTS => self.leases.mark_lost(&entry.lease),
+                Err(Failure::LeaseUnproven) if tried < ENTER_ATTEMPTS => {}
                 Err(failure) if failure.had_no_effect() => {
-                    // The driver repeats the claim after an outage, and the repeated claim finds this lease by its id.
+                    // Keep the lease after an outage, because the driver repeats the claim, which then reuses it.
                     if !failure.is_outage() {
                         self.leases.revoke_fixed(&entry.lease).await;
                     }
@@ -227,8 +227,8 @@ impl Etcd {
     }
 
     async fn enter_once(&self, entry: &QueueEntry<'_>, mode: EntryMode) -> Result<Position, Failure> {
-        // A new grant must survive the same stall as a lease that is renewed on time. If an election leaves this
-        // keep-alive unproven, the grant counts from the older proof, and is shorter.
+        // A new grant needs two thirds of its ttl, like a lease that is renewed on time. If an election leaves this
+        // keep-alive unproven, the grant counts from the last proven keep-alive, and is shorter.
         if entry.lease.is_overdue() {
             self.leases.keep_alive(&entry.lease).await?;
         }
@@ -242,7 +242,7 @@ impl Etcd {
         }
     }
 
-    /// Whether another claim holds the lock, by one read.
+    /// Checks with one read whether another claim holds the lock.
     async fn is_held_by_another(&self, claim: &Claim, queue: &str) -> Result<bool> {
         let first = listing::first(&self.endpoints, queue)
             .await
@@ -250,7 +250,7 @@ impl Etcd {
         let instance = &self.leases.instance;
         let ours = [keys::common_key(queue, instance), keys::separate_key(queue, instance, claim.id)];
         let is_ours = |key: &[u8]| ours.iter().any(|ours| ours.as_bytes() == key);
-        Ok(first.kvs().first().is_some_and(|first| !is_ours(first.key()) || !keys::is_of(claim.id, first.value())))
+        Ok(first.kvs().first().is_some_and(|first| !is_ours(first.key()) || !keys::belongs_to(claim.id, first.value())))
     }
 
     /// Returns the queue of a claim and its ttl in seconds, or refuses the claim. No I/O.
@@ -291,7 +291,7 @@ impl Etcd {
             return grant(entry, revision).map(Some);
         }
         stop.report_waiting();
-        // In a box, because an acquisition that does not wait would carry the space for it.
+        // Boxed, so that the future of an acquisition that does not wait stays small.
         match entry.wait(position, stop).boxed().await {
             Ok(WaitOutcome::Admitted(revision)) => grant(entry, revision).map(Some),
             Ok(WaitOutcome::Stopped) => Ok(None),
@@ -303,7 +303,7 @@ impl Etcd {
     }
 
     /// Puts a tombstone under this lease, so that later requests of the claim have no effect. If the lease has ended,
-    /// they have none anyway.
+    /// those requests fail anyway.
     async fn put_tombstone(&self, claim: &Claim, lease: i64) -> Result<(), Failure> {
         let tombstone = self.layout.tombstone(lease, claim.id);
         let put = || TxnOp::put(&*tombstone, "", Some(PutOptions::new().with_lease(lease)));
@@ -332,7 +332,7 @@ impl Etcd {
         }
         let stem = keys::stem(queue, claim.mode);
         let queued = self.endpoints.get(stem.as_bytes(), GetOptions::new().with_prefix()).await?;
-        for found in queued.kvs().iter().filter(|kv| keys::is_of(claim.id, kv.value())) {
+        for found in queued.kvs().iter().filter(|kv| keys::belongs_to(claim.id, kv.value())) {
             // Another client may have put this key, under a lease that we do not know.
             if found.lease() != 0 && !named.contains(&found.lease()) {
                 put_tombstone(found.lease()).await?;
@@ -362,7 +362,7 @@ impl Backend for Etcd {
     }
 
     fn guarantees(&self) -> Guarantees {
-        Guarantees { request_limit: self.endpoints.usual_limit(), ..Self::GUARANTEES }
+        Guarantees { request_limit: self.endpoints.configured_timeout(), ..Self::GUARANTEES }
     }
 
     fn supports(&self, mode: Mode) -> bool {
@@ -370,7 +370,7 @@ impl Backend for Etcd {
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.endpoints.grown_limit()
+        self.endpoints.grown_timeout()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {

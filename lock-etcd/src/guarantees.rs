@@ -22,10 +22,10 @@ pub(crate) const DEFAULT: Guarantees = Guarantees {
     node_failure: NodeFailure::SurvivesMinority,
     expiry: Expiry::Session,
     outlives_client: true,
-    // The server counts in seconds. It grants more if its election time is longer than two thirds of one.
+    // The server counts in seconds. It grants more if its election timeout is above two thirds of a second.
     min_ttl: Duration::from_secs(1),
     ttl_step: Duration::from_secs(1),
-    request_limit: EtcdOptions::REQUEST_LIMIT,
+    request_limit: EtcdOptions::REQUEST_TIMEOUT,
 };
 
 /// Converts a ttl to the server's unit, rounded up.

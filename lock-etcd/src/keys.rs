@@ -26,7 +26,6 @@ pub(crate) struct Layout {
 }
 
 impl Layout {
-    /// The layout that these options describe.
     pub(crate) fn new(options: EtcdOptions) -> Result<Self> {
         if options.prefix.contains(char::is_control) {
             return Err(invalid("connect", "the prefix has a control character; use printable text such as `hasp/`"));
@@ -35,7 +34,7 @@ impl Layout {
     }
 
     /// Whether our locks can be distinguished from other keys.
-    pub(crate) fn is_own(&self) -> bool {
+    pub(crate) fn has_prefix(&self) -> bool {
         !self.prefix.is_empty()
     }
 
@@ -46,12 +45,12 @@ impl Layout {
             let message = format!("raw names that begin with `{LEASES}` or `{UNDONE}` are reserved; use another name");
             return Err(invalid(operation, message).with_key(key));
         }
-        Ok(format!("{}{}/", self.prefix, self.written(key.as_str())))
+        Ok(format!("{}{}/", self.prefix, self.escape(key.as_str())))
     }
 
     /// The prefix of all keys of locks whose names begin with `prefix`.
     pub(crate) fn beginning_with(&self, prefix: &str) -> String {
-        format!("{}{}", self.prefix, self.written(prefix))
+        format!("{}{}", self.prefix, self.escape(prefix))
     }
 
     /// The lock whose queue contains `key`, or none if the key does not belong to a lock.
@@ -63,7 +62,7 @@ impl Layout {
         let name = match self.names {
             Names::Raw => rest.rsplit_once('/')?.0.to_owned(),
             // A foreign key may have any text after the name and is still in this queue.
-            Names::Escaped => read(rest.split_once('/')?.0)?,
+            Names::Escaped => unescape(rest.split_once('/')?.0)?,
         };
         LockKey::new(name).ok()
     }
@@ -83,7 +82,7 @@ impl Layout {
         format!("{}{UNDONE}{lease:x}-{:032x}", self.prefix, claim.bits())
     }
 
-    fn written(&self, name: &str) -> String {
+    fn escape(&self, name: &str) -> String {
         match self.names {
             Names::Raw => name.to_owned(),
             Names::Escaped => name.replace('%', "%25").replace('/', "%2F"),
@@ -164,27 +163,26 @@ pub(crate) fn value(claim: ClaimId, label: Option<&str>) -> String {
 }
 
 /// Whether this is the value of a key of the claim.
-pub(crate) fn is_of(claim: ClaimId, value: &[u8]) -> bool {
-    value.get(..CLAIM).is_some_and(|id| id == self::value(claim, None).as_bytes())
+pub(crate) fn belongs_to(claim: ClaimId, value: &[u8]) -> bool {
+    value.get(..CLAIM_DIGITS).is_some_and(|id| id == self::value(claim, None).as_bytes())
 }
 
 /// The label in a value; foreign keys have none.
 pub(crate) fn label(value: &[u8]) -> Option<String> {
-    let label = value.get(CLAIM..)?.strip_prefix(b":")?;
+    let label = value.get(CLAIM_DIGITS..)?.strip_prefix(b":")?;
     Some(String::from_utf8_lossy(label).into_owned())
 }
 
 /// The number of hex digits of a claim.
-const CLAIM: usize = 32;
+const CLAIM_DIGITS: usize = 32;
 
 /// The lease at the end of a marker.
 pub(crate) fn lease_of_marker(markers: &str, key: &[u8]) -> Option<i64> {
     i64::from_str_radix(std::str::from_utf8(key).ok()?.strip_prefix(markers)?, 16).ok()
 }
 
-/// Unescapes a name.
-fn read(written: &str) -> Option<String> {
-    let mut parts = written.split('%');
+fn unescape(escaped: &str) -> Option<String> {
+    let mut parts = escaped.split('%');
     let mut name = parts.next()?.to_owned();
     for part in parts {
         name.push(match part.get(..2)? {

@@ -1,4 +1,4 @@
-//! One lease, its uses, and the grants that its loss notifies.
+//! One lease, its uses, and the grants to notify when it is lost.
 
 use std::collections::HashMap;
 use std::ops::Deref;
@@ -15,7 +15,7 @@ use crate::endpoints::KeepAlive;
 
 /// How many abandoned claims one lease may have. After that, new claims use a new lease, and the tombstones end with
 /// the old one.
-const TOMBSTONES: u32 = 1_000;
+const MAX_TOMBSTONES: u32 = 1_000;
 
 /// The default of `--max-txn-ops`.
 const KEYS_PER_CHECK: usize = 128;
@@ -46,7 +46,7 @@ pub(crate) struct Lease {
 /// What is known about the lease's remaining life.
 #[derive(Clone, Copy, Debug)]
 struct Liveness {
-    /// Just before the send of the last request that is proven to have restarted the ttl.
+    /// The send time of the last request that is proven to have restarted the ttl.
     since: Moment,
     /// The last keep-alive that was answered.
     kept: Option<KeepAlive>,
@@ -110,7 +110,7 @@ impl Lease {
         self.uses.load(Ordering::Acquire) > 0
     }
 
-    /// Just before the send of the last request that is proven to have restarted the ttl.
+    /// The send time of the last request that is proven to have restarted the ttl.
     pub(crate) fn alive_since(&self) -> Moment {
         self.liveness().since
     }
@@ -133,8 +133,8 @@ impl Lease {
         self.kept_alive.notified().await;
     }
 
-    /// Counts a keep-alive if a later transaction was answered in the same raft `term`. Returns whether the terms are
-    /// the same.
+    /// Counts a keep-alive if a later transaction was answered in the same raft `term`. Returns false if the terms
+    /// differ.
     ///
     /// A leader that was stopped and replaced can restart a ttl in its own memory when it resumes, without the cluster
     /// knowing. If the terms are the same, the leader that restarted the ttl was still the leader.
@@ -182,10 +182,10 @@ impl Lease {
 
     /// Whether new claims should use another lease.
     pub(crate) fn is_full(&self) -> bool {
-        self.tombstones.load(Ordering::Relaxed) >= TOMBSTONES
+        self.tombstones.load(Ordering::Relaxed) >= MAX_TOMBSTONES
     }
 
-    /// How many keys a renewal checks in one transaction. The server shows its limits only by a refusal.
+    /// How many keys a renewal checks in one transaction. This shrinks when the server refuses one as too large.
     pub(crate) fn keys_per_check(&self) -> usize {
         self.keys_per_check.load(Ordering::Relaxed)
     }

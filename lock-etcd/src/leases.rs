@@ -106,12 +106,12 @@ impl Leases {
         self.keep_alive_now(lease).await
     }
 
-    /// The same for a renewal. While the cluster is slow, the late answer to an earlier keep-alive of a session will
-    /// do. It proves less time, but a new one needs two more round trips.
+    /// Restarts the ttl for a renewal. While the cluster is slow, a session also accepts the late answer to an earlier
+    /// keep-alive. That gives an earlier deadline, but a new keep-alive would need two more round trips.
     pub(crate) async fn keep_alive_soon(&self, lease: &Arc<Lease>) -> Result<(), Failure> {
         let earlier = async {
             lease.next_keep_alive().await;
-            lease.is_session && self.endpoints.grown_limit().is_some()
+            lease.is_session && self.endpoints.grown_timeout().is_some()
         };
         tokio::select! {
             biased;
@@ -120,7 +120,7 @@ impl Leases {
         }
     }
 
-    /// Restarts the ttl of a lease and proves it.
+    /// Restarts the ttl of a lease, and [proves](Lease::prove) the restart with a read.
     pub(crate) async fn restart(&self, lease: &Arc<Lease>) -> Result<(), Failure> {
         self.keep_alive(lease).await?;
         let read = || TxnOp::get(self.marker(lease), Some(GetOptions::new().with_count_only()));
@@ -134,7 +134,7 @@ impl Leases {
         loop {
             tokio::time::sleep(lease.due_at().remaining()).await;
             let turn = self.take_turn(&lease.keep_alive_turn).await?;
-            // Another caller may have restarted it in the meantime.
+            // Another caller may have restarted the ttl in the meantime.
             if lease.due_at().remaining().is_zero() {
                 return Ok(turn);
             }
@@ -157,11 +157,11 @@ impl Leases {
         answer
     }
 
-    /// Waits for the turn to send a request on behalf of all callers. A turn ends by itself after the limit, because
-    /// its owner may be on a runtime that does not run.
+    /// Waits for the turn to send a request on behalf of all callers. A turn ends by itself after the request timeout,
+    /// because its owner may be on a runtime that does not run.
     async fn take_turn<'a>(&self, turn: &'a Turn) -> Result<Taken<'a>, Failure> {
-        let limit = self.endpoints.limit();
-        timeout(limit, turn.take(limit)).await.map_err(|_elapsed| self.endpoints.limit_failure())
+        let limit = self.endpoints.request_timeout();
+        timeout(limit, turn.take(limit)).await.map_err(|_elapsed| self.endpoints.timeout_failure())
     }
 
     /// Revokes the lease of a fixed grant that has ended. If that fails, the lease ends with its ttl.
@@ -188,14 +188,12 @@ impl Leases {
         sessions.filter(|lease| lease.is_session && lease.seconds == seconds).map(|lease| lease.id).collect()
     }
 
-    /// Notes that a tombstone was put under this lease.
     pub(crate) fn note_tombstone(&self, lease: i64) {
         if let Some(lease) = self.table().all.get(&lease).and_then(Weak::upgrade) {
             lease.note_tombstone();
         }
     }
 
-    /// Marks the lease as ended by the server, and forgets it.
     pub(crate) fn mark_lost(&self, lease: &Lease) {
         lease.mark_lost();
         self.forget(lease.id);
@@ -255,7 +253,7 @@ impl Leases {
 
     /// Stops the watch if there is no lease left to watch.
     fn stop_unneeded_watch(&self) {
-        // Holding the watch's mutex, so that a caller that creates a lease at the same time starts a new watch.
+        // Hold the watch's mutex, so that a caller that creates a lease at the same time starts a new watch.
         let mut watch = self.watch();
         let watched = self.table().all.values().any(|lease| lease.strong_count() > 0);
         if !watched && let Some(watch) = watch.take() {
@@ -263,7 +261,7 @@ impl Leases {
         }
     }
 
-    /// Starts the watch unless it runs: it ends with the runtime on which it was started.
+    /// Starts the watch unless it is running. Its task ends with the runtime that started it, so it may need a restart.
     pub(crate) fn ensure_watch(self: &Arc<Self>) {
         let mut watch = self.watch();
         if watch.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -275,7 +273,7 @@ impl Leases {
         let sent_at = Moment::now();
         let granted = self.endpoints.grant(id, seconds).await;
         // The lease exists if the reply to an earlier request was lost, or if the same claim comes again.
-        let is_known = granted.as_ref().is_err_and(Failure::is_known_lease);
+        let is_known = granted.as_ref().is_err_and(Failure::is_existing_lease);
         let granted = if is_known { self.endpoints.time_to_live(id).await?.1 } else { granted? };
         let granted = u64::try_from(granted).map_err(|_negative| Failure::UnexpectedAnswer("a negative ttl"))?;
         let lease = Arc::new(Lease::new(id, seconds, Duration::from_secs(granted), is_session, sent_at));
@@ -421,7 +419,7 @@ fn positive(bits: u64) -> i64 {
     i64::try_from(bits >> 1).map_or(1, |id| id.max(1))
 }
 
-/// The error of a request about a lease: no request of the claim itself was sent, so there is no effect.
+/// The error of a request that precedes the claim's first write, and so has no effect on the lock.
 pub(crate) fn explain_without_effect(failure: Failure, operation: &'static str) -> Error {
     explain(failure, operation).with_effect(Effect::None)
 }

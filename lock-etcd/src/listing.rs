@@ -56,7 +56,7 @@ async fn remaining(endpoints: &Endpoints, holders: &[KeyValue]) -> Result<Option
 }
 
 pub(crate) async fn list(endpoints: &Endpoints, layout: &Layout, prefix: &str) -> Result<Vec<LockKey>> {
-    if !layout.is_own() {
+    if !layout.has_prefix() {
         let message = "without a prefix, locks cannot be distinguished from other keys";
         let error = Error::new(ErrorKind::Unsupported, Effect::None, NAME, "list", message);
         return Err(error.with_advice(Advice::about(Remedy::Prefix, "set one with {`EtcdOptions::with_prefix`}")));
@@ -79,8 +79,8 @@ pub(crate) async fn list(endpoints: &Endpoints, layout: &Layout, prefix: &str) -
     Ok(found.into_iter().filter(|key| key.as_str().starts_with(prefix)).collect())
 }
 
-/// Deletes the holders of one read, unless they are not the grant that was `seen`. Each request names a create
-/// revision, so a late one deletes no other key.
+/// Reads the holders and deletes their keys. With `seen`, does so only if that grant still holds the lock. Each
+/// deletion compares the create revision, so a late request cannot delete a newer key.
 pub(crate) async fn force_release(
     endpoints: &Endpoints,
     layout: &Layout,
@@ -101,7 +101,7 @@ pub(crate) async fn force_release(
     }
     let (oldest, others) = holders.split_at(1);
     let mut has_deleted = false;
-    // The oldest hold goes last, because a repetition after a failure knows the group by it.
+    // Delete the oldest hold last, because a retry after a failure recognises the group by that hold.
     for holders in others.chunks(IN_FLIGHT).chain([oldest]) {
         let answers = join_all(holders.iter().map(|kv| delete(endpoints, kv.key(), kv.create_revision()))).await;
         has_deleted |= answers.iter().any(|answer| matches!(answer, Ok(true)));

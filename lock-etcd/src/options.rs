@@ -27,14 +27,14 @@ pub struct EtcdOptions {
     /// How a lock's name is written in a key; escaped unless set.
     pub names: Names,
     /// The longest that one request may take, including the wait for a connection and trying other endpoints; 1 s
-    /// unless set. After that the request fails. Keep this limit well below a third of the shortest ttl in use.
+    /// unless set. After that the request fails. Keep this timeout well below a third of the shortest ttl in use.
     ///
     /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
-    is_request_limit_set: bool,
-    /// The longest that connecting or logging in may take; 10 s unless set, and at least the request limit.
+    is_request_timeout_set: bool,
+    /// The longest that connecting or logging in may take; 10 s unless set, and at least the request timeout.
     /// [`connect_with`](crate::Etcd::connect_with) waits for this long. A later request waits only for the request
-    /// limit, but the attempt goes on and serves the next request.
+    /// timeout, but the attempt continues and serves the next request.
     pub connect_limit: Duration,
     /// The client's own options: user and password, TLS, keep-alive. Unless set, the client disconnects from a member
     /// that is silent for 15 s while a request waits. `with_require_leader` is always on, so that a member without a
@@ -48,7 +48,7 @@ pub struct EtcdOptions {
 }
 
 impl EtcdOptions {
-    pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(1);
+    pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
     /// Returns the default options.
     #[must_use]
@@ -62,8 +62,8 @@ impl EtcdOptions {
         Self {
             prefix: "hasp/".to_owned(),
             names: Names::Escaped,
-            request_limit: Self::REQUEST_LIMIT,
-            is_request_limit_set: false,
+            request_limit: Self::REQUEST_TIMEOUT,
+            is_request_timeout_set: false,
             connect_limit: Duration::from_secs(10),
             client,
             cluster_id: None,
@@ -85,15 +85,15 @@ impl EtcdOptions {
         self
     }
 
-    /// Sets the limit per request.
+    /// Sets the request timeout.
     #[must_use]
     pub fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
-        self.is_request_limit_set = true;
+        self.is_request_timeout_set = true;
         self
     }
 
-    /// Sets the limit for connecting and logging in.
+    /// Sets the timeout for connecting and logging in.
     #[must_use]
     pub fn with_connect_limit(mut self, limit: Duration) -> Self {
         self.connect_limit = limit;
@@ -114,36 +114,36 @@ impl EtcdOptions {
         self
     }
 
-    /// Takes each login from `secrets`. Once the backend has connected, a refused login is `Unavailable`, because the
-    /// next secrets may be on their way.
+    /// Takes each login from `secrets`. Once the backend has connected, a refused login is `Unavailable`, because new
+    /// secrets may arrive soon.
     ///
-    /// Set user and password together. A certificate or an authority needs `https://` endpoints and the feature `tls`.
-    /// [`client`](Self::client) must then have no `TlsOptions` beyond `with_enabled_roots`. The system's authorities
-    /// are trusted only while the secrets have none.
+    /// Set user and password together. A client or CA certificate needs `https://` endpoints and the feature `tls`.
+    /// [`client`](Self::client) must then have no `TlsOptions` beyond `with_enabled_roots`. The client trusts the
+    /// system's CAs only if the secrets have no CA certificate.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = Some(secrets);
         self
     }
 
-    /// Returns the limits, or an explanation if they cannot be used.
-    pub(crate) fn limits(&self) -> Result<Limits, String> {
+    /// Returns the timeouts, or an explanation if they cannot be used.
+    pub(crate) fn timeouts(&self) -> Result<Timeouts, String> {
         for (name, limit) in [("request_limit", self.request_limit), ("connect_limit", self.connect_limit)] {
             if limit.is_zero() {
                 return Err(format!("`{name}` is zero; set it to at least a few milliseconds"));
             }
         }
-        Ok(Limits { request: self.request_limit, connect: self.connect_limit.max(self.request_limit) })
+        Ok(Timeouts { request: self.request_limit, connect: self.connect_limit.max(self.request_limit) })
     }
 
-    pub(crate) fn has_default_request_limit(&self) -> bool {
-        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
+    pub(crate) fn has_default_request_timeout(&self) -> bool {
+        !self.is_request_timeout_set && self.request_limit == Self::REQUEST_TIMEOUT
     }
 
-    /// The client's options with a connect timeout. The library divides it among the addresses of a name, and without
-    /// one it stays with a silent address.
-    pub(crate) fn limited_client(&self) -> ConnectOptions {
-        // Only `Debug` shows whether the program has set one.
+    /// The client's options with a connect timeout. The library divides the timeout among the addresses of a host name.
+    /// Without a timeout, it keeps waiting for an address that does not answer.
+    pub(crate) fn client_with_connect_timeout(&self) -> ConnectOptions {
+        // Only `Debug` shows whether the program has set a connect timeout.
         let is_unset = format!("{:?}", self.client.clone().with_user("", "")).contains(" connect_timeout: None");
         let client = self.client.clone();
         if is_unset { client.with_connect_timeout(self.connect_limit.max(self.request_limit)) } else { client }
@@ -170,9 +170,9 @@ impl fmt::Debug for EtcdOptions {
     }
 }
 
-/// The limits of [`EtcdOptions`].
+/// The timeouts of [`EtcdOptions`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct Timeouts {
     pub(crate) request: Duration,
     pub(crate) connect: Duration,
 }

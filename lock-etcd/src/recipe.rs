@@ -3,8 +3,8 @@
 //! 1. **Enter.** One transaction puts a key under `NAME/`, attached to a lease, unless that key exists. The key with
 //!    the smallest create revision holds the lock.
 //! 2. **Watch.** Each other client waits for the deletion of the newest key that is older than its own.
-//! 3. **Check.** When no older key is left, it holds the lock only if its own key is still there, because its lease
-//!    may have ended during the wait.
+//! 3. **Check.** When no older key is left, the client holds the lock only if its own key is still there, because its
+//!    lease may have ended during the wait.
 //! 4. **Renew.** Keep-alives restart the ttl of the lease. When the lease ends, the server deletes the key.
 //! 5. **Leave.** The client deletes its key. Holders that leave at the same moment [share a transaction](releases).
 //!
@@ -75,7 +75,7 @@ impl<'a> QueueEntry<'a> {
     /// Step 1: enters the queue at its end, and reads which key is before ours.
     pub(crate) async fn enter(&self) -> Result<Position, Failure> {
         if let Some(shared) = SharedEntry::of(self) {
-            // In a box, here and below, because a writer would carry the space for it.
+            // Boxed, here and below, so that a writer's future stays small.
             return shared.enter().boxed().await;
         }
         let list = TxnOp::get(self.queue, Some(newest(2).with_prefix()));
@@ -112,8 +112,8 @@ impl<'a> QueueEntry<'a> {
         Compare::create_revision(&*self.key, CompareOp::Equal, 0)
     }
 
-    /// Puts our key if the `conditions` are true and the claim was not abandoned, and `then` reads the queue. If not,
-    /// reads the keys that show the reason, followed by `otherwise`.
+    /// Puts our key and runs the reads in `then`, if the `conditions` are true and the claim was not abandoned. If not,
+    /// reads the tombstone and our key, which show the reason, and runs the reads in `otherwise`.
     async fn enter_if(
         &self,
         conditions: &[Compare],
@@ -143,7 +143,7 @@ impl<'a> QueueEntry<'a> {
         Ok(answer)
     }
 
-    /// Continues after a request that was to put our key unless it exists.
+    /// Finds our position after a transaction has failed its conditions, and so has not put our key.
     async fn after_refusal(&self, answer: &TxnResponse) -> Result<Position, Failure> {
         match Refusal::read(answer, self.claim.id)? {
             Refusal::Abandoned => Ok(Position::Abandoned),
@@ -156,7 +156,7 @@ impl<'a> QueueEntry<'a> {
     /// Reads our key, and continues with it if a request of this claim has put it.
     pub(crate) async fn find(&self) -> Result<Option<Position>, Failure> {
         let read = self.leases.endpoints.get(self.key.as_bytes(), GetOptions::new()).await?;
-        match read.kvs().first().filter(|found| keys::is_of(self.claim.id, found.value())) {
+        match read.kvs().first().filter(|found| keys::belongs_to(self.claim.id, found.value())) {
             Some(found) => self.resume(found).await.map(Some),
             None => Ok(None),
         }
@@ -165,7 +165,7 @@ impl<'a> QueueEntry<'a> {
     /// Continues with the key that an earlier request of this claim has put.
     async fn resume(&self, found: &KeyValue) -> Result<Position, Failure> {
         if found.lease() != self.lease.id {
-            // New claims do not use this lease any more, so nothing keeps it alive for this claim.
+            // The key has an earlier lease, which this claim does not keep alive. So the claim must enter again.
             delete(&self.leases.endpoints, self.key.as_bytes(), found.create_revision()).await?;
             return Ok(Position::Gone);
         }
@@ -182,8 +182,8 @@ impl<'a> QueueEntry<'a> {
             }
             position = self.check_position(revision).await?;
             let is_admitted = matches!(position, Position::Admitted { .. });
-            if is_admitted && self.lease.is_overdue() && self.leases.endpoints.grown_limit().is_some() {
-                // A slow cluster would use up the rest of the lease with the first renewal.
+            if is_admitted && self.lease.is_overdue() && self.leases.endpoints.grown_timeout().is_some() {
+                // Renew now. On a slow cluster, the rest of the lease may be too short for the first renewal.
                 self.leases.keep_alive(&self.lease).await?;
                 position = self.check_position(revision).await?;
             }
@@ -214,7 +214,7 @@ impl<'a> QueueEntry<'a> {
         }
         let check = self.leases.endpoints.read_txn(|| {
             let ours = Compare::create_revision(&*self.key, CompareOp::Equal, revision);
-            // The member would answer an empty branch from its own state, which may be old.
+            // A member would answer an empty branch from its local state, which may be stale.
             let absent = TxnOp::get(&*self.key, Some(GetOptions::new().with_count_only()));
             Txn::new().when([ours]).and_then(reads).or_else([absent])
         });

@@ -1,6 +1,6 @@
-//! Attempts to connect or to log in, which go on when their caller gives up.
+//! Attempts to connect or to log in, which continue when their caller gives up.
 //!
-//! A login may take longer than a request may wait. If it ended with its caller, no call would ever get through.
+//! A login may take longer than the request timeout. If it were cancelled with its caller, it would never finish.
 
 use std::sync::Arc;
 
@@ -9,34 +9,35 @@ use lock_core::backend::wait::Turn;
 use tokio::sync::{oneshot, watch};
 
 use crate::error::{Failure, explain};
-use crate::options::Limits;
+use crate::options::Timeouts;
 
-/// The attempts to reach one goal. The first one that succeeds ends the others, and so does a drop.
+/// Concurrent attempts to connect, or to log in. All are cancelled when one succeeds, or when this value is dropped.
 pub(crate) struct Attempts {
-    limits: Limits,
-    /// One attempt starts in each request limit, because a login with a password is expensive for the server. It does
-    /// not wait for the earlier ones, because their connections may be dead.
+    timeouts: Timeouts,
+    /// Delays a new attempt while another is running, because a login with a password is expensive for the server. The
+    /// delay ends after the request timeout, because the running attempt's connection may be dead.
     turn: Arc<Turn>,
-    /// Counts how often all attempts were ended.
+    /// Grows whenever an attempt succeeds or all attempts are cancelled.
     round: watch::Sender<u64>,
 }
 
 impl Attempts {
-    pub(crate) fn new(limits: Limits) -> Self {
-        Self { limits, turn: Arc::default(), round: watch::Sender::default() }
+    pub(crate) fn new(timeouts: Timeouts) -> Self {
+        Self { timeouts, turn: Arc::default(), round: watch::Sender::default() }
     }
 
-    /// The argument of [`run`](Self::run). Read it before you find out that an attempt is needed.
+    /// The round to pass to [`run`](Self::run). Read it before you check whether an attempt is needed, so that `run`
+    /// notices another caller's success in between.
     pub(crate) fn round(&self) -> u64 {
         *self.round.borrow()
     }
 
-    /// Runs `attempt` in a task, for at most the connect limit. Succeeds as soon as `round` is over.
+    /// Runs `attempt` in a task, for at most the connect timeout. Succeeds as soon as `round` is over.
     pub(crate) async fn run<F>(&self, round: u64, attempt: F) -> Result<(), Failure>
     where
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
-        let (Limits { request, connect }, turn, rounds) = (self.limits, Arc::clone(&self.turn), self.round.clone());
+        let (Timeouts { request, connect }, turn, rounds) = (self.timeouts, Arc::clone(&self.turn), self.round.clone());
         let (mut caller, outcome) = oneshot::channel();
         let mut current = rounds.subscribe();
         let attempting = async move {

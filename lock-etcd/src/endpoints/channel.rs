@@ -18,25 +18,25 @@ pub(super) async fn connect(url: &str, options: ConnectOptions, tls: Option<Adju
     if url.starts_with("https://") && !lock_core::tls::install_provider() {
         return Err(ClientError::InvalidArgs(lock_core::tls::NO_PROVIDER.to_owned()));
     }
-    // For the others, the library decides which TLS to use. A channel of our own would always use rustls.
+    // Otherwise the library chooses the TLS implementation, because our own channel would always use rustls.
     if url.starts_with("http://") || tls.is_some() {
         let adjust = tls.unwrap_or_else(|| Box::new(|endpoint| endpoint.executor(Yielding)));
-        Client::connect_with_balanced_channel([url], Some(options), SharedChannel(adjust)).await
+        Client::connect_with_balanced_channel([url], Some(options), ChannelBuilder(adjust)).await
     } else {
         Client::connect([url], Some(options)).await
     }
 }
 
 /// The library's own channel, with another executor or another check of certificates.
-struct SharedChannel(Adjust);
+struct ChannelBuilder(Adjust);
 
-impl BalancedChannelBuilder for SharedChannel {
+impl BalancedChannelBuilder for ChannelBuilder {
     type Error = ConnectError;
 
     fn balanced_channel(self, size: usize) -> Result<(Channel, mpsc::Sender<Change<Uri, Endpoint>>), ConnectError> {
         let (connection, endpoints) = Connection::balance_channel(size);
         let (changes, mut received) = mpsc::channel(size);
-        // Ends when the client has named its endpoint and is dropped.
+        // This task ends when the client drops the sender `changes`.
         tokio::spawn(async move {
             while let Some(change) = received.recv().await {
                 let change = match change {
@@ -52,8 +52,8 @@ impl BalancedChannelBuilder for SharedChannel {
     }
 }
 
-/// Spawns the tasks of a connection so that they let other tasks run first. One of them writes to the socket, but they
-/// cannot be told apart.
+/// Spawns the tasks of a connection so that they let other tasks run first. Only the task that writes to the socket
+/// needs this, but an executor cannot identify that task.
 struct Yielding;
 
 impl Executor<BoxFuture<'static, ()>> for Yielding {

@@ -17,15 +17,15 @@ use super::login;
 use super::managed_client::ManagedClient;
 use super::watch::Watches;
 use crate::error::Failure;
-use crate::options::Limits;
+use crate::options::Timeouts;
 
-/// How error messages name the server of a client that the program provided. It does not expose its endpoints.
+/// How error messages name the server of a client that the program provided. Such a client hides its endpoints.
 const PROVIDED: &str = "the server of the program's client";
 
 pub(crate) struct EndpointClient {
     pub(crate) membership: Arc<Membership>,
     source: Source,
-    limits: Limits,
+    timeouts: Timeouts,
 }
 
 enum Source {
@@ -40,17 +40,17 @@ impl EndpointClient {
         options: ConnectOptions,
         secrets: Option<Secrets>,
         cluster: &Arc<Cluster>,
-        limits: Limits,
+        timeouts: Timeouts,
     ) -> Self {
         let membership = Membership::new(cluster, endpoint.name);
-        let managed = ManagedClient::new(endpoint.url, options, secrets, Arc::clone(&membership), limits);
-        Self { membership, source: Source::Managed(managed), limits }
+        let managed = ManagedClient::new(endpoint.url, options, secrets, Arc::clone(&membership), timeouts);
+        Self { membership, source: Source::Managed(managed), timeouts }
     }
 
-    pub(crate) fn provided(client: Client, cluster: &Arc<Cluster>, limits: Limits) -> Self {
+    pub(crate) fn provided(client: Client, cluster: &Arc<Cluster>, timeouts: Timeouts) -> Self {
         let membership = Membership::new(cluster, PROVIDED.into());
-        let parts = ClientParts::new(Connection::of(client, &membership, None), None, limits);
-        Self { membership, source: Source::Provided(parts), limits }
+        let parts = ClientParts::new(Connection::of(client, &membership, None), None, timeouts);
+        Self { membership, source: Source::Provided(parts), timeouts }
     }
 
     pub(crate) fn name(&self) -> &Arc<str> {
@@ -96,20 +96,21 @@ impl EndpointClient {
         F: Future<Output = Result<T, ClientError>> + Send + 'static,
         T: Answer,
     {
-        let growing = &self.membership.cluster.limit;
-        let (limit, mut has_logged_in) = (growing.grown().unwrap_or(self.limits.request), false);
+        let growing = &self.membership.cluster.request_timeout;
+        let (limit, mut has_logged_in) = (growing.grown().unwrap_or(self.timeouts.request), false);
         let failure = loop {
             let (round, had_time) = (parts.logins.round(), end.remaining() >= limit / 2);
             let mut exchange = Arc::clone(&parts.connection).exchange(request(parts)).boxed();
             let answer = growing.timeout(end.remaining(), &mut exchange).await;
             if matches!(self.source, Source::Provided(_)) {
-                // The end of a request wakes the task of the connection, which tokio reserves for this worker. If the
-                // caller blocks next, that task is stuck, and we cannot replace it. A newer task takes its place.
+                // A finished request wakes the connection's task. Tokio puts that task into this worker's LIFO slot,
+                // where no other worker can steal it. If the caller then blocks, the connection is stuck, and we cannot
+                // replace a provided client. Spawning an empty task pushes the connection's task out of the slot.
                 drop(tokio::spawn(async {}));
             }
             match answer {
                 Ok(Ok(answer)) => return Ok(answer),
-                // The refusal may be meant for the user that another caller has just replaced.
+                // Another caller has logged in meanwhile, so the refusal may apply only to the previous user.
                 Ok(Err(failure)) if parts.logins.round() != round && failure.is_rejection() && !failure.is_full() => {
                     continue;
                 }
@@ -121,10 +122,10 @@ impl EndpointClient {
                     if had_time || waited >= limit {
                         parts.connection.mark_silent();
                     }
-                    break Failure::Limit(limit.max(waited));
+                    break Failure::Timeout(limit.max(waited));
                 }
             }
-            // In a box, because every request would carry the space for this future.
+            // Boxed, so that this rarely used future does not enlarge the future of every request.
             match timeout(end.remaining(), parts.log_in(round).boxed()).await {
                 Ok(Ok(())) => {}
                 Ok(Err(failure)) => break failure.of_unknown_cluster(),
@@ -133,17 +134,17 @@ impl EndpointClient {
         };
         if failure.is_unidentified() {
             parts.connection.mark_replaced();
-        } else if failure.is_of_transport()
+        } else if failure.is_transport_error()
             && parts.secrets.as_ref().is_some_and(|secrets| login::has_certificates(&secrets.current()))
         {
-            // The library reconnects with the certificates that it was created with.
+            // The library would reconnect with the old certificates. A new client gets the current ones.
             parts.connection.mark_silent();
         }
         Err(failure)
     }
 
-    /// Connects, and asks which cluster the endpoint leads to. A member answers even without a leader, so that another
-    /// cluster is not the only one to answer during an election. The caller must limit the wait.
+    /// Connects, and asks which cluster the endpoint leads to. This also works at a member without a leader. Otherwise
+    /// only a wrong cluster would answer while ours holds an election. The caller must limit the wait.
     pub(crate) async fn identify(&self) -> Result<ResponseHeader, Failure> {
         let read_header = async |client: Client| {
             let mut answer = self.membership.cluster.read_locally(&client).await?;
@@ -158,7 +159,7 @@ impl EndpointClient {
         }
     }
 
-    /// Ends the connection of this runtime and its watches, if we can create the client again.
+    /// Ends the connection of this runtime and its watches. Does nothing to a provided client.
     pub(crate) fn disconnect(&self) {
         if let Source::Managed(managed) = &self.source {
             managed.disconnect();
@@ -166,7 +167,7 @@ impl EndpointClient {
     }
 }
 
-/// A connection, its watches, the heartbeat that proves it for waiters, and its logins.
+/// A connection with its watches and logins, and the heartbeat that shows waiters that the connection is alive.
 pub(crate) struct ClientParts {
     pub(crate) connection: Arc<Connection>,
     pub(crate) watches: Watches,
@@ -176,8 +177,8 @@ pub(crate) struct ClientParts {
 }
 
 impl ClientParts {
-    pub(crate) fn new(connection: Connection, secrets: Option<Secrets>, limits: Limits) -> Arc<Self> {
-        let logins = Attempts::new(limits);
+    pub(crate) fn new(connection: Connection, secrets: Option<Secrets>, timeouts: Timeouts) -> Arc<Self> {
+        let logins = Attempts::new(timeouts);
         Arc::new(Self {
             connection: Arc::new(connection),
             watches: Watches::default(),

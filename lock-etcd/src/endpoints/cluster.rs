@@ -21,13 +21,13 @@ pub(crate) struct Cluster {
     pub(crate) id: OnceLock<u64>,
     /// A key that every client of these locks may read. It need not exist.
     pub(crate) probe_key: String,
-    /// One for all members, because each request waits for their leader.
-    pub(crate) limit: RequestLimit,
+    /// All members share one request timeout, because every request waits for the same leader.
+    pub(crate) request_timeout: RequestLimit,
 }
 
 impl Cluster {
-    pub(crate) fn new(id: Option<u64>, probe_key: String, limit: RequestLimit) -> Arc<Self> {
-        Arc::new(Self { id: id.map_or_else(OnceLock::new, OnceLock::from), probe_key, limit })
+    pub(crate) fn new(id: Option<u64>, probe_key: String, request_timeout: RequestLimit) -> Arc<Self> {
+        Arc::new(Self { id: id.map_or_else(OnceLock::new, OnceLock::from), probe_key, request_timeout })
     }
 
     /// Reads from the member's own state. The key is new each time, because a proxy may cache such reads.
@@ -39,15 +39,15 @@ impl Cluster {
     /// Fails if the client leads to `etcd grpc-proxy`, which answers our keep-alives with the replies to its own, or
     /// even with the time that a lease has left.
     ///
-    /// This asks to watch an empty range, which needs no right and changes nothing. A member names its cluster when it
-    /// refuses. The proxy refuses by itself, and names none (`recvLoop` in `grpcproxy/watch.go`).
+    /// This asks to watch an empty range, which needs no permission and changes nothing. A member's refusal contains
+    /// its cluster id. The proxy refuses the watch itself, without a cluster id (`recvLoop` in `grpcproxy/watch.go`).
     ///
-    /// Each connection begins with this, so it also measures how slow the member is.
+    /// Every new connection runs this check, so the check also measures the member's latency.
     pub(crate) async fn refuse_grpc_proxy(&self, client: &Client) -> Result<(), Failure> {
         let empty = WatchOptions::new().with_range(&*self.probe_key);
         let refusal = async { client.watch_client().watch(&*self.probe_key, Some(empty)).await?.message().await };
         let began = Instant::now();
-        match refusal.await.inspect(|_| self.limit.note_login(began.elapsed())) {
+        match refusal.await.inspect(|_| self.request_timeout.note_login(began.elapsed())) {
             Ok(Some(refusal)) if refusal.header().map_or(0, ResponseHeader::cluster_id) == 0 => Err(Failure::GrpcProxy),
             Err(error) if !is_from_server(&error) => Err(Failure::Connect(error)),
             _ => Ok(()),

@@ -23,12 +23,13 @@ pub(crate) struct Connection {
     pub(crate) kv: KvClient,
     pub(crate) lease: LeaseClient,
     pub(crate) watch: WatchClient,
-    /// A permit for each stream that stays open while it waits for a later one. Such streams could use up all.
+    /// Caps the keep-alive streams that stay open while they wait for a read. Without a limit, they could use all
+    /// streams of the connection, and no read could start.
     pub(crate) waiting_streams: Semaphore,
     /// Fired when this connection is replaced. None for a client that the program provided, because we cannot create it
     /// again.
     pub(crate) replaced: Option<LossSignal>,
-    is_wrong: AtomicBool,
+    is_unusable: AtomicBool,
     membership: Arc<Membership>,
 }
 
@@ -43,7 +44,7 @@ impl Connection {
             watch: watch.max_decoding_message_size(usize::MAX),
             waiting_streams: Semaphore::new(WAITING_STREAMS),
             replaced,
-            is_wrong: AtomicBool::new(false),
+            is_unusable: AtomicBool::new(false),
             membership: Arc::clone(membership),
         }
     }
@@ -57,9 +58,9 @@ impl Connection {
         self: Arc<Self>,
         request: impl Future<Output = Result<T, ClientError>> + Send,
     ) -> Result<T, Failure> {
-        // In a box, because every request would carry the space for this future.
+        // Boxed, so that this rarely used future does not enlarge the future of every request.
         let probe = || self.probe().boxed();
-        // A restored cluster has our leases. Our keep-alives would keep its copies of our locks alive.
+        // Check the cluster first. A restored cluster has copies of our leases, which we must not keep alive.
         if self.membership.is_refused() {
             probe().await.map_err(Failure::of_unknown_cluster)?;
         }
@@ -67,8 +68,8 @@ impl Connection {
             Ok(answer) => return self.check(answer.origin()).map(|()| answer),
             Err(error) => Failure::from(error),
         };
-        // An error such as "lease not found" has no header. If the endpoint changes its cluster before the probe, as a
-        // load balancer over two clusters can, the error counts. That can cost a lock, but grants none.
+        // An error such as "lease not found" has no cluster id, so a probe checks where it came from. A load balancer
+        // over two clusters can make us accept the wrong cluster's error. We may then lose a lock, but never gain one.
         if failure.is_refusal() {
             probe().await.map_err(Failure::of_unknown_cluster)?;
         }
@@ -88,14 +89,14 @@ impl Connection {
         self.check(answer.header())
     }
 
-    /// Makes the next request open a new connection, if we can create the client again.
+    /// Makes the next request open a new connection, unless the program provided the client.
     pub(crate) fn mark_replaced(&self) {
-        self.is_wrong.store(true, Ordering::Relaxed);
+        self.is_unusable.store(true, Ordering::Relaxed);
         self.mark_silent();
     }
 
-    /// The same, because a firewall may have dropped this connection without a reset. It is used again if it answers
-    /// before the new one.
+    /// Makes the next request open a new connection, because a firewall may have dropped this one without a reset. This
+    /// connection is still used if it answers before the new one.
     pub(crate) fn mark_silent(&self) {
         if let Some(replaced) = &self.replaced {
             replaced.fire();
@@ -103,8 +104,8 @@ impl Connection {
     }
 
     /// Whether the connection must not be used again, even if it answers.
-    pub(crate) fn is_wrong(&self) -> bool {
-        self.is_wrong.load(Ordering::Relaxed)
+    pub(crate) fn is_unusable(&self) -> bool {
+        self.is_unusable.load(Ordering::Relaxed)
     }
 
     pub(crate) async fn until_replaced(&self) {
@@ -119,7 +120,7 @@ impl Connection {
     }
 }
 
-/// The result of a request. Only requests with such a result can be sent, so none can miss the check of its cluster.
+/// The result of a request. Every result must implement this trait, so no request can skip the cluster check.
 pub(crate) trait Answer: Send + 'static {
     /// The header, which names the cluster that has answered.
     fn origin(&self) -> Option<&ResponseHeader>;

@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use super::connection::Connection;
 use crate::error::explain;
 
-/// The proof that one connection is alive.
+/// Probes one connection regularly while waiters depend on its watches.
 #[derive(Debug, Default)]
 pub(crate) struct Heartbeat {
     signal: Arc<Signal>,
@@ -18,7 +18,8 @@ pub(crate) struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Returns the signal that proves the connection, for one waiter. While a waiter holds it, a task renews the proof.
+    /// Returns the signal that shows a waiter that the connection is alive. A task sends probes while any waiter holds
+    /// the signal.
     ///
     /// Call this again for each watch, because the task ends with the runtime on which it was started. If the
     /// connection does not answer, the task replaces it.
@@ -26,7 +27,7 @@ impl Heartbeat {
         let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
         if task.as_ref().is_none_or(JoinHandle::is_finished) {
             let signal = Arc::downgrade(&self.signal);
-            *task = Some(tokio::spawn(prove_regularly(signal, Arc::clone(connection), limit)));
+            *task = Some(tokio::spawn(probe_regularly(signal, Arc::clone(connection), limit)));
         }
         Arc::clone(&self.signal)
     }
@@ -40,9 +41,9 @@ impl Drop for Heartbeat {
     }
 }
 
-/// Probes the connection at regular intervals while there are waiters. The probe goes through the leader. So a member
-/// that has lost its leader, and sends no events to its watches, cannot prove anything.
-async fn prove_regularly(signal: Weak<Signal>, connection: Arc<Connection>, limit: Duration) {
+/// Probes the connection at regular intervals while there are waiters. The probe goes through the leader. So it fails
+/// at a member that has lost its leader, whose watches receive no events either.
+async fn probe_regularly(signal: Weak<Signal>, connection: Arc<Connection>, limit: Duration) {
     while !connection.is_replaced() {
         tokio::time::sleep(PROOF_INTERVAL).await;
         let Some(signal) = signal.upgrade() else { return };
@@ -51,10 +52,10 @@ async fn prove_regularly(signal: Weak<Signal>, connection: Arc<Connection>, limi
             continue;
         }
         let sent_at = Moment::now();
-        let growing = &connection.cluster().limit;
+        let growing = &connection.cluster().request_timeout;
         match growing.timeout(limit, connection.probe()).await {
             Ok(Ok(())) => signal.prove(sent_at, growing.grown().unwrap_or(limit)),
-            // The last proof expires when this answer is overdue.
+            // Waiters need no notification, because the signal's last proof expires by itself.
             Ok(Err(failure)) => {
                 let error = explain(failure, "watch");
                 tracing::debug!(%error, "a connection with watches does not answer");

@@ -29,8 +29,8 @@ use tokio::time::Instant;
 
 use super::connection::{Answer, Connection};
 
-/// How many reads may go to other members than the keep-alive, behind a proxy that balances each request.
-const READS: usize = 16;
+/// How often a read and a keep-alive are sent until both reach the same member. A proxy may balance each request.
+const MAX_READS: usize = 16;
 
 /// A keep-alive that was answered.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +66,7 @@ pub(super) async fn send(connection: &Connection, id: i64) -> Result<Reply, Clie
         return Ok(reply);
     }
     let _permit = connection.waiting_streams.acquire().await;
-    send_after_read(connection, probe_key, id, READS).await
+    send_after_read(connection, probe_key, id, MAX_READS).await
 }
 
 async fn send_after_read(
@@ -82,8 +82,8 @@ async fn send_after_read(
     // first, because it would wait for ever if that stream were the last one that the server allows.
     let (mut read, opened) = join(kv.get(probe_key, count()), lease.keep_alive(id)).await;
     let (mut keeper, mut replies) = opened?;
-    // If the caller has given up, the second round trip would show a slow cluster too late.
-    connection.cluster().limit.note_delay(began.elapsed());
+    // Record the delay after this first round trip, so that the timeout grows early if the cluster is slow.
+    connection.cluster().request_timeout.note_delay(began.elapsed());
     let mut reads = 1;
     loop {
         let reader = read?.header().map_or(0, ResponseHeader::member_id);

@@ -26,7 +26,7 @@ pub(crate) async fn connect(
     channel::connect(url, options, tls).await.map_err(|error| match error {
         ClientError::TransportError(_) if has_certificates(&login) => Failure::Secrets(
             "have certificates that cannot be used",
-            "give the authority, the certificate and its own key in PEM, without a passphrase",
+            "give the CA certificate, the client certificate and its key in PEM, without a passphrase",
         ),
         error => Failure::Connect(error),
     })
@@ -52,7 +52,7 @@ async fn reload(secrets: Option<&Secrets>) -> Login {
     }
 }
 
-/// The client's options do not show their user or password, so neither can complete the other.
+/// The secrets need both user and password, because a missing part cannot be read from `ConnectOptions`.
 fn user(login: &Login) -> Result<Option<(String, String)>, Failure> {
     match (login.user(), login.password()) {
         (Some(user), Some(password)) => Ok(Some((user.to_owned(), password.to_owned()))),
@@ -66,13 +66,14 @@ fn with_certificates(options: ConnectOptions, login: &Login) -> Result<(ConnectO
     use etcd_client::{Certificate, Identity, TlsOptions};
     use lock_core::tls::{certificates, verifier};
 
-    // Only `Debug` shows the options for TLS. Their parts cannot be kept, so they may only trust the system.
+    // Our TLS options replace the program's, which only `Debug` shows. So that no setting is lost silently, the
+    // program's options must be absent or only trust the system's CAs.
     let shown = |options: ConnectOptions| format!("{:?}", options.with_user("", ""));
     let (own, system) = (shown(options.clone()), TlsOptions::new().with_enabled_roots());
     if own != shown(options.clone().with_tls(system)) && !own.contains(" tls: None") {
         return Err(Failure::Secrets(
             "have certificates that would replace all of the client's options for TLS",
-            "remove those options, and put the authority and the certificate into the secrets",
+            "remove those options, and put the CA certificate and the client certificate into the secrets",
         ));
     }
     let mut tls = TlsOptions::new();
@@ -81,7 +82,8 @@ fn with_certificates(options: ConnectOptions, login: &Login) -> Result<(ConnectO
     }
     let Some(authority) = login.authority() else { return Ok((options.with_tls(tls.with_enabled_roots()), None)) };
     let options = options.with_tls(tls.clone().ca_certificate(Certificate::from_pem(authority)));
-    // The library takes no verifier. It reports unusable certificates first, and its stricter check stays otherwise.
+    // The library has no option for a verifier, so we set ours on each endpoint. The library reports unusable
+    // certificates before that. If our verifier cannot be set, the library's stricter check applies.
     let adjust = certificates(authority.as_bytes()).and_then(verifier).map(|verifier| -> Adjust {
         Box::new(move |endpoint| {
             endpoint.clone().tls_config_with_verifier(tls.clone(), std::sync::Arc::clone(&verifier)).unwrap_or(endpoint)

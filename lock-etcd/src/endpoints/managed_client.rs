@@ -18,7 +18,7 @@ use super::connection::Connection;
 use super::login;
 use crate::diagnosis::is_from_server;
 use crate::error::Failure;
-use crate::options::Limits;
+use crate::options::Timeouts;
 
 pub(crate) struct ManagedClient {
     connector: Arc<Connector>,
@@ -31,10 +31,11 @@ impl ManagedClient {
         options: ConnectOptions,
         secrets: Option<Secrets>,
         membership: Arc<Membership>,
-        limits: Limits,
+        timeouts: Timeouts,
     ) -> Self {
-        let connector = Arc::new(Connector { url, options, secrets, membership, limits, connected: Mutex::default() });
-        Self { connector, connecting: Attempts::new(limits) }
+        let connector =
+            Arc::new(Connector { url, options, secrets, membership, timeouts, connected: Mutex::default() });
+        Self { connector, connecting: Attempts::new(timeouts) }
     }
 
     /// Returns the connection of this runtime, and connects if there is none.
@@ -79,25 +80,25 @@ struct Connector {
     options: ConnectOptions,
     secrets: Option<Secrets>,
     membership: Arc<Membership>,
-    limits: Limits,
+    timeouts: Timeouts,
     /// By runtime, because a connection makes progress only while its own runtime runs.
     connected: Mutex<HashMap<runtime::Id, Connected>>,
 }
 
 impl Connector {
-    /// Opens a new connection, and asks the silent one again at the same time. The first that answers is used, because
-    /// the member may have been slow only for a moment, and may accept no new connection or login.
+    /// Opens a new connection, and retries the unresponsive one at the same time. The first that answers is used,
+    /// because the member may have been slow only for a moment, and may accept no new connection or login.
     async fn connect(self: Arc<Self>) -> Result<(), Failure> {
         let client = match select(self.revive().boxed(), self.open().boxed()).await {
             Either::Left((Some(client), _)) | Either::Right((Ok(client), _)) => client,
             Either::Left((None, opening)) => opening.await?,
             Either::Right((Err(failure), reviving)) => {
-                // Soon enough for the caller to learn the reason and to try another endpoint.
-                timeout(self.limits.request / 4, reviving).await.ok().flatten().ok_or(failure)?
+                // Wait only briefly, so that the caller has time to receive the error and try another endpoint.
+                timeout(self.timeouts.request / 4, reviving).await.ok().flatten().ok_or(failure)?
             }
         };
         let connection = Connection::of(client, &self.membership, Some(LossSignal::new()));
-        let parts = ClientParts::new(connection, self.secrets.clone(), self.limits);
+        let parts = ClientParts::new(connection, self.secrets.clone(), self.timeouts);
         let connected = Connected { parts, runtime_task: tokio::spawn(std::future::pending()) };
         let mut all = self.connected();
         all.retain(|_, connected| connected.may_work());
@@ -147,7 +148,7 @@ struct Connected {
 
 impl Connected {
     fn may_work(&self) -> bool {
-        !self.runtime_task.is_finished() && !self.parts.connection.is_wrong()
+        !self.runtime_task.is_finished() && !self.parts.connection.is_unusable()
     }
 }
 

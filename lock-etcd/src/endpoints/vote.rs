@@ -10,7 +10,7 @@ use lock_core::backend::timeout;
 
 use super::client::EndpointClient;
 use crate::error::Failure;
-use crate::options::Limits;
+use crate::options::Timeouts;
 
 /// The cluster that the endpoints have chosen.
 pub(crate) struct Vote {
@@ -20,21 +20,21 @@ pub(crate) struct Vote {
 }
 
 impl Vote {
-    /// Asks all endpoints at once. A cluster wins as soon as more than half of them name it. With fewer, it wins only
-    /// if each other endpoint is down or silent. The first answer may take until `end`, and the others one request limit
-    /// longer than the first.
-    pub(crate) async fn take(clients: &[EndpointClient], limits: Limits, mut end: Moment) -> Result<Self, Failure> {
+    /// Asks all endpoints at once. A cluster wins as soon as more than half of them name it. Without a majority, it
+    /// wins only if all other endpoints are down or silent. Waits until `end` for the first answer, and then for at
+    /// most one request timeout.
+    pub(crate) async fn take(clients: &[EndpointClient], timeouts: Timeouts, mut end: Moment) -> Result<Self, Failure> {
         let mut pending = FuturesUnordered::new();
         for (at, client) in clients.iter().enumerate() {
             pending.push(client.identify().map(move |answer| (at, answer)));
         }
         let name = |at: usize| Arc::clone(clients[at].name());
         let (mut answers, mut failures) = (Vec::new(), Vec::new());
-        let (mut silent, mut limit): (Vec<_>, _) = ((0..clients.len()).collect(), limits.connect);
+        let (mut silent, mut limit): (Vec<_>, _) = ((0..clients.len()).collect(), timeouts.connect);
         while let Ok(Some((at, answer))) = timeout(end.remaining(), pending.next()).await {
             silent.retain(|other| *other != at);
             if answer.as_ref().err().is_none_or(Failure::is_rejection) {
-                (end, limit) = (end.min(Moment::now().saturating_add(limits.request)), limits.request);
+                (end, limit) = (end.min(Moment::now().saturating_add(timeouts.request)), timeouts.request);
             }
             match answer {
                 Ok(header) => {
@@ -51,7 +51,7 @@ impl Vote {
             clients[at].disconnect();
             failures.push((name(at), Failure::NotConnected(limit)));
         }
-        // The members of a cluster have the same users. So one that denies access disagrees with one that answers.
+        // All members have the same users. So if only some endpoints deny access, they may be of different clusters.
         if answers.is_empty() || failures.iter().any(|(_, failure)| failure.is_rejection()) {
             return Err(Failure::of_all(failures));
         }

@@ -1,5 +1,5 @@
-//! The watches of a connection. They share one stream, because servers and proxies limit the number of streams, and
-//! all who watch the same keys share one watch.
+//! The watches of a connection. They share one stream, because servers and proxies limit the number of streams.
+//! Subscribers to the same keys share one watch.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 
 use super::connection::{Answer, Connection};
-use crate::diagnosis::is_about_token;
+use crate::diagnosis::is_stale_token;
 
 /// How many unread events a subscription may have. One more ends it.
 const BACKLOG: usize = 1_024;
@@ -46,15 +46,15 @@ impl Watched {
 
 #[derive(Clone, Debug)]
 pub(crate) enum WatchEvent {
-    /// Each deletion after `revision` follows. The server has confirmed the request that was sent at `sent_at`.
+    /// The server has confirmed the watch, which was requested at `sent_at`. It reports each deletion after `revision`.
     Started {
         revision: i64,
         sent_at: Moment,
     },
     Deleted(Arc<WatchResponse>),
-    /// Nothing follows, but the same endpoint can serve a new watch.
+    /// The watch has ended, but the same endpoint can serve a new watch.
     Ended,
-    /// Nothing follows, because of the endpoint or the connection.
+    /// The watch has ended, because the endpoint or the connection has failed.
     Failed(Option<Status>),
 }
 
@@ -77,7 +77,7 @@ impl Answer for ActiveWatch {
 /// The stream of one connection, while it has subscriptions.
 #[derive(Default)]
 pub(crate) struct Watches {
-    /// By runtime, because several may share a provided client, and a task makes progress only while its own runs.
+    /// One stream for each runtime that uses the client, because a task makes progress only while its runtime runs.
     streams: Mutex<HashMap<runtime::Id, Weak<Stream>>>,
 }
 
@@ -99,7 +99,7 @@ impl Watches {
     }
 }
 
-/// One use of a watch. The watch ends with its last subscription, and so does the stream.
+/// One use of a watch. A watch ends with its last subscription, and a stream with its last watch.
 pub(crate) struct Subscription {
     stream: Arc<Stream>,
     id: i64,
@@ -237,7 +237,7 @@ struct Table {
 struct Watch {
     watched: Watched,
     sent_at: Moment,
-    /// The revision of the last message. A new subscription has missed all up to it.
+    /// The revision of the last message. A new subscription has missed all events up to this revision.
     revision: Option<i64>,
     subscribers: Vec<mpsc::Sender<WatchEvent>>,
 }
@@ -291,12 +291,12 @@ impl Table {
     /// Passes a message to its subscribers. Returns the last event if the stream must end.
     fn deliver(&mut self, message: WatchResponse) -> Option<WatchEvent> {
         let watch = self.watches.get_mut(&message.watch_id());
-        // A refusal names no watch. A stream keeps its first login token, so only a new one can do better.
+        // A refusal has no watch id, and a stream keeps its first auth token. So the whole stream must be replaced.
         if message.canceled() && (message.created() || watch.is_some()) {
             let reason = message.cancel_reason();
             tracing::debug!(reason, "the server has cancelled a watch");
-            // Old servers call an expired token a missing permission.
-            let may_work = self.has_confirmed || is_about_token(reason);
+            // Old servers report an expired token as a missing permission.
+            let may_work = self.has_confirmed || is_stale_token(reason);
             return Some(if may_work { WatchEvent::Ended } else { WatchEvent::Failed(None) });
         }
         if message.created() {

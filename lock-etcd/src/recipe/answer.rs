@@ -24,7 +24,7 @@ pub(crate) enum Position {
 }
 
 impl Position {
-    /// The position of our key, which has this create `revision`, if `before` was just before it at `seen_at`.
+    /// The position of our key, which has this create `revision`. `before` is the preceding key at revision `seen_at`.
     pub(super) fn after(before: Option<&KeyValue>, revision: i64, seen_at: i64) -> Self {
         match before {
             Some(before) => Self::Behind {
@@ -36,7 +36,7 @@ impl Position {
     }
 }
 
-/// What is in the way of our key, as read at this revision.
+/// What a waiter waits for, as read at the revision `seen_at`.
 #[derive(Debug)]
 pub(crate) struct Predecessor {
     pub(super) awaited: Awaited,
@@ -46,10 +46,10 @@ pub(crate) struct Predecessor {
 /// The deletions without which a waiter cannot get the lock.
 #[derive(Clone, Debug)]
 pub(super) enum Awaited {
-    /// That of this key.
+    /// The deletion of this key.
     Key(Vec<u8>),
-    /// So many `deletions` of `holds` that were created `before` this revision.
-    Room { holds: Range, before: i64, deletions: usize },
+    /// This number of `deletions` among the keys in `holds` whose create revision is below `before`.
+    FreePermit { holds: Range, before: i64, deletions: usize },
 }
 
 /// How a wait ended.
@@ -76,7 +76,6 @@ pub(super) enum Refusal {
 }
 
 impl Refusal {
-    /// Reads from the answer why the claim could not enter the queue.
     pub(super) fn read(answer: &TxnResponse, claim: ClaimId) -> Result<Self, Failure> {
         let reads: Vec<_> = answer.op_responses().into_iter().filter_map(read_answer).collect();
         let [tombstone, own, ..] = &reads[..] else {
@@ -86,14 +85,14 @@ impl Refusal {
             return Ok(Self::Abandoned);
         }
         Ok(match own.kvs().first() {
-            Some(found) if keys::is_of(claim, found.value()) => Self::AlreadyQueued(found.clone()),
+            Some(found) if keys::belongs_to(claim, found.value()) => Self::AlreadyQueued(found.clone()),
             Some(_) => Self::KeyInUse,
             None => Self::NoKey,
         })
     }
 }
 
-/// The keys of the queue, which a transaction that has succeeded reads last.
+/// The keys of the queue, from the last read of a successful transaction.
 pub(super) fn queue(answer: &TxnResponse) -> Result<GetResponse, Failure> {
     answer
         .op_responses()

@@ -1,6 +1,6 @@
 //! Chooses the key that each claim of this client uses in a queue.
 //!
-//! etcd keeps a deleted key in its index until the next compaction, and every read of a queue passes over it. With a
+//! etcd keeps a deleted key in its index until the next compaction, and every read of a queue has to skip it. With a
 //! new key for each claim, each past holder would slow down an acquire. So a client has one common key per queue and
 //! uses it for one claim after another. Only a claim that finds the common key in use gets a separate key.
 //!

@@ -72,7 +72,8 @@ impl GrantState {
         self.attachment().modified
     }
 
-    /// Notes that a request is about to move the key to another lease, and that its reply may be lost.
+    /// Notes that a request is about to move the key to another lease, and that its reply may be lost. Returns whether
+    /// the grant did not use that lease yet.
     pub(crate) fn note_possible_move(&self, used: &LeaseUse) -> bool {
         let subscriptions = LossSubscription::new(LeaseUse::of(used), &self.signal);
         let mut attachment = self.attachment();

@@ -6,8 +6,8 @@
 //! writers, however large its group is.
 //!
 //! A claim behind writers watches the nearest writer, whose release therefore admits all readers at once. A permit that
-//! waits for room watches all holds, and checks its position only when enough older keys are deleted. So a release
-//! sends an event to each client with waiting permits, but few of those permits send a request.
+//! waits at a full semaphore watches all holds, and checks its position only when enough older keys are deleted. So a
+//! release sends an event to each client with waiting permits, but few of those permits send a request.
 
 use etcd_client::{Compare, CompareOp, GetOptions, GetResponse, TxnOp, TxnResponse};
 use lock_core::Mode;
@@ -18,7 +18,8 @@ use super::{QueueEntry, newest};
 use crate::error::Failure;
 use crate::keys::{Range, Ranges};
 
-/// How many keys beyond its size a waiting permit counts. It checks again when that many are deleted.
+/// How many keys a waiting permit reads beyond its semaphore's size. If more keys precede it, the permit checks its
+/// position again after about this many deletions.
 const LOOKAHEAD: i64 = 64;
 
 /// The entry of a reader or a permit.
@@ -30,9 +31,9 @@ pub(super) struct SharedEntry<'a> {
 }
 
 /// The keys before a claim, as far as its mode depends on them.
-struct Survey {
+struct OlderKeys {
     nearest_writer: Option<Vec<u8>>,
-    /// The readers and permits. A reader does not count them, and a permit may stop above its size.
+    /// The number of readers and permits. A reader does not count them, and a permit may stop counting above its size.
     others: usize,
     seen_at: i64,
 }
@@ -50,10 +51,10 @@ impl<'a> SharedEntry<'a> {
         if !answer.succeeded() {
             return self.entry.after_refusal(&answer).await;
         }
-        let mut survey = self.survey(&answer, count)?;
+        let mut older_keys = self.older_keys(&answer, count)?;
         // The count includes our key.
-        survey.others = survey.others.saturating_sub(1);
-        Ok(self.position(survey, revision(&answer)?))
+        older_keys.others = older_keys.others.saturating_sub(1);
+        Ok(self.position(older_keys, revision(&answer)?))
     }
 
     /// Step 1 of a try. It puts no key if the lock is busy, because that key would use up a permit until it is deleted,
@@ -68,9 +69,9 @@ impl<'a> SharedEntry<'a> {
         if answer.succeeded() {
             return Ok(Position::Admitted { revision: revision(&answer)? });
         }
-        let survey = self.survey(&answer, count)?;
+        let older_keys = self.older_keys(&answer, count)?;
         match Refusal::read(&answer, self.entry.claim.id)? {
-            Refusal::KeyInUse | Refusal::NoKey if !survey.admits(self.entry.claim.mode) => Ok(Position::NotQueued),
+            Refusal::KeyInUse | Refusal::NoKey if !older_keys.admits(self.entry.claim.mode) => Ok(Position::NotQueued),
             // If another claim is faster, the caller deletes our key again.
             Refusal::NoKey => self.enter().await,
             _ => self.entry.after_refusal(&answer).await,
@@ -84,7 +85,7 @@ impl<'a> SharedEntry<'a> {
         let holds = |size| older(GetOptions::new().with_keys_only().with_limit(i64::from(size) + LOOKAHEAD));
         let reads = self.reads(&older(newest(1)), self.size.map(holds));
         let Some(answer) = self.entry.read_if_queued(revision, &reads).await? else { return Ok(Position::Gone) };
-        Ok(self.position(self.survey(&answer, |holds| holds.kvs().len())?, revision))
+        Ok(self.position(self.older_keys(&answer, |holds| holds.kvs().len())?, revision))
     }
 
     /// Reads the newest writers. For a permit, also counts all holds.
@@ -100,11 +101,11 @@ impl<'a> SharedEntry<'a> {
     }
 
     /// Evaluates the answers to [`reads`](Self::reads), with which the transaction ends.
-    fn survey(&self, answer: &TxnResponse, count: fn(&GetResponse) -> usize) -> Result<Survey, Failure> {
+    fn older_keys(&self, answer: &TxnResponse, count: fn(&GetResponse) -> usize) -> Result<OlderKeys, Failure> {
         let reads = last_reads(answer, self.ranges.writers.len() + usize::from(self.size.is_some()))?;
         let (writers, holds) = reads.split_at(self.ranges.writers.len());
         let nearest = writers.iter().flat_map(GetResponse::kvs).max_by_key(|writer| writer.create_revision());
-        Ok(Survey {
+        Ok(OlderKeys {
             nearest_writer: nearest.map(|writer| writer.key().to_owned()),
             others: holds.first().map_or(0, count),
             seen_at: revision(answer)?,
@@ -112,20 +113,20 @@ impl<'a> SharedEntry<'a> {
     }
 
     /// The position of our key, which has this create revision.
-    fn position(&self, survey: Survey, revision: i64) -> Position {
-        if survey.admits(self.entry.claim.mode) {
+    fn position(&self, older_keys: OlderKeys, revision: i64) -> Position {
+        if older_keys.admits(self.entry.claim.mode) {
             return Position::Admitted { revision };
         }
-        let awaited = survey.nearest_writer.map_or_else(
+        let awaited = older_keys.nearest_writer.map_or_else(
             // Holds end in any order, so no single key tells a permit that there is room.
-            || Awaited::Room {
+            || Awaited::FreePermit {
                 holds: self.ranges.holds.clone(),
                 before: revision,
-                deletions: survey.others.saturating_sub(self.size.map_or(0, usize::from)) + 1,
+                deletions: older_keys.others.saturating_sub(self.size.map_or(0, usize::from)) + 1,
             },
             Awaited::Key,
         );
-        Position::Behind { revision, predecessor: Predecessor { awaited, seen_at: survey.seen_at } }
+        Position::Behind { revision, predecessor: Predecessor { awaited, seen_at: older_keys.seen_at } }
     }
 }
 
@@ -133,7 +134,7 @@ fn count(read: &GetResponse) -> usize {
     usize::try_from(read.count()).unwrap_or(usize::MAX)
 }
 
-impl Survey {
+impl OlderKeys {
     fn admits(&self, mode: Mode) -> bool {
         Predecessors { writers: self.nearest_writer.iter().len(), others: self.others }.admit(mode)
     }

@@ -1,4 +1,4 @@
-//! Watches the keys that are in a waiter's way, and tells the waiter when to check its position.
+//! Watches the keys that block a waiter, and tells the waiter when to check its position.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,7 +25,6 @@ pub(super) struct PredecessorWatch<'a> {
     pace: Pace,
 }
 
-/// A watch on what is in our way.
 struct Watch {
     watched: Watched,
     active: ActiveWatch,
@@ -47,11 +46,11 @@ impl<'a> PredecessorWatch<'a> {
         Self { leases, lease, current: None, pace: Pace::new() }
     }
 
-    /// Watches `predecessor`, unless the last watch is on it, and waits until there is something to do.
+    /// Watches `predecessor`, or reuses the current watch, until the waiter must check its position or leave.
     pub(super) async fn wait(&mut self, predecessor: &Predecessor, stop: &Stop) -> Result<NextStep, Failure> {
         let watched = match &predecessor.awaited {
             Awaited::Key(key) => Watched::Key(key.clone()),
-            Awaited::Room { holds, .. } => Watched::Range { start: holds.start.clone(), end: holds.end.clone() },
+            Awaited::FreePermit { holds, .. } => Watched::Range { start: holds.start.clone(), end: holds.end.clone() },
         };
         let mut watch = match self.current.take().filter(|watch| watch.watched == watched) {
             Some(watch) => watch,
@@ -79,12 +78,13 @@ impl<'a> PredecessorWatch<'a> {
             let _turn = tokio::select! {
                 biased;
                 () = self.pace.sleep(&signal, None) => {
-                    // Without a proof, the watch may be dead too.
+                    // If the heartbeat has had no recent answer, the watch may be dead too.
                     return Ok(if signal.is_proven() { NextStep::Check } else { NextStep::CheckAndWatch });
                 }
                 turn = self.leases.turn_when_due(self.lease) => turn?,
             };
-            // The end of the sleep must not drop this request, or another waiter would send it again.
+            // Outside the `select!`, so that the timer cannot cancel this request. Another waiter would have to repeat
+            // it.
             self.leases.keep_alive_now(self.lease).await?;
             // The check proves the keep-alive for all waiters under this lease.
             Ok(NextStep::Check)
@@ -100,7 +100,7 @@ impl<'a> PredecessorWatch<'a> {
             };
             match event {
                 WatchEvent::Deleted(message) => {
-                    let Awaited::Room { before, deletions: needed, .. } = predecessor.awaited else {
+                    let Awaited::FreePermit { before, deletions: needed, .. } = predecessor.awaited else {
                         return Ok(NextStep::CheckAndWatch);
                     };
                     // After a compaction, an event may lack the previous state. An early check does no harm.
@@ -112,7 +112,7 @@ impl<'a> PredecessorWatch<'a> {
                     continue;
                 }
                 WatchEvent::Started { revision, sent_at } => {
-                    signal.prove(sent_at, endpoints.limit());
+                    signal.prove(sent_at, endpoints.request_timeout());
                     if revision > predecessor.seen_at {
                         // Something was written between the read and the start of the watch, and the watch does not
                         // report it.
@@ -120,7 +120,7 @@ impl<'a> PredecessorWatch<'a> {
                     }
                     continue;
                 }
-                // The check replaces a token that the server refuses.
+                // If the server has refused our auth token, the check of the position logs in again.
                 WatchEvent::Ended => {}
                 WatchEvent::Failed(_) => endpoints.rotate(watch.active.at),
             }

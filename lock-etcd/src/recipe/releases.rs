@@ -1,7 +1,7 @@
 //! Lets releases that are ready together share a transaction, which deletes all their keys or none.
 //!
-//! If a key is gone, or the server refuses one of them or so many, each release is sent alone and gets its own answer.
-//! Acquisitions share nothing, because each needs its own revision for its place in the queue.
+//! If a key is gone or the server refuses the transaction, each release is sent alone and gets its own answer.
+//! Acquisitions are never batched, because each needs its own revision for its place in the queue.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -35,11 +35,11 @@ impl Releases {
 async fn send(endpoints: Arc<Endpoints>, keys: Vec<(String, i64)>) -> Vec<Result<bool>> {
     let keys: Vec<_> = keys.iter().map(|(key, revision)| (key.as_bytes(), *revision)).collect();
     let answer = match delete_all(&endpoints, &keys).await {
-        // A full server may have applied it.
+        // A full server may have applied the transaction despite its refusal.
         Err(failure) if failure.is_refusal() && !failure.is_full() => Ok(false),
         answer => answer.map_err(|failure| explain(failure, "release")),
     };
-    // Of two releases of one grant, only the first has ended it.
+    // If the batch releases a grant twice, only the first release reports the deletion.
     let mut seen = HashSet::new();
     keys.iter().map(|key| answer.clone().map(|is_deleted| is_deleted && seen.insert(key))).collect()
 }

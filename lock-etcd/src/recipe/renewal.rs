@@ -17,7 +17,7 @@ use crate::leases::{Leases, fixed_lease_id};
 
 pub(super) type IndexedRenewal = (usize, Result<Renewal>);
 
-/// Renews a batch. The answers have its order.
+/// Renews a batch. The answers are in the order of the batch.
 pub(crate) async fn renew(leases: &Arc<Leases>, batch: &[Renew<'_>]) -> Vec<Result<Renewal>> {
     let mut kept: HashMap<i64, Holders<'_>> = HashMap::new();
     let mut moved = Vec::new();
@@ -112,7 +112,8 @@ impl Move<'_> {
             leases.fixed_lease(fixed_lease_id(state.claim, seconds), seconds).await?
         };
         if new.alive_since() < started {
-            // This must be proven: if the reply to the move is lost, the holder still counts by the old lease.
+            // If the reply to the move is lost, the holder keeps its old deadline while the key has the new lease. So
+            // the new lease must be proven to have its full ttl before the move.
             leases.restart(&new).await?;
         }
         let is_first = state.note_possible_move(&new);
@@ -123,7 +124,7 @@ impl Move<'_> {
             // Nobody watches the lease after the last renewal.
             let puts_marker = !last && !new.is_marked();
             let putting = leases.endpoints.txn(|| {
-                // The last change is compared too, so that a late copy of an older move has no effect.
+                // The mod revision is compared too, so that a late copy of an older move has no effect.
                 let ours = Compare::create_revision(&*state.key, CompareOp::Equal, state.revision);
                 let unchanged = Compare::mod_revision(&*state.key, CompareOp::Equal, modified);
                 let under = PutOptions::new().with_lease(new.id);

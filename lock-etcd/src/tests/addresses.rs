@@ -44,9 +44,9 @@ proptest! {
 }
 
 #[test]
-fn the_addresses_of_a_name_share_the_connect_limit_or_the_programs_own_timeout() {
+fn the_addresses_of_a_name_share_the_connect_timeout_or_the_programs_own_timeout() {
     let mut options = crate::EtcdOptions::new();
-    assert!(format!("{:?}", options.limited_client()).contains("connect_timeout: Some(10s)"));
+    assert!(format!("{:?}", options.client_with_connect_timeout()).contains("connect_timeout: Some(10s)"));
     options.client = options.client.with_connect_timeout(std::time::Duration::from_secs(3));
-    assert!(format!("{:?}", options.limited_client()).contains("connect_timeout: Some(3s)"));
+    assert!(format!("{:?}", options.client_with_connect_timeout()).contains("connect_timeout: Some(3s)"));
 }

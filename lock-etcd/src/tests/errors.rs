@@ -18,13 +18,13 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
 
     let uri = "http://[".parse::<tonic::transport::Uri>().unwrap_err();
     let table = [
-        (Failure::Limit(Duration::from_secs(1)), K::Unavailable, E::Unknown, "not answer within 1s"),
+        (Failure::Timeout(Duration::from_secs(1)), K::Unavailable, E::Unknown, "not answer within 1s"),
         (status(Code::Unavailable, "tcp connect error"), K::Unavailable, E::None, "cannot connect to"),
         (
             status(Code::Unavailable, "error trying to connect: invalid peer certificate: UnknownIssuer"),
             K::Rejected,
             E::None,
-            "trust its authority",
+            "trust its CA",
         ),
         (status(Code::Unknown, "received fatal alert: BadCertificate"), K::Rejected, E::None, "a client certificate"),
         (status(Code::Unavailable, "etcdserver: no leader"), K::Unavailable, E::None, "a majority"),
@@ -59,7 +59,7 @@ fn each_failure_has_its_kind_its_effect_and_a_remedy() {
         (status(Code::InvalidArgument, "too many operations in txn"), K::Rejected, E::None, "--max-txn-ops"),
         (status(Code::ResourceExhausted, "h2 protocol error: calm"), K::Unavailable, E::Unknown, "the connection to"),
         (status(Code::Unavailable, "etcdserver: no leader").after_write(), K::Unavailable, E::Unknown, "a majority"),
-        (Failure::NotConnected(Duration::from_secs(1)), K::Unavailable, E::None, "raise the connect limit"),
+        (Failure::NotConnected(Duration::from_secs(1)), K::Unavailable, E::None, "raise the connect timeout"),
         (ClientError::InvalidUri(uri).into(), K::InvalidInput, E::None, "http://host:2379"),
         (ClientError::InvalidArgs("empty endpoints".into()).into(), K::InvalidInput, E::None, "http://host:2379"),
         (
@@ -152,8 +152,8 @@ fn only_a_refusal_that_can_pass_is_temporary() {
 
 #[test]
 fn a_repeated_lease_grant_is_recognized() {
-    assert!(status(Code::FailedPrecondition, "etcdserver: lease already exists").is_known_lease());
-    assert!(!status(Code::NotFound, "etcdserver: requested lease not found").is_known_lease());
+    assert!(status(Code::FailedPrecondition, "etcdserver: lease already exists").is_existing_lease());
+    assert!(!status(Code::NotFound, "etcdserver: requested lease not found").is_existing_lease());
 }
 
 #[test]
@@ -166,6 +166,6 @@ fn an_error_names_every_endpoint_and_the_last_one_decides() {
          (etcdserver: permission denied); grant readwrite on the prefix of the locks"
     );
     let known = status(Code::FailedPrecondition, "etcdserver: lease already exists");
-    assert!(known.after(Vec::new(), &"a:1".into()).is_known_lease());
+    assert!(known.after(Vec::new(), &"a:1".into()).is_existing_lease());
     assert!(matches!(Failure::LeaseGone.after(Vec::new(), &"a:1".into()), Failure::LeaseGone));
 }

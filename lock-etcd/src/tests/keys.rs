@@ -6,7 +6,9 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::{seeded, text};
-use crate::keys::{Layout, Range, Ranges, common_key, is_of, label, lease_of_marker, mode, separate_key, stem, value};
+use crate::keys::{
+    Layout, Range, Ranges, belongs_to, common_key, label, lease_of_marker, mode, separate_key, stem, value,
+};
 use crate::{EtcdOptions, Names};
 
 const PIECES: &[&str] =
@@ -129,10 +131,11 @@ proptest! {
     ) {
         let claim = ClaimId::from_bits(bits >> zeros);
         let value = value(claim, given.as_deref()).into_bytes();
-        prop_assert!(is_of(claim, &value) && !is_of(ClaimId::from_bits(claim.bits() ^ (1_u128 << other)), &value));
+        prop_assert!(belongs_to(claim, &value));
+        prop_assert!(!belongs_to(ClaimId::from_bits(claim.bits() ^ (1_u128 << other)), &value));
         prop_assert_eq!(label(&value), given);
         let part = &value[..end.min(value.len())];
-        prop_assert_eq!((is_of(claim, part), label(part).is_some()), (part.len() >= 32, part.len() > 32));
+        prop_assert_eq!((belongs_to(claim, part), label(part).is_some()), (part.len() >= 32, part.len() > 32));
     }
 }
 

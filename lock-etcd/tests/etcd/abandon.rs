@@ -6,7 +6,7 @@ use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{acquire, eventually, fixed_claim, renewed_claim};
 
-use crate::fixture::{SHORT_LIMIT, admin, answered, etcd, keys, limited, one, proxy, secs, url};
+use crate::fixture::{SHORT_TIMEOUT, admin, answered, etcd, keys, one, proxy, secs, url, with_timeout};
 
 /// A request of the claim that arrives after the abandon finds the tombstone.
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn an_abandoned_claim_cannot_enter_the_queue() {
 async fn a_late_request_of_an_abandoned_claim_changes_nothing() {
     let play = async |cluster: EtcdCluster, claim| {
         let proxies = [proxy(&cluster), proxy(&cluster)];
-        let etcd = limited(&proxies.each_ref().map(url), SHORT_LIMIT).await;
+        let etcd = with_timeout(&proxies.each_ref().map(url), SHORT_TIMEOUT).await;
         let hold = |proxy: &Proxy| proxy.when(Request::command("Txn").with_part("hasp/a/")).hold_request();
         let held = proxies.each_ref().map(hold);
         let error = etcd.try_acquire(&claim).await.expect_err("the request does not arrive");

@@ -1,4 +1,4 @@
-//! Users and rights, full servers, clients that the program provides, and runtimes that end.
+//! Users and permissions, full servers, clients that the program provides, and runtimes that end.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use lock_testkit::support::{TEST_LIMIT, Waiter, acquire, block_until, fixed_clai
 
 use crate::fixture::{admin, builder, etcd, keys, one, patient, revoke, secs};
 
-/// The rights that the docs name are enough, and the error says which right is missing.
+/// The documented permissions are enough, and the error says which permission is missing.
 #[tokio::test]
-async fn a_user_with_rights_on_the_prefix_can_lock() {
+async fn a_user_with_permissions_on_the_prefix_can_lock() {
     let cluster = one();
     let mut root = admin(&cluster).await;
     root.user_add("root", "r", None).await.unwrap();
@@ -55,7 +55,7 @@ async fn a_user_with_rights_on_the_prefix_can_lock() {
         assert!(error.to_string().contains(message), "{error}");
     }
 
-    // The right is revoked while the lock is held.
+    // The permission is revoked while the lock is held.
     let app = Etcd::connect_with(urls(), patient().with_client(login("app", "secret"))).await.unwrap();
     let held = acquire(&app, &renewed_claim("a", secs(30))).await;
     let root = Client::connect(urls(), Some(login("root", "r"))).await.unwrap();
@@ -68,15 +68,15 @@ async fn a_user_with_rights_on_the_prefix_can_lock() {
 /// A signed token is valid for one state of the users, so a new user invalidates all tokens.
 #[tokio::test]
 async fn a_new_user_causes_no_loss() {
-    let folder = std::env::temp_dir().join(format!("hasp-token-{}", std::process::id()));
-    std::fs::write(&folder, "a key to sign tokens with").unwrap();
-    let token = format!("jwt,priv-key={},sign-method=HS256,ttl=10m", folder.display());
+    let key_file = std::env::temp_dir().join(format!("hasp-token-{}", std::process::id()));
+    std::fs::write(&key_file, "a key to sign tokens with").unwrap();
+    let token = format!("jwt,priv-key={},sign-method=HS256,ttl=10m", key_file.display());
     let cluster = builder().flag("auth-token", &token).start().unwrap();
     let mut root = admin(&cluster).await;
     root.user_add("root", "r", None).await.unwrap();
     root.user_grant_role("root", "root").await.unwrap();
     root.auth_enable().await.unwrap();
-    std::fs::remove_file(&folder).unwrap();
+    std::fs::remove_file(&key_file).unwrap();
     let login = || ConnectOptions::new().with_user("root", "r");
     let etcd = Arc::new(Etcd::connect_with(cluster.urls(), patient().with_client(login())).await.unwrap());
     let held = acquire(&etcd, &renewed_claim("a", secs(30))).await;
@@ -272,7 +272,7 @@ async fn tls_works_with_a_password_and_an_unknown_certificate_is_refused() {
         assert_eq!(etcd.release(&held).await.unwrap(), Release::Released);
     }
 
-    // The system's certificates do not include this authority.
+    // The system's certificates do not include this CA.
     let doubting = ConnectOptions::new().with_user("root", "r");
     let error = Etcd::connect_with(urls.clone(), patient().with_client(doubting)).await.expect_err("not trusted");
     assert_eq!((error.kind(), error.effect()), (ErrorKind::Rejected, Effect::None), "{error}");

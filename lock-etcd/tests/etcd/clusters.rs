@@ -13,7 +13,7 @@ use lock_testkit::support::{acquire, eventually, fixed_claim, renewed_claim, soo
 use lock_testkit::{EtcdCluster, EtcdSnapshot, TempFolder};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::fixture::{SHORT_LIMIT, admin, builder, etcd, keys, one, patient, proxy, renew, revoke, secs, url};
+use crate::fixture::{SHORT_TIMEOUT, admin, builder, etcd, keys, one, patient, proxy, renew, revoke, secs, url};
 
 /// Each call is the first one of its client to reach the other cluster.
 #[tokio::test]
@@ -52,8 +52,8 @@ async fn a_holder_continues_with_the_right_endpoints() {
     let (ours, other) = (one(), one());
     for has_users in [false, true] {
         let options = if has_users { patient().with_client(enable_users(&ours).await) } else { patient() };
-        // The empty cluster does not answer a request with a token of ours, so the limit must end it.
-        let options = options.with_request_limit(SHORT_LIMIT);
+        // The empty cluster does not answer a request with a token of ours, so the timeout must end it.
+        let options = options.with_request_limit(SHORT_TIMEOUT);
         let proxies = [proxy(&ours), proxy(&ours)];
         let etcd = Etcd::connect_with(proxies.iter().map(url), options).await.unwrap();
         let held = acquire(&etcd, &renewed_claim("a", secs(600))).await;
@@ -116,7 +116,7 @@ async fn a_new_client_follows_the_majority_of_its_endpoints() {
     let named = patient().with_cluster_id(id(&ours).await);
     for (urls, options) in [
         ([&wrong, &first, &second], patient()),
-        // A majority does not wait for the limit.
+        // A majority does not wait for the timeout.
         ([&silent, &first, &second], patient().with_request_limit(secs(3_600))),
         ([&closed, &closed, &first], patient()),
         ([&wrong, &wrong, &first], named.clone()),
@@ -145,12 +145,12 @@ async fn a_member_without_a_leader_has_a_vote() {
 
 #[tokio::test]
 async fn a_restored_cluster_is_refused_unless_it_has_the_same_id() {
-    let (original, folder) = (one(), TempFolder::new("hasp-restore-").unwrap());
+    let (original, directory) = (one(), TempFolder::new("hasp-restore-").unwrap());
     let proxy = proxy(&original);
     let old = Etcd::connect_with([url(&proxy)], patient()).await.unwrap();
     let held = acquire(&old, &renewed_claim("a", secs(600))).await;
-    let snapshot = EtcdSnapshot::save(original.member(0), &folder.path().join("snapshot")).unwrap();
-    let restore = |name| snapshot.restore(&folder.path().join(name)).unwrap();
+    let snapshot = EtcdSnapshot::save(original.member(0), &directory.path().join("snapshot")).unwrap();
+    let restore = |name| snapshot.restore(&directory.path().join(name)).unwrap();
     let restored = restore("first");
     redirect(&proxy, &restored);
     refusal("another cluster", async || renew(&old, &held).await.map(drop)).await;
@@ -204,7 +204,7 @@ async fn id(cluster: &EtcdCluster) -> u64 {
     admin(cluster).await.status().await.unwrap().header().unwrap().cluster_id()
 }
 
-/// Returns the login of a user with only the documented right.
+/// Returns the login of a user with only the documented permission.
 async fn enable_users(cluster: &EtcdCluster) -> ConnectOptions {
     let mut root = admin(cluster).await;
     root.role_add("app").await.unwrap();

@@ -11,7 +11,7 @@ use lock_testkit::fault::{Proxy, WrongAddress};
 use lock_testkit::support::{TEST_LIMIT, acquire, eventually, renewed_claim};
 use lock_testkit::{Process, RedisServer};
 
-use crate::fixture::{SHORT_LIMIT, admin, one, patient, renew, secs, url};
+use crate::fixture::{SHORT_TIMEOUT, admin, one, patient, renew, secs, url};
 
 /// Part of the given endpoints and options, and of no error message.
 const PASSWORD: &str = "hunter2";
@@ -133,7 +133,7 @@ async fn errors_about_certificates_and_missing_tls_name_the_member() {
     let url = cluster.members()[0].tls_url().unwrap();
     let error = Etcd::connect_with([url.clone()], within(TEST_LIMIT).with_client(login())).await.unwrap_err();
     let name = url.trim_start_matches("https://").trim_end_matches('/').to_owned();
-    check(&error, ErrorKind::Rejected, Effect::None, &[&name, "is not trusted", "trust its authority"]);
+    check(&error, ErrorKind::Rejected, Effect::None, &[&name, "is not trusted", "trust its CA"]);
 
     // TLS to a port without TLS, and no TLS to a port with TLS.
     let plain = cluster.members()[0].addr();
@@ -162,9 +162,9 @@ async fn each_request_that_fails_with_its_connection_names_the_member() {
     let cluster = one();
     let proxy = Proxy::start_etcd(cluster.members()[0].addr()).unwrap();
     let url = url(&proxy);
-    let etcd = Etcd::connect_with([url.clone()], within(SHORT_LIMIT)).await.unwrap();
+    let etcd = Etcd::connect_with([url.clone()], within(SHORT_TIMEOUT)).await.unwrap();
     let client = Client::connect([url], None).await.unwrap();
-    let given = Etcd::from_client(client, within(SHORT_LIMIT)).await.unwrap();
+    let given = Etcd::from_client(client, within(SHORT_TIMEOUT)).await.unwrap();
     let (addr, held) = (proxy.addr().to_string(), acquire(&etcd, &renewed_claim("a", secs(60))).await);
     acquire(&given, &renewed_claim("b", secs(60))).await;
     proxy.black_hole();

@@ -13,9 +13,9 @@ use lock_testkit::{EtcdCluster, EtcdClusterBuilder};
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinHandle;
 
-/// The request limit of a test in which one request must exceed it, and another must succeed at its first try. It
+/// The request timeout of a test in which one request must exceed it, and another must succeed at its first try. It
 /// outlasts a stall of a busy machine.
-pub(crate) const SHORT_LIMIT: Duration = secs(4);
+pub(crate) const SHORT_TIMEOUT: Duration = secs(4);
 
 /// A runtime whose clock stands still.
 pub(crate) static FROZEN: LazyLock<Handle> = LazyLock::new(|| {
@@ -79,7 +79,7 @@ pub(crate) async fn provided(proxy: &Proxy) -> Arc<Etcd> {
 }
 
 /// A client whose requests give up after `limit`.
-pub(crate) async fn limited(urls: &[String], limit: Duration) -> Arc<Etcd> {
+pub(crate) async fn with_timeout(urls: &[String], limit: Duration) -> Arc<Etcd> {
     Arc::new(answered(|| Etcd::connect_with(urls, patient().with_request_limit(limit))).await)
 }
 

@@ -10,7 +10,7 @@ use lock_testkit::fault::Request;
 use lock_testkit::support::{Waiter, acquire, eventually, renewed_claim, soon};
 use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{SHORT_LIMIT, count, etcd, etcd_at, limited, one, proxy, secs, url, watch_of_a};
+use crate::fixture::{SHORT_TIMEOUT, count, etcd, etcd_at, one, proxy, secs, url, watch_of_a, with_timeout};
 
 /// The requests of a client's start: two reads in `connect`, and one by the watch on its leases.
 const FIRST_READS: u64 = 3;
@@ -31,8 +31,8 @@ async fn idle_waiters_send_few_requests() {
     let cluster = one();
     let (proxy, holder) = (proxy(&cluster), etcd(&cluster).await);
     let _held = acquire(&holder, &renewed_claim("a", secs(600))).await;
-    // In the full tier, a proof with this limit expires unless another one follows.
-    let waiting = limited(&[url(&proxy)], secs(8)).await;
+    // In the full tier, a proof with this timeout expires unless another one follows.
+    let waiting = with_timeout(&[url(&proxy)], secs(8)).await;
     let (began, mut waiters) = (Moment::now(), Vec::new());
     for _ in 0..count {
         // The session is kept alive as often as the connection is proven.
@@ -97,7 +97,7 @@ async fn a_waiter_watches_again_after_an_unanswered_heartbeat() {
     let cluster = one();
     let (proxy, holder) = (proxy(&cluster), etcd(&cluster).await);
     let held = acquire(&holder, &renewed_claim("a", secs(600))).await;
-    let waiter = Waiter::start(limited(&[url(&proxy)], SHORT_LIMIT).await, renewed_claim("a", secs(600))).await;
+    let waiter = Waiter::start(with_timeout(&[url(&proxy)], SHORT_TIMEOUT).await, renewed_claim("a", secs(600))).await;
     eventually("it watches", async || count(&proxy, &watch_of_a()) > 0 && proxy.count("Range") >= FIRST_READS).await;
     let heartbeat = proxy.when(Request::command("Range")).hold_reply();
     let watch = proxy.when(watch_of_a()).hold_request();

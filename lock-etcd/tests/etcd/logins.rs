@@ -10,7 +10,7 @@ use lock_testkit::EtcdCluster;
 use lock_testkit::fault::{Proxy, Request};
 use lock_testkit::support::{Waiter, acquire_with_retries, eventually, renewed_claim};
 
-use crate::fixture::{SHORT_LIMIT, admin, one, patient, renew, secs, url};
+use crate::fixture::{SHORT_TIMEOUT, admin, one, patient, renew, secs, url};
 
 #[tokio::test]
 async fn a_login_may_take_longer_than_a_request() {
@@ -20,7 +20,7 @@ async fn a_login_may_take_longer_than_a_request() {
         let logins: Vec<_> = proxies.iter().map(|proxy| proxy.when(login()).every_time().hold_reply()).collect();
         let slow = async {
             logins[0].seen().await;
-            tokio::time::sleep(SHORT_LIMIT + SHORT_LIMIT / 4).await;
+            tokio::time::sleep(SHORT_TIMEOUT + SHORT_TIMEOUT / 4).await;
             for login in &logins {
                 login.release();
             }
@@ -106,7 +106,7 @@ fn proxies(cluster: &EtcdCluster, count: usize) -> Vec<Proxy> {
 }
 
 async fn connect(proxies: &[Proxy]) -> Result<Etcd> {
-    let options = patient().with_client(root()).with_request_limit(SHORT_LIMIT);
+    let options = patient().with_client(root()).with_request_limit(SHORT_TIMEOUT);
     Etcd::connect_with(proxies.iter().map(url), options).await
 }
 

@@ -17,7 +17,8 @@ use lock_testkit::support::{
 use lock_testkit::tier::quick_or_full;
 
 use crate::fixture::{
-    SHORT_LIMIT, admin, answered, etcd, etcd_at, keys, limited, locks, one, patient, renew, revoke, secs, three, url,
+    SHORT_TIMEOUT, admin, answered, etcd, etcd_at, keys, locks, one, patient, renew, revoke, secs, three, url,
+    with_timeout,
 };
 
 #[tokio::test]
@@ -34,7 +35,7 @@ async fn a_lock_outlives_a_stopped_leader() {
 async fn a_lock_outlives_its_leader(fault: MemberFault) {
     let (ttl, observed) = quick_or_full((secs(600), Duration::ZERO), (secs(30), secs(45)));
     let cluster = three();
-    let (ours, theirs) = (limited(&cluster.urls(), secs(1)).await, limited(&cluster.urls(), secs(1)).await);
+    let (ours, theirs) = (with_timeout(&cluster.urls(), secs(1)).await, with_timeout(&cluster.urls(), secs(1)).await);
     let (held, rival) = (acquire_with_retries(&ours, &renewed_claim("a", ttl)).await, renewed_claim("a", secs(600)));
     fault.begin(&cluster, cluster.leader().unwrap());
     let end = Moment::now().saturating_add(observed);
@@ -83,7 +84,7 @@ async fn one_bad_endpoint_makes_no_call_fail() {
         fault.begin(&cluster, bad);
         let clients = (0..8).map(async |round| {
             let (urls, name) = ([cluster.member(bad).url(), cluster.member(good).url()], format!("a-{round}"));
-            let etcd = Etcd::connect_with(urls, EtcdOptions::new().with_request_limit(SHORT_LIMIT)).await.unwrap();
+            let etcd = Etcd::connect_with(urls, EtcdOptions::new().with_request_limit(SHORT_TIMEOUT)).await.unwrap();
             for lease in [renewed_claim(&name, secs(30)), fixed_claim(&name, secs(30))] {
                 let held = etcd.try_acquire(&lease).await.unwrap_or_else(|error| panic!("{fault:?}, {round}: {error}"));
                 assert_eq!(etcd.release(&held.unwrap()).await.unwrap(), Release::Released);
@@ -99,7 +100,7 @@ async fn one_bad_endpoint_makes_no_call_fail() {
 async fn a_silently_dropped_connection_is_replaced() {
     let cluster = one();
     let proxy = Proxy::start_opaque(cluster.member(0).addr()).unwrap();
-    let config = patient().with_request_limit(SHORT_LIMIT).with_client(ConnectOptions::new());
+    let config = patient().with_request_limit(SHORT_TIMEOUT).with_client(ConnectOptions::new());
     let url = url(&proxy);
     let etcd = Arc::new(Etcd::connect_with([url], config).await.unwrap());
     let others = crate::fixture::etcd(&cluster).await;
@@ -131,8 +132,8 @@ async fn a_silent_connection_is_replaced_where_another_endpoint_answers() {
     let cluster = one();
     let proxies = [(); 2].map(|()| Proxy::start_opaque(cluster.member(0).addr()).unwrap());
     let urls = proxies.each_ref().map(url);
-    // Each endpoint gets half of the limit. Pings are off, because they would replace the connection too.
-    let config = patient().with_request_limit(SHORT_LIMIT * 2).with_client(ConnectOptions::new());
+    // Each endpoint gets half of the timeout. Pings are off, because they would replace the connection too.
+    let config = patient().with_request_limit(SHORT_TIMEOUT * 2).with_client(ConnectOptions::new());
     let etcd = Etcd::connect_with(urls, config).await.unwrap();
     let held = acquire(&etcd, &renewed_claim("held", secs(600))).await;
     let watches = || cluster.member(0).metric("etcd_debugging_mvcc_watcher_total").unwrap();
@@ -149,7 +150,7 @@ async fn a_silent_connection_is_replaced_where_another_endpoint_answers() {
 fn a_stalled_runtime_does_not_block_others() {
     let cluster = one();
     let proxy = Proxy::start_etcd(cluster.member(0).addr()).unwrap();
-    let config = EtcdOptions::new().with_request_limit(SHORT_LIMIT);
+    let config = EtcdOptions::new().with_request_limit(SHORT_TIMEOUT);
     let url = url(&proxy);
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let etcd = runtime().block_on(Etcd::connect_with([url], config)).unwrap();
@@ -184,7 +185,7 @@ fn runtimes_that_run_in_turn_can_share_a_backend() {
 #[tokio::test]
 async fn without_a_majority_every_call_ends() {
     let cluster = three();
-    let etcd = limited(&cluster.urls(), secs(1)).await;
+    let etcd = with_timeout(&cluster.urls(), secs(1)).await;
     let held = acquire_with_retries(&etcd, &renewed_claim("a", secs(600))).await;
     let leader = cluster.leader().unwrap();
     for (place, fault) in [((leader + 1) % 3, MemberFault::Kill), ((leader + 2) % 3, MemberFault::Stop)] {
@@ -221,7 +222,7 @@ async fn without_a_majority_every_call_ends() {
 async fn callers_of_a_silent_server_do_not_wait_for_each_other() {
     let cluster = one();
     // One after another, the calls would take longer than the test may.
-    let etcd = limited(&cluster.urls(), TEST_LIMIT / 30).await;
+    let etcd = with_timeout(&cluster.urls(), TEST_LIMIT / 30).await;
     cluster.member(0).stop().unwrap();
     let calls: Vec<_> = (0..100)
         .map(|number| {
@@ -246,7 +247,7 @@ async fn a_waiter_continues_at_another_member() {
     let follower = (leader + 1) % 3;
     let a = etcd_at(cluster.member(leader).url()).await;
     let urls = [cluster.member(follower).url(), cluster.member(leader).url()];
-    let locks = locks(limited(&urls, TEST_LIMIT).await);
+    let locks = locks(with_timeout(&urls, TEST_LIMIT).await);
     let held = acquire(&a, &renewed_claim("a", secs(600))).await;
     let waiting = tokio::spawn({
         let lock = locks.lock("a").unwrap();
@@ -292,7 +293,7 @@ async fn a_lock_and_its_waiter_survive_a_restart_of_the_only_member() {
 #[tokio::test]
 async fn the_next_leader_serves_the_waiters_of_a_killed_one() {
     let cluster = three();
-    let (a, b) = (limited(&cluster.urls(), secs(1)).await, etcd(&cluster).await);
+    let (a, b) = (with_timeout(&cluster.urls(), secs(1)).await, etcd(&cluster).await);
     let held = acquire_with_retries(&a, &renewed_claim("a", secs(600))).await;
     let waiter = Waiter::start(Arc::clone(&b), renewed_claim("a", secs(600))).await;
     let leader = cluster.leader().unwrap();

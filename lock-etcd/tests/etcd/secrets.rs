@@ -20,7 +20,7 @@ async fn a_new_password_may_arrive_late() {
 }
 
 #[tokio::test]
-async fn a_user_may_be_dropped_or_lose_its_rights_while_its_connections_stay_open() {
+async fn a_user_may_be_dropped_or_lose_its_permissions_while_its_connections_stay_open() {
     let (cluster, mut root) = with_users().await;
     let delete = async { _ = root.user_delete("app").await.unwrap() };
     rotate(cluster.urls(), login("app", "first"), delete, login("next", "first")).await;
@@ -30,21 +30,21 @@ async fn a_user_may_be_dropped_or_lose_its_rights_while_its_connections_stay_ope
 
 #[cfg(feature = "tls")]
 #[tokio::test]
-async fn a_new_certificate_and_authority_may_arrive_late() {
+async fn a_new_certificate_and_ca_may_arrive_late() {
     use lock_testkit::{Certificates, TempFolder};
 
-    let (folder, [old, new]) =
+    let (directory, [old, new]) =
         (TempFolder::new("hasp-secrets-").unwrap(), [(); 2].map(|()| Certificates::new().unwrap()));
     let flags = ["trusted-ca-file", "cert-file", "key-file"];
     let install = |own: &Certificates| {
         for (flag, text) in flags.iter().zip([own.authority(), own.server(), own.key()]) {
-            std::fs::write(folder.path().join(flag), text).unwrap();
+            std::fs::write(directory.path().join(flag), text).unwrap();
         }
     };
     install(&old);
     let builder = crate::fixture::builder().tls(old.server(), old.key()).flag("client-cert-auth", "true");
     let builder =
-        flags.iter().fold(builder, |builder, flag| builder.flag(flag, folder.path().join(flag).to_str().unwrap()));
+        flags.iter().fold(builder, |builder, flag| builder.flag(flag, directory.path().join(flag).to_str().unwrap()));
     let cluster = builder.start().unwrap();
     let restart = async {
         install(&new);
@@ -74,7 +74,7 @@ async fn a_new_certificate_and_authority_may_arrive_late() {
     .await;
 }
 
-/// Otherwise the client would trust the system's authorities instead of the one that the program has named.
+/// Otherwise the client would trust the system's CAs instead of the one that the program has named.
 #[cfg(feature = "tls")]
 #[tokio::test]
 async fn certificates_never_silently_replace_the_options_for_tls() {

@@ -102,7 +102,7 @@ struct Cell {
     may_end: AtomicBool,
 }
 
-/// Shuts the holder down within a limit, and returns whether it has finished.
+/// Shuts the holder down within a timeout, and returns whether it has finished.
 type ShutDown = Box<dyn Fn(Duration) -> bool + Send>;
 
 impl Cell {

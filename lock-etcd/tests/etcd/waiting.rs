@@ -245,7 +245,8 @@ async fn a_claim_repeated_in_another_session_does_not_wait_for_itself() {
 /// watch as a late one and serve it in a pass every 100 ms.
 #[tokio::test]
 async fn a_hand_over_in_a_busy_store_takes_one_watch_without_a_start_revision() {
-    /// The field `filters` of a `WatchCreateRequest`, with `NOPUT`. A start revision would stand between it and the key.
+    /// The field `filters` of a `WatchCreateRequest`, with `NOPUT`. A start revision would stand between it and the
+    /// key.
     const FILTERS: &[u8] = &[0x2a, 1, 0];
 
     let cluster = one();
