@@ -16,20 +16,20 @@ pub(crate) enum Failure {
     Client(ClientError),
     /// No session could be created. The texts say what is wrong at the servers, as far as it is known.
     Connect(ClientError, Vec<String>),
-    /// No session was created within the limit. The texts are the same as for `Connect`.
-    ConnectLimit(Duration, Vec<String>),
+    /// No session was created within the timeout. The texts are the same as for `Connect`.
+    ConnectTimeout(Duration, Vec<String>),
     /// TLS has failed with every server. The text names them, each with the reason.
     Tls(String),
-    /// The servers that answer do not show which ensemble keeps the locks. The text says what they show.
+    /// The servers that answer do not show which ensemble keeps the locks. The text describes their answers.
     NoEnsemble(String),
-    /// There was no connection for the whole limit, so nothing was sent.
+    /// There was no connection within the timeout, so nothing was sent.
     Disconnected(Duration),
-    /// The request was sent and not answered within the limit.
-    Limit(Duration),
+    /// The request was sent and not answered within the timeout.
+    Timeout(Duration),
     /// A client with the other naming contends for the lock. Neither side sees the other's nodes.
     OtherNaming { child: String, naming: Naming },
-    /// The first node of the queue is persistent, so a forced release leaves it.
-    NoLock,
+    /// The first node of the queue is persistent, so a forced release does not delete it.
+    NotALock,
     /// The path at the end of the connect string does not exist.
     NoChroot,
     /// Another client deleted the paths above the lock each time that they were created.
@@ -38,7 +38,7 @@ pub(crate) enum Failure {
     NodeGone,
     /// The server does not return the czxid of a node.
     NoZxid,
-    /// The server has no further number for a node of this lock.
+    /// The server has no further sequence number for a node of this lock.
     Overflow,
     /// A fixed lease that is longer than the session can guarantee.
     FixedTooLong { asked: Duration, most: Duration },
@@ -73,7 +73,7 @@ impl Failure {
     pub(crate) fn is_answer(&self) -> bool {
         match self {
             Self::Client(error) => is_answer(error),
-            Self::OtherNaming { .. } | Self::NoLock | Self::NoZxid | Self::Overflow => true,
+            Self::OtherNaming { .. } | Self::NotALock | Self::NoZxid | Self::Overflow => true,
             _ => false,
         }
     }
@@ -149,7 +149,7 @@ pub(crate) fn explain(failure: &Failure, servers: &Servers, backend: &str, opera
     explain_as(None, failure, servers, backend, operation)
 }
 
-/// The same, with `other_kind` in place of the failure's own.
+/// Like [`explain`], but `other_kind` overrides the kind of the error.
 pub(crate) fn explain_as(
     other_kind: Option<ErrorKind>,
     failure: &Failure,
@@ -172,7 +172,7 @@ pub(crate) fn explain_as(
             let (kind, message) = diagnose_connect(error, faults, servers);
             (kind, E::None, message, Some(error))
         }
-        Failure::ConnectLimit(limit, faults) => (
+        Failure::ConnectTimeout(limit, faults) => (
             K::Unavailable,
             E::None,
             format!("no session within {limit:?}{}; {CONNECT_REMEDY}", reasons(faults, servers)),
@@ -187,7 +187,7 @@ pub(crate) fn explain_as(
             ),
             None,
         ),
-        Failure::Limit(limit) => {
+        Failure::Timeout(limit) => {
             (K::Unavailable, E::Unknown, format!("{servers} did not answer within {limit:?}"), None)
         }
         Failure::OtherNaming { child, naming } => (
@@ -201,7 +201,7 @@ pub(crate) fn explain_as(
             ),
             None,
         ),
-        Failure::NoLock => (
+        Failure::NotALock => (
             K::Rejected,
             E::None,
             "the first node under this name is persistent, so it is data of another program and not a lock; \
@@ -268,7 +268,7 @@ pub(crate) fn explain_as(
     };
     let error = Error::new(other_kind.unwrap_or(kind), effect, backend, operation, message);
     let error = advice(failure).into_iter().fold(error, Error::with_advice);
-    // Nodes that are deleted free the quota, and a path that is removed when it is empty restarts its counter.
+    // Both are temporary: deleting nodes frees the quota, and removing the empty path resets its counter.
     let is_full = matches!(failure, Failure::Client(ClientError::QuotaExceeded) | Failure::Overflow);
     let error = if is_full { error.temporary() } else { error };
     match source {
@@ -280,25 +280,26 @@ pub(crate) fn explain_as(
 /// The advice for the failures whose message has none.
 fn advice(failure: &Failure) -> Option<Advice> {
     let (remedy, text) = match failure {
-        Failure::Tls(reasons) if reasons.contains("invalid peer certificate") => (
-            Remedy::Authority,
-            "trust the server's authority with {`Login::with_authority`}, or correct its certificate",
-        ),
+        Failure::Tls(reasons) if reasons.contains("invalid peer certificate") => {
+            (Remedy::Authority, "trust the server's CA with {`Login::with_authority`}, or correct its certificate")
+        }
         Failure::Tls(reasons) if reasons.contains("corrupt message") => {
             (Remedy::Address, "check that this is the server's secureClientPort")
         }
         Failure::Tls(_) => {
             (Remedy::Certificate, "set a client certificate that the server trusts with {`Login::with_certificate`}")
         }
-        Failure::Limit(_) => {
-            (Remedy::RequestLimit, "check that the server in use is up and reachable, or raise {the request limit}")
+        Failure::Timeout(_) => {
+            (Remedy::RequestLimit, "check that the server in use is up and reachable, or raise {the request timeout}")
         }
         Failure::Client(error) | Failure::Connect(error, _) => match error {
             ClientError::NoAuth => (
                 Remedy::Login,
                 "set its credentials with {`with_secrets` or `Connector::with_auth`}, or correct the ACLs of the path",
             ),
-            ClientError::AuthFailed => (Remedy::Login, "check those of {`with_secrets` or `Connector::with_auth`}"),
+            ClientError::AuthFailed => {
+                (Remedy::Login, "check the credentials in {`with_secrets` or `Connector::with_auth`}")
+            }
             ClientError::InvalidAcl => (
                 Remedy::Login,
                 "an ACL for the creator needs a session with credentials ({`with_secrets` or `Connector::with_auth`})",
@@ -354,7 +355,7 @@ fn diagnose(error: &ClientError, servers: &Servers) -> (ErrorKind, Effect, Strin
         C::Unimplemented => {
             (K::Unsupported, E::None, format!("{servers} does not support this request; use ZooKeeper 3.5 or newer"))
         }
-        C::NoAuth => (K::Rejected, E::None, "the session has no right to do this (NoAuth)".to_owned()),
+        C::NoAuth => (K::Rejected, E::None, "the session has no permission to do this (NoAuth)".to_owned()),
         C::AuthFailed => (K::Rejected, E::None, format!("{servers} refused the credentials")),
         C::InvalidAcl => (K::Rejected, E::None, "the server refused the ACLs".to_owned()),
         C::QuotaExceeded => (K::Rejected, E::None, "the quota of the path is used up; raise it".to_owned()),
@@ -435,15 +436,15 @@ mod tests {
             (Failure::Connect(C::ConnectionLoss, Vec::new()), K::Unavailable, E::None, "a majority of the servers"),
             (Failure::Connect(C::BadArguments(&"invalid address"), Vec::new()), K::InvalidInput, E::None, "host:port"),
             (Failure::Connect(C::AuthFailed, Vec::new()), K::Rejected, E::None, "with_auth"),
-            (Failure::ConnectLimit(limit, Vec::new()), K::Unavailable, E::None, "no session within 2s"),
+            (Failure::ConnectTimeout(limit, Vec::new()), K::Unavailable, E::None, "no session within 2s"),
             (Failure::Disconnected(limit), K::Unavailable, E::None, "no connection to zk1:2181, zk2:2182 for 2s"),
             (
-                Failure::ConnectLimit(limit, vec!["zk1:2181 refused the connection".into()]),
+                Failure::ConnectTimeout(limit, vec!["zk1:2181 refused the connection".into()]),
                 K::Unavailable,
                 E::None,
                 "no session within 2s: zk1:2181 refused the connection",
             ),
-            (Failure::Limit(limit), K::Unavailable, E::Unknown, "not answer within 2s"),
+            (Failure::Timeout(limit), K::Unavailable, E::Unknown, "not answer within 2s"),
             (Failure::NoChroot, K::Rejected, E::None, "create it"),
             (Failure::NoParents, K::Unavailable, E::None, "which program deletes it"),
             (Failure::NodeGone, K::Unavailable, E::None, "try again"),

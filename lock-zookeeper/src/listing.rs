@@ -34,7 +34,7 @@ pub(crate) async fn inspect(
         inspection.holders = u64::try_from(queue.holders().len()).ok().filter(|_| queue.has_group());
         inspection.waiters = u64::try_from(queue.len() - queue.holders().len()).ok();
         let (label, stat) = match call.reply(call.client().get_data(&node)).await {
-            // A busy lock loses its first node all the time, and is held all the same.
+            // The holder has changed during every try. Report the lock as held, without a label or token.
             Err(Failure::Client(ClientError::NoNode)) if tries == TRIES => return Ok(inspection),
             // The lock was released between the two reads, and another client may hold it now.
             Err(Failure::Client(ClientError::NoNode)) => continue,
@@ -73,8 +73,8 @@ pub(crate) async fn list(session: &Session, options: &ZooKeeperOptions, prefix: 
     Ok(held)
 }
 
-/// Deletes the holders of one list, unless they are not the grant that was `seen`. The name of a node has its claim and
-/// its number, so a late request deletes no other.
+/// Lists the holders and deletes their nodes. With `seen`, does so only if that grant still holds the lock. A node's
+/// name contains its claim id and sequence number, so a late request cannot delete another node.
 pub(crate) async fn force_release(
     session: &Session,
     options: &ZooKeeperOptions,
@@ -91,10 +91,10 @@ pub(crate) async fn force_release(
         return Ok(Release::NotHeld);
     }
     if is_data(session, options, oldest).await? {
-        return Err(Failure::NoLock);
+        return Err(Failure::NotALock);
     }
     let mut any = false;
-    // The oldest hold goes last, because a repetition after a failure knows the group by it.
+    // Delete the oldest hold last, because a retry after a failure recognises the group by that hold.
     for holders in others.chunks(DELETED_AT_ONCE).chain([&holders[..1]]) {
         let deleted = join_all(holders.iter().map(|holder| delete(session, holder))).await;
         any |= deleted.iter().any(|deleted| matches!(deleted, Ok(true)));
@@ -107,9 +107,9 @@ pub(crate) async fn force_release(
     released(Ok(any))
 }
 
-/// Whether a node only has the name of a contender, as `block-0000000001` has. The nodes of a lock are ephemeral.
+/// Whether a node is persistent, and so is other data whose name looks like a contender's, such as `block-0000000001`.
 async fn is_data(session: &Session, options: &ZooKeeperOptions, node: &str) -> Result<bool, Failure> {
-    // Data does not have such names by accident, so they need no request.
+    // Other data does not have such a name by accident, so skip the request.
     if options.naming == Naming::Kazoo || path::split(node).1.starts_with("_c_") {
         return Ok(false);
     }

@@ -5,7 +5,7 @@ use lock_core::backend::ClaimId;
 /// see each other's nodes. If a lock has a node of the other naming, an acquisition fails with an error.
 ///
 /// The node of a reader or a permit also has its size, which is 0 for a reader: `_c_<uuid>-~<size>-lock-<sequence>` or
-/// `<32 hex digits>~<size>__lock__<sequence>`. Curator and kazoo take it for the node of an exclusive lock.
+/// `<32 hex digits>~<size>__lock__<sequence>`. Curator and kazoo treat it as the node of an exclusive lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Naming {
@@ -19,7 +19,7 @@ pub enum Naming {
 impl Naming {
     /// The beginning of the names of a claim's nodes, which identifies them. The server appends the sequence number.
     ///
-    /// The mode stands before the naming's word, because other clients ignore a node whose name ends differently.
+    /// The mode comes before `-lock-` or `__lock__`, because other clients ignore a node whose name ends differently.
     pub(crate) fn stem(self, claim: ClaimId, mode: Mode) -> String {
         let hex = format!("{:032x}", claim.bits());
         let size = mode.stored_size().map(|size| format!("{}{size}", self.size_mark())).unwrap_or_default();
@@ -52,8 +52,8 @@ impl Naming {
         }
     }
 
-    /// The sequence number of a child, if the child is a contender of this naming. The name of a contender ends in the
-    /// naming's word and the server's number, which has at least ten characters.
+    /// The sequence number of a child, if the child is a contender of this naming. The name of a contender ends in
+    /// `lock-` or `__lock__`, followed by the server's number, which has at least ten characters.
     pub(crate) fn sequence(self, child: &str) -> Option<i64> {
         let word = match self {
             Self::Curator => "lock-",

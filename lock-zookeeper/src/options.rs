@@ -10,7 +10,7 @@ use crate::{Naming, path};
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The client's connection timeout: for how long a server may be silent before the session moves to another one.
-pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(4);
+pub(crate) const CONNECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Options of [`ZooKeeper`](crate::ZooKeeper).
 ///
@@ -30,14 +30,14 @@ pub struct ZooKeeperOptions {
     pub prefix: String,
     /// How nodes are named; as Curator names them unless set.
     pub naming: Naming,
-    /// The access rights on created nodes; every client has all rights unless set.
+    /// The ACL of new nodes; every client has all permissions unless set.
     pub acls: Vec<Acl>,
     /// The longest that one request may take before it fails as `Unavailable`, including the wait for a lost
     /// connection; 2 s unless set. Keep it well below a sixth of the session's timeout.
     ///
     /// Unless it is set, it [grows](lock_core::backend::RequestLimit) while the store is slow.
     pub request_limit: Duration,
-    is_request_limit_set: bool,
+    is_request_timeout_set: bool,
     /// The longest that the creation of a session may take; 10 s unless set. After half of this time, each server is
     /// checked, so that the error can say what is wrong there.
     ///
@@ -55,8 +55,8 @@ pub struct ZooKeeperOptions {
     /// [`close`](lock_core::backend::Backend::close).
     ///
     /// Set its connection timeout to about a tenth of the session timeout; it is 4 s unless set. No reply may take
-    /// longer. The client's own default is two fifths, which is longer than the rest of a lease when a server falls
-    /// silent.
+    /// longer. The client library's default is two fifths, so a lease could end before the client leaves a silent
+    /// server.
     ///
     /// The longest lease is half of the session timeout. The servers' tick must be at most half of the session timeout
     /// too. Servers grant no shorter session, unless they are configured to.
@@ -67,7 +67,7 @@ pub struct ZooKeeperOptions {
 }
 
 impl ZooKeeperOptions {
-    pub(crate) const REQUEST_LIMIT: Duration = Duration::from_secs(2);
+    pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
     /// Returns the default options.
     #[must_use]
@@ -76,10 +76,12 @@ impl ZooKeeperOptions {
             prefix: "/hasp".to_owned(),
             naming: Naming::Curator,
             acls: Acls::anyone_all().to_vec(),
-            request_limit: Self::REQUEST_LIMIT,
-            is_request_limit_set: false,
+            request_limit: Self::REQUEST_TIMEOUT,
+            is_request_timeout_set: false,
             connect_limit: Duration::from_secs(10),
-            connector: Client::connector().with_session_timeout(SESSION_TIMEOUT).with_connection_timeout(SILENCE_LIMIT),
+            connector: Client::connector()
+                .with_session_timeout(SESSION_TIMEOUT)
+                .with_connection_timeout(CONNECTION_TIMEOUT),
             secrets: None,
             is_tls: false,
         }
@@ -99,23 +101,22 @@ impl ZooKeeperOptions {
         self
     }
 
-    /// Sets the access rights on created nodes, such as the client's `Acls::creator_all()` for a session with
-    /// credentials.
+    /// Sets the ACL of new nodes, such as the client's `Acls::creator_all()` for a session with credentials.
     #[must_use]
     pub fn with_acls(mut self, acls: &[Acl]) -> Self {
         self.acls = acls.to_vec();
         self
     }
 
-    /// Sets the limit per request.
+    /// Sets the request timeout.
     #[must_use]
     pub fn with_request_limit(mut self, limit: Duration) -> Self {
         self.request_limit = limit;
-        self.is_request_limit_set = true;
+        self.is_request_timeout_set = true;
         self
     }
 
-    /// Sets the limit for the creation of a session.
+    /// Sets the timeout for creating a session.
     #[must_use]
     pub fn with_connect_limit(mut self, limit: Duration) -> Self {
         self.connect_limit = limit;
@@ -146,19 +147,19 @@ impl ZooKeeperOptions {
     }
 
     /// Takes each login from `secrets`. Set user and password together; they are sent as a `digest`, in addition to the
-    /// connector's credentials. A certificate or an authority needs `with_tls`.
+    /// connector's credentials. A client or CA certificate needs `with_tls`.
     ///
     /// Sessions keep their earlier digests. With `Acls::creator_all()`, the secrets are also reloaded every 3 s, and a
     /// new digest is added to the ACLs of the prefix and its locks. Once a claim has entered a queue, `NoAuth` is
-    /// `Unavailable`, because the next secrets may be on their way.
+    /// `Unavailable`, because new secrets may arrive soon.
     #[must_use]
     pub fn with_secrets(mut self, secrets: Secrets) -> Self {
         self.secrets = Some(secrets);
         self
     }
 
-    /// Connects to every server with TLS, and with the certificate and the authority of the
-    /// [secrets](Self::with_secrets). Without an authority, the system's are trusted.
+    /// Connects to every server with TLS, using the client certificate and the CA certificate of the
+    /// [secrets](Self::with_secrets). Without a CA certificate, the client trusts the system's CAs.
     ///
     /// A session reaches each server through a port of this process on 127.0.0.1, which serves no other client. A
     /// connector with SASL cannot use that port, so it needs its own TLS instead.
@@ -182,8 +183,8 @@ impl ZooKeeperOptions {
         Ok(())
     }
 
-    pub(crate) fn has_default_request_limit(&self) -> bool {
-        !self.is_request_limit_set && self.request_limit == Self::REQUEST_LIMIT
+    pub(crate) fn has_default_request_timeout(&self) -> bool {
+        !self.is_request_timeout_set && self.request_limit == Self::REQUEST_TIMEOUT
     }
 }
 

@@ -10,8 +10,8 @@ use crate::ZooKeeperOptions;
 /// The bytes that a segment contains unescaped, besides letters, digits and a dot that is not the first byte.
 ///
 /// `ZooKeeper` refuses control characters and many characters beyond ASCII, and gives `/`, `.` and `..` their meaning
-/// in a path. The client library accepts characters beyond the basic plane that the server refuses. So everything
-/// beyond ASCII is escaped.
+/// in a path. The client library accepts characters beyond Unicode's Basic Multilingual Plane that the server refuses.
+/// So everything beyond ASCII is escaped.
 const PLAIN: &[u8] = b"-_~:@+=,;!";
 
 /// The path of a lock, which contains the nodes of its queue.

@@ -1,6 +1,7 @@
 //! The recipe "Locks" of "`ZooKeeper` Recipes and Solutions" (<https://zookeeper.apache.org/doc/current/recipes.html>):
 //!
-//! 1. Create an ephemeral sequential node below the lock's path. A GUID in its name finds it if the reply is lost.
+//! 1. Create an ephemeral sequential node below the lock's path. If the reply is lost, the client finds the node by the
+//!    GUID in its name.
 //! 2. List the children of the path, without a watch, so that a release does not wake every waiter.
 //! 3. If our node has the lowest number, we hold the lock.
 //! 4. Otherwise ask whether the node with the next lower number exists, and watch it.
@@ -10,7 +11,7 @@
 //! release at the same moment share a transaction.
 //!
 //! We add two things. The holder [renews](renew), because a deadline needs a proof that the session lives. And a claim
-//! is refused if the numbers of its path have [run out](has_overflowed).
+//! is refused if the sequence numbers of its path have [run out](has_overflowed).
 //!
 //! Readers and permits differ in steps 3 and 4, which [`group`] describes.
 
@@ -60,14 +61,15 @@ pub(crate) struct QueueEntry {
 /// The position of an entry when it was checked.
 #[derive(Debug)]
 pub(crate) struct PositionCheck {
-    /// Just before the send of a write that was answered.
+    /// The send time of an answered write, from which the lease counts.
     pub(crate) sent_at: Moment,
     /// None if this entry holds the lock.
     pub(crate) obstacle: Option<Obstacle>,
 }
 
 impl QueueEntry {
-    /// Step 1: creates a node. The request for step 2 is sent together with it, unless many [arrivals] share one.
+    /// Step 1: creates a node. The request for step 2 is sent together with it, unless the claim shares that request
+    /// with other [arrivals].
     pub(crate) async fn enter(
         options: &ZooKeeperOptions,
         created_paths: &Arc<CreatedPaths>,
@@ -88,7 +90,7 @@ impl QueueEntry {
             let arrival = (!claim.mode.is_exclusive()).then(|| arrivals.join(session.id(), &parent));
             let sharing = arrival.as_ref().filter(|arrival| arrival.shares_list);
             if !call.is_alone() {
-                // Other claims send their creates first. The server is much slower if writes and reads alternate.
+                // Let other claims send their creates first. The server is much slower if writes and reads alternate.
                 tokio::task::yield_now().await;
             }
             // The server handles the create first, so it answers with the new node and every node before it.
@@ -144,8 +146,8 @@ impl QueueEntry {
         Ok((self, PositionCheck { sent_at: call.sent_at, obstacle }))
     }
 
-    /// Repeats steps 4, 5, 2 and 3 until the entry holds the lock. Returns the moment from which its lease counts, when
-    /// a request that proves the session was sent; none after `stop`.
+    /// Repeats steps 4, 5, 2 and 3 until the entry holds the lock. Returns the send time of the write from which the
+    /// lease counts, or none if `stop` has fired.
     pub(crate) async fn wait(
         &self,
         options: &ZooKeeperOptions,
@@ -155,11 +157,11 @@ impl QueueEntry {
     ) -> Result<Option<Moment>, Failure> {
         while let Some(obstacle) = check.obstacle {
             stop.report_waiting();
-            // In boxes, because a writer would carry the space for them.
+            // Boxed, so that a writer's future stays small.
             let admitted = match obstacle {
                 Obstacle::Node(node) => self.watch(&node, stop).await.map(|()| None)?,
                 Obstacle::OnlyWriter(writer) => self.wait_for_writer(&writer, lease, stop).boxed().await?,
-                Obstacle::NoRoom => self.wait_for_room(options, lease, stop).boxed().await?,
+                Obstacle::NoFreePermit => self.wait_for_permit(options, lease, stop).boxed().await?,
             };
             if stop.is_fired() {
                 self.leave().await?;
@@ -192,7 +194,7 @@ impl QueueEntry {
                 () = &mut changed => return Ok(()),
                 () = pace.sleep(self.session.signal(), None) => {}
             }
-            // The library sets its watches again after a reconnect. This finds out if that failed.
+            // The library sets its watches again after a reconnect. Poll the node in case that has failed.
             let call = self.session.call().await?;
             if call.reply(call.client().check_stat(predecessor)).await?.is_none() {
                 return Ok(());
@@ -200,8 +202,64 @@ impl QueueEntry {
         }
     }
 
-    /// Steps 2 and 3 after a wait. An old list has more nodes before ours than there are, and never fewer, so a
-    /// follower that is behind does no harm.
+    /// Steps 4 and 5 of a reader or permit: waits for a writer that is the only obstacle. Then checks only the writer's
+    /// node and ours. Otherwise a thousand readers would each list a queue of a thousand names.
+    ///
+    /// Returns the moment from which the lease counts; none if the caller has to check `stop` and the position.
+    async fn wait_for_writer(&self, writer: &str, lease: Lease, stop: &Stop) -> Result<Option<Moment>, Failure> {
+        self.watch(writer, stop).await?;
+        if stop.is_fired() {
+            return Ok(None);
+        }
+        let call = self.session.call().await?;
+        let recent = self.recent_write(lease, &call);
+        let confirmed = OptionFuture::from(recent.is_none().then(|| call.confirm()));
+        // Read our node last. In the other order, both nodes could be deleted between the reads, and we would take the
+        // lock without a node.
+        let (writer, own) = (call.client().check_stat(writer), call.client().check_stat(&self.path));
+        let (confirmed, writer, own) = call.replies(async { tokio::join!(confirmed, writer, own) }).await?;
+        confirmed.map(|confirmed| call.check(confirmed)).transpose()?;
+        let writer = call.check(writer)?;
+        call.check(own)?.filter(|own| own.czxid == self.czxid).ok_or(Failure::NodeGone)?;
+        Ok(writer.is_none().then(|| recent.unwrap_or(call.sent_at)))
+    }
+
+    /// Steps 4 and 5 at a full semaphore: waits until enough holds have ended. They end in any order, so this watches
+    /// the whole queue. One request both lists the queue and sets the watch, so no deletion is missed.
+    ///
+    /// Returns the moment from which the lease counts; none if the caller has to check `stop` and the position.
+    async fn wait_for_permit(
+        &self,
+        options: &ZooKeeperOptions,
+        lease: Lease,
+        stop: &Stop,
+    ) -> Result<Option<Moment>, Failure> {
+        let mut pace = Pace::new();
+        loop {
+            let (children, watcher, recent) = {
+                let call = self.session.call().await?;
+                let recent = self.recent_write(lease, &call);
+                match call.reply(call.client().list_and_watch_children(self.parent())).await {
+                    Ok((children, watcher)) => (children, watcher, recent),
+                    Err(Failure::Client(ClientError::NoNode)) => return Err(Failure::NodeGone),
+                    Err(failure) => return Err(failure),
+                }
+            };
+            if Queue::new(children, options.naming)?.obstacle(&self.path)?.is_none() {
+                return Ok(recent);
+            }
+            tokio::select! {
+                biased;
+                () = stop.fired() => return Ok(None),
+                () = changed(watcher) => {}
+                // In case the library has failed to set the watch again after a reconnect.
+                () = pace.sleep(self.session.signal(), None) => {}
+            }
+        }
+    }
+
+    /// Steps 2 and 3 after a wait. A follower that lags does no harm: its list may still have deleted nodes, but never
+    /// lacks a node before ours.
     async fn check_position(&self, options: &ZooKeeperOptions, lease: Lease) -> Result<PositionCheck, Failure> {
         let call = self.session.call().await?;
         let (sent_at, children) = match self.recent_write(lease, &call) {
@@ -212,21 +270,21 @@ impl QueueEntry {
         Ok(PositionCheck { sent_at, obstacle: queue.obstacle(&self.path)? })
     }
 
-    /// Only a write proves that the session lives. A renewed lease counts from the session's last one, if that is
-    /// recent. Otherwise, and for a fixed lease, this returns none, and the reads that grant must follow a new write.
+    /// The send time of the session's last write, if it is recent enough for a renewed lease to count from it.
+    /// Otherwise, and for a fixed lease, the caller must send a new write before it reads its position. Only a write
+    /// proves that the session is alive.
     fn recent_write(&self, lease: Lease, call: &Call<'_>) -> Option<Moment> {
         let is_fresh = |written_at: &Moment| written_at.saturating_add(lease.ttl() / 4) > call.sent_at;
         self.session.recent_write().filter(|written_at| lease.is_renewed() && is_fresh(written_at))
     }
 
-    /// Leaves the queue.
     pub(crate) async fn leave(&self) -> Result<(), Failure> {
         delete(&self.session, &self.path).await?;
         self.note_deleted();
         Ok(())
     }
 
-    /// Leaves the queue after a failure. Returns the failure, marked as uncertain if the node may still exist.
+    /// Deletes the node after a failure. Returns the failure, marked as uncertain if the node may still exist.
     pub(crate) async fn leave_after(&self, failure: Failure) -> Failure {
         if !failure.is_answer() {
             return failure.uncertain();
@@ -251,8 +309,9 @@ impl QueueEntry {
     }
 }
 
-/// Whether this number says nothing about the order. The server's counter has 32 bits and stops at its greatest value
-/// (`DataTree.createNode`). From then on a node gets that number, or a negative one if another create is in progress.
+/// Whether the sequence number has overflowed, and so gives no order. The server's counter has 32 bits and stops at its
+/// greatest value (`DataTree.createNode`). From then on a node gets that number, or a negative one if another create is
+/// in progress.
 fn has_overflowed(sequence: i64) -> bool {
     sequence < 0 || sequence == i64::from(i32::MAX)
 }
@@ -263,13 +322,13 @@ fn changed(watcher: OneshotWatcher) -> impl Future<Output = ()> {
     AssertUnwindSafe(watcher.changed()).catch_unwind().map(drop)
 }
 
-/// Renews the grants of one session. All count from one write that changes nothing, because neither a read nor a `sync`
-/// proves that the session lives. The reads after it check that their nodes still exist.
+/// Renews the grants of one session. All their leases count from one write that changes nothing, because neither a read
+/// nor a `sync` proves that the session lives. The reads after it check that their nodes still exist.
 pub(crate) async fn renew(
     session: &Session,
     batch: &[(Renew<'_>, &QueueEntry)],
 ) -> Result<Vec<Result<Renewal, Failure>>, Failure> {
-    let call = session.patient_call().await?;
+    let call = session.long_call().await?;
     let (confirmed, found) = renewal::confirm_and_find(&call, batch).await?;
     call.check(confirmed)?;
     let ttl = session.ttl(call.sent_at);

@@ -33,21 +33,21 @@ use self::dialer::Dialer;
 use self::logins::Logins;
 pub(crate) use self::probe::report;
 pub(crate) use self::session::{Call, Purpose, Session, SessionUse};
-use self::vote::{Sign, Vote};
+use self::vote::{Fingerprint, Vote};
 use crate::ZooKeeperOptions;
 use crate::error::Failure;
 use crate::servers::{Server, Servers};
 
-/// The open sessions. There is one, unless it carries too much for another claim. A client cannot be used after its
-/// session has ended, so later claims get a new session.
+/// The open sessions. There is only one, unless its [load] leaves no room for another claim. A client cannot be used
+/// after its session has ended, so later claims get a new session.
 pub(crate) struct Sessions {
     dialer: Arc<Dialer>,
-    /// What the servers of earlier sessions have shown of their ensemble.
-    known: Mutex<HashSet<Sign>>,
+    /// The fingerprints of the ensemble that earlier sessions have used.
+    known: Mutex<HashSet<Fingerprint>>,
     open: Mutex<OpenSessions>,
     connecting: Turn,
-    /// What is wrong at the servers, found out while no session could be created. Callers that wait for the connecting
-    /// one report it too.
+    /// Why the servers grant no session, as far as it is known. Callers that wait for another caller to connect report
+    /// these faults too.
     faults: watch::Sender<Vec<String>>,
 }
 
@@ -55,15 +55,15 @@ pub(crate) struct Sessions {
 struct OpenSessions {
     /// All but the last end after their last use.
     sessions: Vec<Arc<Session>>,
-    /// Whether no lock was claimed since the backend was closed.
+    /// Whether the backend was closed, and no lock was claimed since.
     closed: bool,
     /// The runtime on which sessions must run, if a claim has named one.
     runtime: Option<Handle>,
 }
 
 impl OpenSessions {
-    /// Uses the session with this id, or another one that has room. This holds the mutex, so a session cannot be
-    /// retired at the same time.
+    /// Uses the session with the id `known`, or another one that has room. The caller holds the mutex, so a session
+    /// cannot be retired at the same time.
     ///
     /// A claim does not use a session whose runtime does not run, or whose server keeps failing. But a request that
     /// undoes a claim must use the claim's own session, because its node may still be created there.
@@ -105,8 +105,8 @@ impl Sessions {
         &self.dialer.servers
     }
 
-    pub(crate) fn grown_limit(&self) -> Option<Duration> {
-        self.dialer.limit.grown()
+    pub(crate) fn grown_timeout(&self) -> Option<Duration> {
+        self.dialer.request_timeout.grown()
     }
 
     /// From now on, uses only sessions that run on `runtime`.
@@ -114,8 +114,8 @@ impl Sessions {
         self.lock().runtime = Some(runtime);
     }
 
-    /// Uses the session with this id, another one that has room, or a new one. One caller connects, and the others wait
-    /// for it, each within its own limit.
+    /// Uses the session with the id `known`, another one that has room, or a new one. One caller connects, and the
+    /// others wait for it, each within its own timeout.
     pub(crate) async fn current(
         &self,
         options: &ZooKeeperOptions,
@@ -126,9 +126,9 @@ impl Sessions {
             return Ok(used);
         }
         let limit = options.connect_limit;
-        // In a box, because every request would carry the space for this future.
+        // Boxed, so that this rarely used future does not enlarge the future of every request.
         let made = timeout(limit, self.make(options, purpose, known).boxed()).await;
-        made.map_err(|_elapsed| Failure::ConnectLimit(limit, self.faults.borrow().clone()))?
+        made.map_err(|_elapsed| Failure::ConnectTimeout(limit, self.faults.borrow().clone()))?
     }
 
     /// Uses a session that is open, if there is one.
@@ -152,7 +152,7 @@ impl Sessions {
         purpose: Purpose,
         known: Option<i64>,
     ) -> Result<SessionUse, Failure> {
-        // The turn ends by itself after the limit, because its owner may be on a runtime that does not run.
+        // The turn ends by itself after the timeout, because its owner may be on a runtime that does not run.
         let _turn = self.connecting.take(options.connect_limit).await;
         if let Some(used) = self.lock().enter(purpose, known) {
             return Ok(used);
@@ -167,8 +167,8 @@ impl Sessions {
         .await?;
         tracing::debug!(?session, "a session was created");
         let used = session.enter(purpose);
-        // The new session if it is needed only for this request, or else the previous one, which carries too much for
-        // another claim.
+        // If the backend is closed, retire the new session after this one request. Otherwise retire the previous
+        // session, which could not serve this caller.
         let leaving = {
             let open = &mut *self.lock();
             if open.closed && purpose == Purpose::Call {
@@ -202,7 +202,7 @@ impl Sessions {
                 client = self.connect(&refused, options.connect_limit) => client?,
                 failure = self.dialer.refused_by_all() => return Err(failure),
             };
-            self.dialer.limit.note_login(Moment::now().saturating_duration_since(made));
+            self.dialer.request_timeout.note_login(Moment::now().saturating_duration_since(made));
             let watcher = client.state_watcher();
             let start = |client| Session::start(client, watcher, made, digests, options, Arc::clone(&self.dialer));
             if !self.servers().are_several() {
@@ -222,7 +222,7 @@ impl Sessions {
                 for server in self.servers().all.iter().filter(is_foreign) {
                     tracing::warn!(%server, "a server belongs to another ZooKeeper ensemble and is refused");
                 }
-                known.extend(vote.signs);
+                known.extend(vote.fingerprints);
                 return Ok(start(client));
             }
             refused.extend(&vote.agreeing);
@@ -232,7 +232,7 @@ impl Sessions {
         }
     }
 
-    /// Connects. If this fails or has taken half of the limit, also checks each server for the reason.
+    /// Connects. If this fails or has taken half of the timeout, also checks each server for the reason.
     async fn connect(&self, refused: &[&Server], limit: Duration) -> Result<Client, Failure> {
         self.faults.send_replace(Vec::new());
         let mut connecting = pin!(self.dialer.connect(refused));

@@ -22,12 +22,12 @@ const NAME: &str = "zookeeper";
 /// Keeps each lock as a queue of ephemeral sequential nodes below the lock's path. The first node holds the lock. This
 /// is the recipe "Locks" of `ZooKeeper`'s documentation, with a GUID in the node's name.
 ///
-/// A waiting writer watches only the node before its own. A renewal is an empty write followed by reads. The session
-/// keeps the nodes; when it has ended, its locks are lost, and later claims get a new session. The locks are not
-/// re-entrant.
+/// A waiting writer watches only the node before its own. A renewal is an empty write followed by reads. All locks
+/// share one session, unless there are thousands of locks or waiters. When a session ends, its locks are lost, and
+/// later claims get a new session. See also the [guarantees](crate#guarantees).
 ///
-/// Readers and permits stand in the same queue, and are served in its order. A reader watches the nearest writer before
-/// it. A permit that waits for room watches the whole queue.
+/// Readers and permits wait in the same queue, and are served in its order. A reader watches the nearest writer before
+/// it. A permit that waits at a full semaphore watches the whole queue.
 ///
 /// # Nodes
 ///
@@ -84,10 +84,10 @@ impl ZooKeeper {
         node_failure: NodeFailure::SurvivesMinority,
         expiry: Expiry::Session,
         outlives_client: false,
-        // The server has no limit of its own, because a lease ends by its deadline and not by a request.
+        // The server sets no minimum, because it never sees the ttl: only the client's deadline depends on it.
         min_ttl: Duration::from_millis(100),
         ttl_step: Duration::from_nanos(1),
-        request_limit: ZooKeeperOptions::REQUEST_LIMIT,
+        request_limit: ZooKeeperOptions::REQUEST_TIMEOUT,
     };
 
     /// Connects to the servers of a connect string, such as `zk1:2181,zk2:2181,zk3:2181/chroot`, with the default
@@ -106,12 +106,13 @@ impl ZooKeeper {
 
     /// Connects to the servers of a connect string with `options`, and creates a session.
     ///
-    /// More than half of the servers must belong to the ensemble of that session, or else all that answer within one
-    /// request limit of the first. To check this, the client creates one ephemeral node and deletes it again.
+    /// More than half of the servers must belong to the ensemble of that session, or all that answer must belong to it.
+    /// After the first answer, the others have one request timeout. For this check, the client creates one ephemeral
+    /// node and deletes it again.
     ///
     /// # Errors
     ///
-    /// - `InvalidInput` if the prefix is not a path, a limit is zero, or the connect string or the secrets cannot be
+    /// - `InvalidInput` if the prefix is not a path, a timeout is zero, or the connect string or the secrets cannot be
     ///   used.
     /// - `Rejected` if the servers refuse the credentials, or one side refuses the other's certificate.
     /// - `Unavailable` if no server answers, or if the servers belong to different ensembles and none has a majority.
@@ -142,7 +143,7 @@ impl ZooKeeper {
     ///
     /// # Errors
     ///
-    /// If the host or the secrets cannot be used, or the server does not answer within the connect limit.
+    /// If the host or the secrets cannot be used, or the server does not answer within the connect timeout.
     ///
     /// # Cancel safety
     ///
@@ -233,7 +234,7 @@ impl ZooKeeper {
 
     async fn wait(&self, claim: &Claim, stop: &Stop) -> Result<Option<Grant>, Failure> {
         let (entry, check) = self.enter(claim, Purpose::Wait).await?;
-        // In a box, because an acquisition that does not wait would carry the space for it.
+        // Boxed, so that the future of an acquisition that does not wait stays small.
         match entry.wait(&self.options, claim.lease, check, stop).boxed().await {
             Ok(Some(sent_at)) => self.grant(claim, entry, sent_at).await.map(Some),
             Ok(None) => Ok(None),
@@ -241,8 +242,7 @@ impl ZooKeeper {
         }
     }
 
-    /// Finishes an attempt. Forgets the claim if the outcome is known and there was no earlier request with an unknown
-    /// one.
+    /// Finishes an attempt. Forgets the claim if the outcomes of this attempt and of all earlier ones are known.
     fn conclude<T>(&self, claim: &Claim, was_uncertain: bool, outcome: Result<T, Failure>) -> Result<T> {
         let outcome = outcome.map_err(|failure| self.explain(&failure, "acquire").with_key(&claim.key));
         let known = outcome.as_ref().err().is_none_or(|error| error.effect() == Effect::None);
@@ -327,7 +327,7 @@ impl Backend for ZooKeeper {
     }
 
     fn grown_request_limit(&self) -> Option<Duration> {
-        self.sessions.grown_limit()
+        self.sessions.grown_timeout()
     }
 
     async fn try_acquire(&self, claim: &Claim) -> Result<Option<Grant>> {
@@ -364,15 +364,15 @@ impl Backend for ZooKeeper {
         });
         let mut rounds: FuturesUnordered<_> = rounds.collect();
         // A session that does not answer must not delay the renewals of a session that does.
-        let rest_limit = batch.iter().map(|renew| renew.ttl).min().unwrap_or_default() / 6;
+        let straggler_timeout = batch.iter().map(|renew| renew.ttl).min().unwrap_or_default() / 6;
         let mut limit = Duration::MAX;
         while let Ok(Some((indexes, renewals))) = timeout(limit, rounds.next()).await {
             for (index, renewal) in indexes.into_iter().zip(renewals) {
                 answers[index] = Some(renewal.map_err(|failure| self.renew_error(&failure, &batch[index])));
             }
-            limit = rest_limit;
+            limit = straggler_timeout;
         }
-        let late = |index: usize| Err(self.renew_error(&Failure::Limit(rest_limit), &batch[index]));
+        let late = |index: usize| Err(self.renew_error(&Failure::Timeout(straggler_timeout), &batch[index]));
         answers.into_iter().enumerate().map(|(index, answer)| answer.unwrap_or_else(|| late(index))).collect()
     }
 
@@ -413,15 +413,15 @@ impl Backend for ZooKeeper {
     }
 
     async fn close(&self) -> Result<()> {
-        // The driver waits for two request limits, and the end of the sessions may need one.
+        // The driver waits for two request timeouts, and the end of the sessions may need one.
         self.created_paths.close(self.options.request_limit / 4 * 3).await;
         self.sessions.close().await.map_err(|failure| self.explain(&failure, "close"))
     }
 }
 
-/// Returns the ttl that is proven, and the send time of the request that proves it. After a silence of the session, one
-/// request proves almost nothing. Then this sends another one, after the follower has reported the first one to the
-/// leader (see `sessions/proof.rs`).
+/// Returns the ttl that is proven, and the send time of the request that proves it. If the session was silent for long,
+/// one write proves only a short ttl. This function then sends a second write, once the follower has reported the first
+/// to the leader (see `sessions/proof.rs`).
 async fn prove_ttl(session: &Session, lease: Lease, sent_at: Moment) -> Result<(Moment, Duration), Failure> {
     let soon = session.timeout() / 4;
     let ttl = session.ttl(sent_at);

@@ -1,9 +1,9 @@
 //! Lets readers and permits that arrive together share the list of step 2. A list for each of 500 claims would have
-//! 125,000 names in all, and the last claims would exceed their request limit. They also create a missing path
-//! only once.
+//! 125,000 names in all, and the last claims would exceed their request timeout. They also create a missing path only
+//! once.
 //!
-//! A list serves only claims of its own session whose creates were sent before it. So each of them sees what its own
-//! list would have shown, had it been sent a little later.
+//! A list serves only claims of its own session whose creates were sent before it. So each claim sees its own node and
+//! all nodes before it, as it would in a list of its own.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
@@ -17,17 +17,17 @@ use crate::error::Failure;
 use crate::sessions::{Call, Session};
 use crate::{Naming, ZooKeeperOptions};
 
-/// So many claims send their own list together with their create, which saves them a round trip.
+/// This many claims send their own list together with their create, which saves them a round trip.
 const OWN_LISTS: usize = 8;
 
-/// Each claim can drive the request, because the runtime of another one may have stopped.
+/// A shared request. Any claim can poll it, because the runtime of the claim that started it may have stopped.
 type Request<T> = OnceLock<Shared<BoxFuture<'static, T>>>;
 
-/// The latest claims for each session and lock.
+/// The requests that the newest claims share, by session id and lock path.
 #[derive(Debug, Default)]
 pub(crate) struct Arrivals(Mutex<HashMap<(i64, String), Weak<Requests>>>);
 
-/// What claims share. No claim joins them once one of these has begun.
+/// The requests that several claims share. No further claim can join once either request has started.
 #[derive(Default)]
 struct Requests {
     path: Request<Result<(), Failure>>,
@@ -45,7 +45,7 @@ impl Arrivals {
     pub(super) fn join(&self, session: i64, parent: &str) -> Arrival {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() == all.capacity() {
-            // Remove the unused ones before the table grows.
+            // Remove the unused entries before the table grows.
             all.retain(|_, requests| requests.strong_count() > 0);
         }
         let latest = all.entry((session, parent.to_owned())).or_default();

@@ -1,4 +1,4 @@
-//! What a node needs of its session.
+//! Keeps a session open for as long as one of its nodes is needed.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -7,7 +7,7 @@ use crate::sessions::SessionUse;
 /// The use of a session by one node.
 #[derive(Debug)]
 pub(crate) struct NodeUse {
-    /// Keeps the session alive while the node is needed.
+    /// None once the node is not needed any more.
     used: Mutex<Option<SessionUse>>,
 }
 

@@ -1,12 +1,12 @@
 //! Creates the paths of locks, and deletes them when they are no longer used.
 //!
-//! The server removes at most 10,000 empty containers a minute (`znode.container.maxPerMinute`), so a program with a
-//! name for each order would leave ever more of them.
+//! The server removes at most 10,000 empty containers a minute (`znode.container.maxPerMinute`), so a program that uses
+//! many different keys could leave them faster than the server removes them.
 //!
 //! A deletion cannot harm a holder or a waiter, even if it arrives late or twice: the server refuses it while the path
 //! has a child. A new contender gets `NoNode` and creates the path again, as after a removal by the server. It gets a
-//! second `NoNode` only if a path is created and deleted between two of its creates, which [`MIN_AGE`] prevents unless
-//! the contender is that slow.
+//! second `NoNode` only if a path is created and deleted between two of its creates, which must then be at least
+//! [`MIN_AGE`] apart.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -37,7 +37,7 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const BATCH: usize = 500;
 
 /// How many paths may wait for a check. Further ones are left to the server.
-const PENDING: usize = 100_000;
+const MAX_PENDING: usize = 100_000;
 
 /// How many deleted paths are remembered. When there are more, all are forgotten.
 const REMEMBERED: usize = 4_096;
@@ -54,9 +54,10 @@ struct State {
     pending: BTreeSet<CreatedPath>,
     /// The start of the current minute, and how many paths were created since.
     minute: Option<(Moment, usize)>,
-    /// A path that comes back belongs to a lock that is used regularly. Its first check is after a minute.
+    /// The paths that this client has deleted. If it creates one again, that lock is used regularly, so the first check
+    /// waits for a minute.
     deleted: HashSet<String>,
-    /// Whether no path was created since the backend was closed. Each path then gets one last check.
+    /// Whether the backend was closed, and has created no path since. Each path then gets one last check.
     is_closed: bool,
     task: Option<JoinHandle<()>>,
 }
@@ -79,7 +80,7 @@ impl CreatedPaths {
         Arc::new(Self { sessions: Arc::downgrade(sessions), state: Mutex::default() })
     }
 
-    /// Creates the path of a lock in the way of its naming's own client.
+    /// Creates the path of a lock as Curator or kazoo would, depending on the naming.
     ///
     /// Curator: as container nodes, if the server supports them. The server or this client removes an empty container.
     /// kazoo: as persistent nodes, because a kazoo lock object creates the path only once and fails when it is gone.
@@ -94,9 +95,9 @@ impl CreatedPaths {
             Naming::Curator => CreateMode::Container,
             Naming::Kazoo => CreateMode::Persistent,
         };
-        let made = match make_path(session, path, &mode.with_acls(acls)).await {
+        let made = match create_path(session, path, &mode.with_acls(acls)).await {
             Err(Failure::Client(ClientError::Unimplemented)) => {
-                make_path(session, path, &CreateMode::Persistent.with_acls(acls)).await
+                create_path(session, path, &CreateMode::Persistent.with_acls(acls)).await
             }
             Ok(Some(czxid)) if options.naming == Naming::Curator => {
                 self.note(path, czxid);
@@ -117,7 +118,7 @@ impl CreatedPaths {
         let minute = state.minute.filter(|(start, _)| now.saturating_duration_since(*start) < MINUTE);
         let (start, created) = minute.unwrap_or((now, 0));
         state.minute = Some((start, created + 1));
-        if created < LEFT_TO_SERVER || state.pending.len() >= PENDING {
+        if created < LEFT_TO_SERVER || state.pending.len() >= MAX_PENDING {
             return;
         }
         let pause = if state.deleted.remove(path) { MINUTE } else { MIN_AGE };
@@ -159,7 +160,7 @@ impl CreatedPaths {
                 tokio::time::sleep(INTERVAL).await;
                 continue;
             }
-            // A session is not created for this.
+            // The clean-up is not worth a new session.
             let session = self.sessions.upgrade().and_then(|sessions| sessions.existing());
             if let Some(session) = session
                 && let Err(failure) = self.delete_unused(&session, &mut due).await
@@ -195,7 +196,7 @@ impl CreatedPaths {
                     if stat.num_children == 0 && (is_idle || is_closed) { unused.push(path) } else { due.push(path) }
                 }
                 Err(error) if !is_answer(&error) => due.push(path),
-                // The path is gone, another client has created it anew, or this user may not read it.
+                // The path is gone, another client has recreated it, or this user may not read it.
                 Ok(_) | Err(_) => {}
             }
         }
@@ -239,7 +240,7 @@ impl State {
 }
 
 /// Returns the czxid of the path if it is certain that this call has created it.
-async fn make_path(session: &Session, path: &str, options: &CreateOptions<'_>) -> Result<Option<i64>, Failure> {
+async fn create_path(session: &Session, path: &str, options: &CreateOptions<'_>) -> Result<Option<i64>, Failure> {
     let call = session.call().await?;
     match call.reply(call.client().create(path, &[], options)).await {
         Ok((stat, _)) => Ok(Some(stat.czxid)),

@@ -22,7 +22,7 @@ pub(crate) enum Obstacle {
     /// The writer at this path. Without it, the reader or permit would hold the lock.
     OnlyWriter(String),
     /// Too many holds, for this permit or for one before it.
-    NoRoom,
+    NoFreePermit,
 }
 
 impl Queue {

@@ -11,10 +11,11 @@ use crate::error::Failure;
 use crate::sessions::Call;
 
 /// How many nodes are checked one by one. For more, one request lists all nodes of the session. With thousands of
-/// single checks, the last answers come too late, and the driver would repeat those renewals behind the next ones.
+/// single checks, the last answers come too late, and the driver would have to retry those renewals after the next
+/// batch.
 const MAX_CHECKS: usize = 250;
 
-/// Sends a write and, behind it, the reads of the nodes. Returns the replies, which the caller must check.
+/// Sends a write and then the reads of the nodes. Returns the replies, which the caller must check.
 pub(super) async fn confirm_and_find(
     call: &Call<'_>,
     batch: &[(Renew<'_>, &QueueEntry)],

@@ -11,9 +11,9 @@ use lock_core::backend::ClaimId;
 use super::{Queue, QueueEntry, delete};
 use crate::error::Failure;
 
-/// How long a claim is remembered after its session has ended. The driver has stopped repeating the abandon long
-/// before.
-const REMEMBERED: Duration = Duration::from_secs(60 * 60);
+/// How long a claim of another session than the current one is remembered after its request. The driver stops retrying
+/// the abandon long before that.
+const RETENTION: Duration = Duration::from_secs(60 * 60);
 
 /// The claims whose node may exist although its create was not answered, and the session that requested it.
 ///
@@ -25,7 +25,7 @@ pub(crate) struct UncertainClaims(Mutex<HashMap<ClaimId, NodeRequest>>);
 #[derive(Clone, Copy, Debug)]
 struct NodeRequest {
     at: Moment,
-    /// None if several sessions requested one.
+    /// None if several sessions requested a node.
     session: Option<i64>,
 }
 
@@ -35,8 +35,8 @@ impl UncertainClaims {
         let at = Moment::now();
         let mut requests = self.requests();
         if requests.len() == requests.capacity() {
-            // Remove the old ones before the table grows.
-            requests.retain(|_, one| one.session == Some(session) || at.saturating_duration_since(one.at) < REMEMBERED);
+            // Remove the old entries before the table grows.
+            requests.retain(|_, one| one.session == Some(session) || at.saturating_duration_since(one.at) < RETENTION);
         }
         match requests.entry(claim) {
             Entry::Vacant(entry) => {

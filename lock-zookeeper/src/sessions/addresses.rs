@@ -1,4 +1,4 @@
-//! Gets past a silent address of a name. Tokio and the client library try the next one only after minutes.
+//! Skips the addresses of a host name that do not answer. Tokio and the client library would wait for minutes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,19 +12,19 @@ use tokio::time::sleep;
 
 use crate::servers::{Server, Servers};
 
-/// How long an address has for itself, before the next one is tried beside it.
+/// How long to wait for an address before also trying the next one.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// How long the search for addresses may delay a login.
-const SEARCH_LIMIT: Duration = Duration::from_secs(1);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects to the first address of the server that answers.
 pub(super) async fn connect(server: &Server) -> io::Result<TcpStream> {
     Ok(first_that_answers(resolve(server).await?, TcpStream::connect).await?.0)
 }
 
-/// The servers for the client library. If it could reach none by its name, it gets addresses that answer. Otherwise
-/// the names stay, because their addresses may change during the session.
+/// Returns the servers to pass to the client library. If it could reach no server by name, this replaces the names by
+/// addresses that answer. Otherwise the names stay, because their addresses may change during the session.
 pub(super) async fn avoid_silent(servers: &Servers) -> Servers {
     let mut pinned = servers.clone();
     let search = async {
@@ -36,7 +36,7 @@ pub(super) async fn avoid_silent(servers: &Servers) -> Servers {
         }
         false
     };
-    let has_usable_name = timeout(SEARCH_LIMIT, search).await.unwrap_or(false);
+    let has_usable_name = timeout(SEARCH_TIMEOUT, search).await.unwrap_or(false);
     if has_usable_name { servers.clone() } else { pinned }
 }
 
@@ -57,7 +57,7 @@ async fn resolve(server: &Server) -> io::Result<Vec<SocketAddr>> {
     Ok(lookup_host((&*server.host, server.port)).await?.collect())
 }
 
-/// Also returns whether an earlier address is still silent.
+/// Returns the first connection that opens, and whether an earlier address has still not answered.
 async fn first_that_answers<T: Send, F: Future<Output = io::Result<T>> + Send>(
     addresses: Vec<SocketAddr>,
     open: impl Fn(SocketAddr) -> F + Send,

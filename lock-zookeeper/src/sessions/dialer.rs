@@ -28,10 +28,10 @@ use crate::ZooKeeperOptions;
 use crate::error::Failure;
 use crate::servers::{Server, Servers};
 
-/// A login that takes this long is slow, however long the connect limit is.
+/// A login that takes this long is slow, however long the connect timeout is.
 const SLOW_LOGIN: Duration = Duration::from_secs(1);
 
-/// The usual login fails after the session timeout, and the patient one must be over by then.
+/// The longest delay of the fallback login. That login must finish before the usual one fails at the session timeout.
 const LONGEST_HEAD_START: Duration = Duration::from_secs(3);
 
 /// Why TLS has failed, by the name of the server.
@@ -41,8 +41,8 @@ pub(super) type Refusals = watch::Sender<BTreeMap<String, String>>;
 pub(super) struct Dialer {
     connector: Connector,
     pub(super) servers: Servers,
-    connect_limit: Duration,
-    pub(super) limit: RequestLimit,
+    connect_timeout: Duration,
+    pub(super) request_timeout: RequestLimit,
     pub(super) logins: Logins,
     #[cfg(feature = "tls-no-provider")]
     tls: Option<Arc<Tls>>,
@@ -58,8 +58,8 @@ impl Dialer {
         Ok(Self {
             connector: options.connector.clone(),
             servers,
-            connect_limit: options.connect_limit,
-            limit: RequestLimit::new(options.request_limit, options.has_default_request_limit()),
+            connect_timeout: options.connect_limit,
+            request_timeout: RequestLimit::new(options.request_limit, options.has_default_request_timeout()),
             logins,
             #[cfg(feature = "tls-no-provider")]
             tls: options.is_tls.then(|| Tls::new(options.secrets.clone())).transpose()?,
@@ -68,7 +68,8 @@ impl Dialer {
         })
     }
 
-    /// Waits until TLS has failed with every server, from now on. The client library would go on trying.
+    /// Forgets earlier refusals, and waits until TLS has failed with every server. The client library would keep
+    /// trying.
     pub(super) async fn refused_by_all(&self) -> Failure {
         self.refusals.send_modify(BTreeMap::clear);
         let mut refusals = self.refusals.subscribe();
@@ -90,22 +91,23 @@ impl Dialer {
 
     /// Creates a session. The client library uses any server that is not `refused`, also when it reconnects.
     ///
-    /// The library has one timeout for a login and for a server that falls silent. So a session from a
-    /// [patient](Self::connect_patiently) login leaves a silent server late, and is used only if logins are slow.
+    /// The library uses the same timeout for a login and for detecting a silent server. A [fallback
+    /// login](Self::connect_as_fallback) has a longer timeout, so its session is slow to leave a silent server. That
+    /// session is therefore used only if logins are slow.
     pub(super) async fn connect(&self, refused: &[&Server]) -> Result<Client, ClientError> {
         let hosts = self.servers.only(|server| !refused.contains(&server));
-        let patient = async {
+        let fallback = async {
             let slow_at = Moment::now().saturating_add(self.head_start() + self.head_start().min(SLOW_LOGIN));
-            let client = self.connect_patiently(&hosts).await.filter(|_| Moment::now() >= slow_at)?;
-            // A server that has only paused now answers the usual login too.
+            let client = self.connect_as_fallback(&hosts).await.filter(|_| Moment::now() >= slow_at)?;
+            // If the server was only paused, the usual login is about to succeed too. Give it time to win.
             sleep(self.head_start()).await;
             Some(client)
         };
         tokio::select! {
             biased;
             connected = self.dial(self.connector.clone(), &hosts) => connected,
-            Some(client) = patient => {
-                tracing::info!("logins are slow, so this session waits up to the connect limit for a silent server");
+            Some(client) = fallback => {
+                tracing::info!("logins are slow, so this session waits up to the connect timeout for a silent server");
                 Ok(client)
             }
         }
@@ -116,22 +118,23 @@ impl Dialer {
         self.dial(self.connector.clone().with_fail_eagerly(), &self.servers.only(|one| one == server)).await
     }
 
-    /// Gives the usual login a head start. Then tries each host once, with the connect limit in place of the
+    /// Gives the usual login a head start. Then tries each host once, with the connect timeout in place of the
     /// connector's connection timeout.
-    pub(super) async fn connect_patiently(&self, hosts: &Servers) -> Option<Client> {
+    pub(super) async fn connect_as_fallback(&self, hosts: &Servers) -> Option<Client> {
         sleep(self.head_start()).await;
-        let connector = self.connector.clone().with_connection_timeout(self.connect_limit).with_fail_eagerly();
-        self.dial(connector, hosts).await.inspect_err(|error| tracing::debug!(%error, "a patient login failed")).ok()
+        let connector = self.connector.clone().with_connection_timeout(self.connect_timeout).with_fail_eagerly();
+        self.dial(connector, hosts).await.inspect_err(|error| tracing::debug!(%error, "a fallback login failed")).ok()
     }
 
-    /// Continues a session that one server has called expired, as a server of another ensemble does. The client library
-    /// does not say which server that was, so this leaves out one after another.
+    /// Resumes a session that a server has reported as expired, because that server may belong to another ensemble. The
+    /// client library does not say which server it was, so each attempt leaves out a different server.
     pub(super) async fn resume(&self, session: &SessionInfo) -> Option<Client> {
         for suspect in &self.servers.all {
             let connector = self.connector.clone().with_session(session.clone()).with_fail_eagerly();
             match self.dial(connector, &self.servers.only(|server| server != suspect)).await {
                 Ok(client) if client.session_id() == session.id() => {
-                    // This server may be behind the last one. Later requests wait for the `sync`, which is sent now.
+                    // This server may lag behind the previous one. Later requests wait for the `sync`, which is sent
+                    // now.
                     drop(client.sync("/"));
                     return Some(client);
                 }
@@ -151,7 +154,7 @@ impl Dialer {
     }
 
     fn head_start(&self) -> Duration {
-        LONGEST_HEAD_START.min(self.connect_limit / 20)
+        LONGEST_HEAD_START.min(self.connect_timeout / 20)
     }
 
     /// Creates a session with the current secrets. Its connection writes the requests of several tasks together.
@@ -170,7 +173,7 @@ impl Dialer {
         for digest in &*self.logins.digests() {
             connector = connector.with_auth(DIGEST, digest.as_bytes());
         }
-        let spawner = SharedConnection { dialer: self, tunnels: Arc::new(tunnels) };
+        let spawner = ClientSpawner { dialer: self, tunnels: Arc::new(tunnels) };
         let mut connecting = spawner.quiet(connector.connect(&hosts).boxed());
         poll_fn(|context| {
             // The client library spawns the task of the session during one of these polls.
@@ -185,20 +188,20 @@ pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
-struct SharedConnection<'a> {
+struct ClientSpawner<'a> {
     dialer: &'a Dialer,
-    /// They end with the task of the session.
+    /// The tunnels end with the task of the session.
     tunnels: Arc<JoinSet<()>>,
 }
 
-impl SharedConnection<'_> {
-    /// Drops the client library's log if it would name tunnels instead of servers. The tunnels have their own.
+impl ClientSpawner<'_> {
+    /// Silences the client library's log if it would name tunnels instead of servers. The tunnels log their own errors.
     fn quiet<'a, T: 'a>(&self, future: BoxFuture<'a, T>) -> BoxFuture<'a, T> {
         if self.tunnels.is_empty() { future } else { future.with_subscriber(NoSubscriber::new()).boxed() }
     }
 }
 
-impl Spawn for SharedConnection<'_> {
+impl Spawn for ClientSpawner<'_> {
     fn spawn(&self, task: Task) {
         let tunnels = Arc::clone(&self.tunnels);
         let client = yielding(self.quiet(Box::into_pin(task.future)), || true).map(move |()| drop(tunnels));

@@ -1,7 +1,7 @@
 //! The digests of the options' secrets.
 //!
 //! A server has no list of users. It accepts any digest, and compares it with the ACL of each node. Nodes from before a
-//! rotation may admit only an earlier digest, so a session presents all that this client has had.
+//! rotation may admit only an earlier digest, so a session presents every digest that this client has had.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -49,12 +49,12 @@ impl Logins {
         self.digests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes that a claim has entered a queue. Nothing earlier shows that a password is right.
+    /// Notes that a claim has entered a queue. This is the first evidence that the password is correct.
     pub(crate) fn note_entry(&self) {
         self.has_entered.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a running client is refused with secrets that have worked, so that the next ones may be on their way.
+    /// Whether the server refuses secrets that have worked before. New secrets may then arrive soon.
     pub(crate) fn may_be_outdated(&self, failure: &Failure) -> bool {
         match failure {
             _ if self.secrets.is_none() => false,

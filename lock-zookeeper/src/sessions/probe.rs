@@ -15,9 +15,9 @@ use crate::servers::{Server, Servers};
 
 /// How long to wait for an answer before sending a line break. `ZooKeeper` answers within this time; a server with a
 /// line protocol waits for the end of the line.
-const FIRST_ANSWER_LIMIT: Duration = Duration::from_millis(200);
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The answer of one server to a four letter word, within the connect limit.
+/// The answer of one server to a four letter word, within the connect timeout.
 pub(crate) async fn report(host: &str, word: &str, options: &ZooKeeperOptions) -> io::Result<String> {
     let limit = options.connect_limit;
     let report = timeout(limit, read_report(host, word, options)).await;
@@ -79,7 +79,7 @@ async fn fault(dialer: &Dialer, server: &Server) -> Option<String> {
 async fn ask(mut stream: Box<dyn Stream>) -> io::Result<Vec<u8>> {
     stream.write_all(b"srvr").await?;
     let mut answer = vec![0; 256];
-    let read = match timeout(FIRST_ANSWER_LIMIT, stream.read(&mut answer)).await {
+    let read = match timeout(FIRST_ANSWER_TIMEOUT, stream.read(&mut answer)).await {
         Ok(read) => read?,
         Err(_elapsed) => {
             stream.write_all(b"\r\n").await?;

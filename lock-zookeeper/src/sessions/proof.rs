@@ -1,15 +1,15 @@
-//! Computes how long a session is certain to live, from the requests that its server has answered. No I/O, no clock.
+//! Computes how long a session is certain to live, from the requests that its server has answered. No I/O.
 //!
 //! A follower answers reads long after the leader has ended the session. A leader that was replaced still answers a
 //! `sync`, which needs no majority ("`ZooKeeper` Internals", "Consistency Guarantees"). So only the answer to a write
 //! proves anything: the leader has checked the session, and a later leader restarts its timeout. But the leader learns
 //! that the session is alive only from the follower's pings, one each half tick. Two rules follow:
 //!
-//! - Suppose that a request sent at `s` has proven a session of `timeout`, and that the session was not silent before.
-//!   Then it lives until `s + timeout / 2`. It can end before `s + timeout`, because the last ping is
-//!   older than the request.
+//! - Suppose that a write sent at `s` was answered, and that the session was not silent before. Then the session lives
+//!   until `s + timeout / 2`. It can end before `s + timeout`, because the last ping is older than the request.
 //! - Suppose that another request was answered, which was sent at `r`, at least `timeout / 4` before `s`. The follower
-//!   has reported that one to the leader by then. So the session lives until `r + timeout`. This rule covers a silence.
+//!   has reported that request to the leader by `s`. So the session lives until `r + timeout`. This rule also holds if
+//!   the session was silent.
 //!
 //! Both rules assume a tick of at most half the timeout. Servers grant no shorter timeout by default.
 
@@ -20,10 +20,10 @@ use lock_core::Moment;
 use lock_core::backend::drift;
 
 /// Answers that are closer together than this fraction of the timeout count as one, to limit their number.
-const GRAIN: u32 = 64;
+const RESOLUTION: u32 = 64;
 
-/// Enough for two timeouts.
-const KEPT: usize = 2 * GRAIN as usize;
+/// How many answers are kept: enough to cover twice the session timeout.
+const MAX_ANSWERS: usize = 2 * RESOLUTION as usize;
 
 /// The send times of the requests that the session's server has answered, in order.
 #[derive(Debug)]
@@ -45,21 +45,21 @@ impl Proofs {
 
     /// Notes that a request sent at `sent_at` was answered. Answers may be noted in any order.
     pub(crate) fn record(&mut self, sent_at: Moment) {
-        let grain = self.timeout / GRAIN;
+        let min_gap = self.timeout / RESOLUTION;
         let at = self.answered.partition_point(|answered| *answered <= sent_at);
         let before = at.checked_sub(1).map_or(self.made, |before| self.answered[before]);
-        if sent_at.saturating_duration_since(before) < grain {
+        if sent_at.saturating_duration_since(before) < min_gap {
             return;
         }
         // The earlier of the two proves less, so it is always safe to keep.
         if let Some(after) = self.answered.get_mut(at)
-            && after.saturating_duration_since(sent_at) < grain
+            && after.saturating_duration_since(sent_at) < min_gap
         {
             *after = sent_at;
             return;
         }
         self.answered.insert(at, sent_at);
-        if self.answered.len() > KEPT {
+        if self.answered.len() > MAX_ANSWERS {
             self.answered.pop_front();
         }
     }
@@ -79,8 +79,8 @@ impl Proofs {
     pub(crate) fn ttl(&self, sent_at: Moment) -> Duration {
         let passed_on = |at: &&Moment| at.saturating_add(self.timeout / 4) <= sent_at;
         let before = self.answered.iter().rev().find(passed_on).copied().unwrap_or(self.made);
-        // The driver subtracts a drift for its ttl, which is at most half the timeout. The whole timeout needs a larger
-        // one.
+        // The driver allows for clock drift only over the ttl, which is at most half the timeout. This bound spans the
+        // whole timeout, so it needs its own allowance.
         let end = before.saturating_add(self.timeout.saturating_sub(drift(self.timeout)));
         end.saturating_duration_since(sent_at).min(self.timeout / 2)
     }
@@ -131,7 +131,7 @@ mod tests {
         for at in 0..100_000 {
             proofs.record(after(start, at));
         }
-        assert!(proofs.answered.len() <= KEPT);
+        assert!(proofs.answered.len() <= MAX_ANSWERS);
         assert_eq!(proofs.ttl(after(start, 100_000)), TIMEOUT / 2);
         assert!(proofs.ttl(after(start, 107_000)) < Duration::from_secs(1));
     }

@@ -27,7 +27,7 @@ use super::proof::Proofs;
 use super::vote::Approval;
 use crate::ZooKeeperOptions;
 use crate::error::Failure;
-use crate::options::SILENCE_LIMIT;
+use crate::options::CONNECTION_TIMEOUT;
 
 /// One session. The server decides when it ends, and an ended session is never used again.
 pub(crate) struct Session {
@@ -36,22 +36,22 @@ pub(crate) struct Session {
     id: i64,
     pub(super) runtime: runtime::Id,
     timeout: Duration,
-    request_limit: Duration,
-    /// Whether the user has set no request limit, so that the session adapts to a slow server.
-    is_patient: bool,
+    request_timeout: Duration,
+    /// Whether the user has set no request timeout, so that the session adapts to a slow server.
+    has_adaptive_timeout: bool,
     /// The length of the path at the end of the connect string, which the server puts before all other paths.
     chroot: usize,
     nodes: PathBudget,
     waits: PathBudget,
     proofs: Mutex<Proofs>,
-    /// Proven by each answer, because the server sends the events of the session's watches on the same connection.
+    /// Shows waiters that their watches work. Any answer proves this, because events use the same connection.
     signal: Signal,
     lists_nodes: AtomicBool,
     /// Changes with the state of the client. It is `Expired` only if the session could not be resumed.
     states: watch::Receiver<SessionState>,
     /// When the session's task last ran. The client's own task is on the same runtime.
     last_run: Mutex<Moment>,
-    /// The first and the last error of the server since its last proper answer.
+    /// The times of the first and the last server fault since the last normal answer.
     faults: Mutex<Option<(Moment, Moment)>>,
     /// Notified when the server answers `NoAuth`.
     denied: Arc<Notify>,
@@ -142,7 +142,8 @@ impl Drop for SessionUse {
 }
 
 impl Session {
-    /// Starts the session of a client that began to connect at `made`. The watcher is older than the servers' vote.
+    /// Starts the session of a client that began to connect at `made`. Create `watcher` before the servers vote, so
+    /// that it reports a reconnection during the vote.
     pub(super) fn start(
         client: Client,
         watcher: StateWatcher,
@@ -163,8 +164,8 @@ impl Session {
             usage: Mutex::new(Usage { client: Some(Arc::new(client)), approval, digests, uses: 0, retired: false }),
             dialer,
             timeout,
-            request_limit: options.request_limit,
-            is_patient: options.has_default_request_limit(),
+            request_timeout: options.request_limit,
+            has_adaptive_timeout: options.has_default_request_timeout(),
             proofs: Mutex::new(Proofs::new(timeout, made)),
             signal: Signal::new(),
             lists_nodes: AtomicBool::new(true),
@@ -201,15 +202,15 @@ impl Session {
 
     /// Whether the session's runtime does not run, so that no request is answered until it runs again.
     pub(crate) fn is_stalled(&self) -> bool {
-        let limit = ((self.timeout / 8).min(PROOF_INTERVAL) + self.limit()) * 2;
+        let limit = ((self.timeout / 8).min(PROOF_INTERVAL) + self.current_request_timeout()) * 2;
         let last_run = *self.last_run.lock().unwrap_or_else(PoisonError::into_inner);
         Moment::now().saturating_duration_since(last_run) > limit
     }
 
-    /// Whether the server has answered only with errors of its own for a request limit. The client library stays with a
-    /// server for as long as the connection works, so only a new session can reach another one.
+    /// Whether the server has answered only with server faults for a whole request timeout. The client library stays
+    /// with a server for as long as the connection works, so only a new session can reach another one.
     pub(crate) fn is_failing(&self) -> bool {
-        self.faults().is_some_and(|(first, last)| last.saturating_duration_since(first) >= self.request_limit)
+        self.faults().is_some_and(|(first, last)| last.saturating_duration_since(first) >= self.request_timeout)
     }
 
     /// Fires when the server has ended the session.
@@ -249,9 +250,9 @@ impl Session {
 
     /// Waits for the connection and begins a call. Without a connection, the client library would queue requests
     /// without a bound and send them later, even if their futures were dropped. So this sends no request until there is
-    /// one, and the servers have approved it.
+    /// a connection, and the servers have approved it.
     pub(crate) async fn call(&self) -> Result<Call<'_>, Failure> {
-        let until = Moment::now().saturating_add(self.request_limit);
+        let until = Moment::now().saturating_add(self.request_timeout);
         let mut states = self.states.clone();
         let (client, approval) = loop {
             // Before the check, so that no later change is missed.
@@ -268,7 +269,7 @@ impl Session {
                     match timeout(until.remaining(), states.changed()).await {
                         Ok(Ok(())) => {}
                         Ok(Err(_runtime_has_ended)) => return Err(self.note_end(ClientError::ClientClosed)),
-                        Err(_elapsed) => return Err(Failure::Disconnected(self.request_limit)),
+                        Err(_elapsed) => return Err(Failure::Disconnected(self.request_timeout)),
                     }
                 }
                 SessionState::AuthFailed => return Err(self.note_end(ClientError::AuthFailed)),
@@ -278,18 +279,19 @@ impl Session {
         Ok(Call { session: self, client, approval, sent_at: Moment::now(), until })
     }
 
-    /// Begins a renewal or a heartbeat. It waits long, because a repetition would only queue behind it, and the client
-    /// library leaves a silent server by itself.
-    pub(crate) async fn patient_call(&self) -> Result<Call<'_>, Failure> {
+    /// Begins a renewal or a heartbeat. Unless the user has set a request timeout, the call waits for at least
+    /// [`CONNECTION_TIMEOUT`]. A retry would only queue behind it, and the client library leaves a silent server by
+    /// itself.
+    pub(crate) async fn long_call(&self) -> Result<Call<'_>, Failure> {
         let mut call = self.call().await?;
-        if self.is_patient {
-            call.until = call.until.max(call.sent_at.saturating_add(SILENCE_LIMIT));
+        if self.has_adaptive_timeout {
+            call.until = call.until.max(call.sent_at.saturating_add(CONNECTION_TIMEOUT));
         }
         Ok(call)
     }
 
-    /// Runs a request. While it is slow, the client's task is moved to this worker, because it may be stuck behind one
-    /// that blocks. A new session would not help, because the locks belong to this one.
+    /// Runs a request. While it is slow, the client's task is moved to this worker, because its own worker may be
+    /// blocked. A new session would not help, because the locks belong to this session.
     pub(crate) async fn despite_blocked_worker<T>(&self, request: impl Future<Output = T> + Send) -> T {
         const SLOW: Duration = Duration::from_millis(100);
 
@@ -302,7 +304,7 @@ impl Session {
         }
     }
 
-    /// Adds a use, unless the session has ended or carries too much.
+    /// Adds a use, unless the session has ended or has no room for the claim's paths.
     pub(crate) fn enter(self: &Arc<Self>, purpose: Purpose) -> Option<SessionUse> {
         let (node, wait) = match purpose {
             Purpose::Try(path) => (Some(self.nodes.reserve(self.chroot + path)?), None),
@@ -337,7 +339,7 @@ impl Session {
                 states.changed().await;
             }
         };
-        let limit = self.limit();
+        let limit = self.current_request_timeout();
         timeout(limit, ended).await.map_err(|_elapsed| Failure::NotClosed(limit))
     }
 
@@ -346,13 +348,13 @@ impl Session {
         self.dialer.servers.are_several() && *self.states.borrow() != SessionState::Expired
     }
 
-    /// Replaces a client whose session was called expired before its time, if another server knows the session.
+    /// Replaces the client if a server has reported an expiry too early, and another server still knows the session.
     async fn resume(&self) -> Option<StateWatcher> {
         if !self.may_resume() || self.ttl(Moment::now()).is_zero() {
             return None;
         }
         let session = self.usage().client.as_ref()?.session().clone();
-        let client = timeout(self.limit(), self.dialer.resume(&session)).await.ok()??;
+        let client = timeout(self.current_request_timeout(), self.dialer.resume(&session)).await.ok()??;
         tracing::warn!("a server did not know a live session, so it may belong to another ZooKeeper ensemble");
         let watcher = client.state_watcher();
         let usage = &mut *self.usage();
@@ -376,22 +378,22 @@ impl Session {
 
     /// How often the session's task sends a request, so that the session is never silent for long.
     fn heartbeat_interval(&self) -> Duration {
-        /// The client library counts its silence limit from the last reply, and pings only after half of that time.
-        /// This leaves more than 3 s for a reply when the server becomes slow.
+        /// The client library counts its connection timeout from the last reply, and pings only after half of that
+        /// time. This interval leaves more than 3 s for a reply when the server becomes slow.
         const BEFORE_SLOW_REPLY: Duration = Duration::from_millis(600);
 
-        (self.timeout / 8).min(if self.is_patient { BEFORE_SLOW_REPLY } else { PROOF_INTERVAL })
+        (self.timeout / 8).min(if self.has_adaptive_timeout { BEFORE_SLOW_REPLY } else { PROOF_INTERVAL })
     }
 
     /// The longest that a request may take now.
-    fn limit(&self) -> Duration {
-        self.dialer.limit.grown().unwrap_or(self.request_limit)
+    fn current_request_timeout(&self) -> Duration {
+        self.dialer.request_timeout.grown().unwrap_or(self.request_timeout)
     }
 
     /// Notes that the server has answered a request sent at this moment.
     fn note_answer(&self, sent_at: Moment) {
         self.proofs().record(sent_at);
-        self.signal.prove(sent_at, self.limit());
+        self.signal.prove(sent_at, self.current_request_timeout());
         *self.faults() = None;
     }
 

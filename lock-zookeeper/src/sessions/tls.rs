@@ -20,7 +20,7 @@ use crate::servers::Server;
 
 pub(super) struct Tls {
     secrets: Secrets,
-    /// Trusts the system's authorities. It never changes, so a panic cannot damage it.
+    /// Trusts the system's CAs. It never changes, so a panic cannot damage it.
     system: AssertUnwindSafe<OnceLock<Option<Arc<dyn ServerCertVerifier>>>>,
     /// Whether a server has ever sent a reply.
     pub(super) has_worked: AtomicBool,
@@ -51,12 +51,14 @@ impl Tls {
     fn config(&self, login: &Login) -> Result<ClientConfig, String> {
         let system = || tls::verifier(rustls_native_certs::load_native_certs().certs);
         let verifier = match login.authority() {
-            None => {
-                self.system.get_or_init(system).clone().ok_or("neither the secrets nor the system have an authority")
-            }
+            None => self
+                .system
+                .get_or_init(system)
+                .clone()
+                .ok_or("neither the secrets nor the system have a CA certificate"),
             Some(text) => certificates(text.as_bytes())
                 .and_then(tls::verifier)
-                .ok_or("the authority of the secrets cannot be read"),
+                .ok_or("the CA certificate of the secrets cannot be read"),
         };
         let builder = tls::config(verifier?)?;
         let Some((certificate, key)) = login.certificate() else { return Ok(builder.with_no_client_auth()) };

@@ -1,7 +1,8 @@
 //! Carries the connections of one session through TLS.
 //!
-//! The TLS of the client library turns on aws-lc in rustls. Beside ring, that makes every `ClientConfig::builder` of
-//! the program panic. The library takes no stream either, so it connects to a port of this process on 127.0.0.1.
+//! The TLS of the client library turns on aws-lc in rustls. If ring is enabled too, that makes every
+//! `ClientConfig::builder` of the program panic. The library also cannot use a stream that we open, so it connects to a
+//! port of this process on 127.0.0.1.
 //!
 //! Other processes can reach that port, and must not get to use our certificate. So a connection is forwarded only
 //! after it has sent a random *ticket*. The library sends it with its first request, as the credentials of the scheme
@@ -26,7 +27,7 @@ use super::tls::Tls;
 use super::vote::PAUSE;
 use crate::servers::{Server, Servers};
 
-/// Only the request for a session and the connector's own credentials come before the ticket.
+/// How many bytes may precede the ticket. They hold only the session request and the connector's own credentials.
 const BEFORE_TICKET: usize = 64 << 10;
 
 type Ticket = [u8; 16];
@@ -54,7 +55,7 @@ struct Tunnel {
 }
 
 impl Tunnel {
-    /// A session has one connection at a time, so each one with the ticket replaces the last.
+    /// A session has one connection at a time, so a new connection with the ticket replaces the previous one.
     async fn serve(self, listener: TcpListener, ticket: Ticket) {
         let (mut admitting, mut forwarding) = (pin!(Fuse::terminated()), pin!(Fuse::terminated()));
         loop {
@@ -72,7 +73,7 @@ impl Tunnel {
 
     async fn forward(&self, mut local: TcpStream, mut sent: Vec<u8>) -> io::Result<()> {
         local.set_nodelay(true)?;
-        // A server with Netty may answer credentials before the request for the session, so they wait for its reply.
+        // Send the credentials only after the session request is answered. A server with Netty may answer them first.
         let length = sent.first_chunk().map_or(0, |length| 4 + u32::from_be_bytes(*length) as usize);
         let mut waiting = sent.split_off(length.min(sent.len()));
         let given_up = async { while local.read_buf(&mut waiting).await.is_ok_and(|read| read > 0) {} };
@@ -84,7 +85,7 @@ impl Tunnel {
         };
         let (first_byte, remote) = tokio::select! {
             biased;
-            // A late request would take the session away from the next server.
+            // The client has moved on. A late session request would take the session away from its next server.
             () = given_up => return Ok(()),
             answered = asking => answered?,
         };
@@ -95,7 +96,7 @@ impl Tunnel {
         let ((requests, mut to_client), (mut replies, mut to_server)) = (local.split(), tokio::io::split(remote));
         let mut requests = waiting.as_slice().chain(requests);
         tokio::select! {
-            // Replies first, because a server closes the connection behind its report of an expired session.
+            // Replies first, because a server closes the connection right after it reports an expired session.
             biased;
             copied = copy(&mut replies, &mut to_client) => copied.map(drop),
             copied = copy(&mut requests, &mut to_server) => copied.map(drop),
@@ -109,7 +110,7 @@ impl Tunnel {
             && self
                 .refusals
                 .send_if_modified(|refusals| refusals.insert(server.to_string(), error.to_string()).is_none());
-        // At the start the constructor reports it. The requests of a session only learn that there is no connection.
+        // At the start, `connect` returns this error. Later requests only see a missing connection, so log the cause.
         if is_new_refusal && self.tls.has_worked.load(Ordering::Relaxed) {
             tracing::warn!(%server, %error, "TLS is refused; check the certificates");
         } else {
@@ -132,7 +133,7 @@ async fn accept(listener: &TcpListener) -> TcpStream {
 async fn admit(mut local: TcpStream, ticket: Ticket) -> Option<(TcpStream, Vec<u8>)> {
     let mut sent = Vec::new();
     while sent.len() < BEFORE_TICKET && local.read_buf(&mut sent).await.ok()? > 0 {
-        // Numbers are compared in constant time.
+        // Compare as integers, which takes constant time.
         let is_ticket =
             |bytes: &[u8]| bytes.try_into().ok().map(u128::from_be_bytes) == Some(u128::from_be_bytes(ticket));
         if let Some(at) = sent.windows(ticket.len()).position(is_ticket) {

@@ -5,9 +5,9 @@
 //! restarted outside its ensemble still knows the sessions.
 //!
 //! A new session is accepted if more than half of the servers have the marker. Without such a majority, it is accepted
-//! if every server that answers within a request timeout of the first has the marker. A client that has had a session
-//! before then also requires a list of members that it has already seen, or the same standalone host. If the session is
-//! outvoted, the client creates another session at the other servers.
+//! if every server that answers within a request timeout of the first has the marker. In that case, a client that has
+//! had an earlier session must also recognise the ensemble's [`Fingerprint`]. If the session is outvoted, the client
+//! creates another session at the other servers.
 //!
 //! After a reconnection, requests wait for the vote. The session continues if most servers have the marker, or if no
 //! server reports within a request timeout that the marker is missing. If most servers lack the marker, the session's
@@ -40,15 +40,15 @@ pub(super) const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Vote<'a> {
     pub(super) agreeing: Vec<&'a Server>,
     pub(super) dissenting: Vec<&'a Server>,
-    /// What the agreeing servers have shown of their ensemble.
-    pub(super) signs: HashSet<Sign>,
+    /// The fingerprints of the agreeing servers.
+    pub(super) fingerprints: HashSet<Fingerprint>,
     has_majority: bool,
 }
 
-/// Something by which an ensemble is recognised later. It is no id: members may write their list in different ways, and
-/// it changes with the members.
+/// The data by which a client recognises an ensemble later. It is not a reliable id: servers may write the list of
+/// members in different ways, and the members can change.
 #[derive(PartialEq, Eq, Hash)]
-pub(super) enum Sign {
+pub(super) enum Fingerprint {
     Members(Vec<u8>),
     /// For a server that shows no members, such as a standalone one.
     Address(String),
@@ -67,7 +67,7 @@ impl<'a> Vote<'a> {
         is_new: bool,
     ) -> Result<Self, ClientError> {
         let marker = mark(client, options).await?;
-        // A user that may not create the marker compares the prefix.
+        // If the user may not create the marker, compare the prefix's node instead.
         let node = marker.as_deref().unwrap_or(if options.prefix.is_empty() { "/" } else { &options.prefix });
         let expected = origin(client, node).await?;
         let mut pending = FuturesUnordered::new();
@@ -81,12 +81,12 @@ impl<'a> Vote<'a> {
                 timeout(end.map_or(Duration::MAX, |end: Moment| end.remaining()), pending.next()).await
         {
             match answer {
-                Ok((found, sign)) if found == expected => {
+                Ok((found, fingerprint)) if found == expected => {
                     vote.agreeing.push(server);
-                    vote.signs.insert(sign);
+                    vote.fingerprints.insert(fingerprint);
                     vote.has_majority = vote.agreeing.len() > dialer.servers.all.len() / 2;
                 }
-                // The members of an ensemble have the same users.
+                // All members have the same users, so a server that refuses our login belongs to another ensemble.
                 Ok(_) | Err(ClientError::AuthFailed) => vote.dissenting.push(server),
                 Err(error) => {
                     tracing::debug!(%server, %error, "a server is down, and has no vote");
@@ -99,13 +99,13 @@ impl<'a> Vote<'a> {
         if marker.is_some()
             && let Err(error) = client.delete(node, None).await
         {
-            tracing::debug!(%error, "a marker stays until its session ends");
+            tracing::debug!(%error, "a marker could not be deleted; it stays until its session ends");
         }
         Ok(vote)
     }
 
-    /// Votes on a session that has reconnected. Only dissent counts against it, so that its locks survive if the servers
-    /// accept no further connection.
+    /// Votes on a session that has reconnected. Only dissent counts against it, so that its locks survive if the
+    /// servers accept no further connection.
     pub(super) async fn repeat(
         dialer: &'a Dialer,
         options: &ZooKeeperOptions,
@@ -123,8 +123,9 @@ impl<'a> Vote<'a> {
 
     /// Whether a new session may be used. Without a majority, no server may dissent, and the ensemble must be the one
     /// that is `known` from earlier sessions.
-    pub(super) fn accepts(&self, known: &HashSet<Sign>) -> bool {
-        self.has_majority || (self.dissenting.is_empty() && (known.is_empty() || !known.is_disjoint(&self.signs)))
+    pub(super) fn accepts(&self, known: &HashSet<Fingerprint>) -> bool {
+        self.has_majority
+            || (self.dissenting.is_empty() && (known.is_empty() || !known.is_disjoint(&self.fingerprints)))
     }
 
     /// Says why the session is not accepted.
@@ -132,7 +133,7 @@ impl<'a> Vote<'a> {
         let [agreeing, dissenting] = [&self.agreeing, &self.dissenting]
             .map(|servers| servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "));
         Failure::NoEnsemble(if dissenting.is_empty() {
-            format!("only {agreeing} answered, which may be another ensemble than this client has used so far")
+            format!("only {agreeing} answered, which may belong to another ensemble and not to the one used so far")
         } else {
             format!("the ensemble of {agreeing} is not that of {dissenting}, and none has a majority of the servers")
         })
@@ -188,21 +189,21 @@ async fn mark(client: &Client, options: &ZooKeeperOptions) -> Result<Option<Stri
 }
 
 /// Reads a node at one server, even if its logins are slow.
-async fn ask(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Sign), ClientError> {
-    let patient = async {
-        let client = dialer.connect_patiently(&dialer.servers.only(|one| one == server)).await?;
+async fn ask(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Fingerprint), ClientError> {
+    let fallback = async {
+        let client = dialer.connect_as_fallback(&dialer.servers.only(|one| one == server)).await?;
         Some(read(client, server, node).await)
     };
     tokio::select! {
         biased;
         answer = ask_while_open(dialer, server, node) => answer,
-        Some(Ok(answer)) = patient => Ok(answer),
+        Some(Ok(answer)) = fallback => Ok(answer),
     }
 }
 
-/// Tries again while the server's port is open, because during an election only a server of another ensemble would
-/// answer.
-async fn ask_while_open(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Sign), ClientError> {
+/// Retries while the server's port is open. Our servers grant no session during an election, so without retries only
+/// the servers of another ensemble would vote.
+async fn ask_while_open(dialer: &Dialer, server: &Server, node: &str) -> Result<(Origin, Fingerprint), ClientError> {
     loop {
         let answer = dialer.connect_to(server).and_then(|client| read(client, server, node)).await;
         if matches!(answer, Ok(_) | Err(ClientError::AuthFailed)) || addresses::connect(server).await.is_err() {
@@ -212,14 +213,14 @@ async fn ask_while_open(dialer: &Dialer, server: &Server, node: &str) -> Result<
     }
 }
 
-async fn read(client: Client, server: &Server, node: &str) -> Result<(Origin, Sign), ClientError> {
+async fn read(client: Client, server: &Server, node: &str) -> Result<(Origin, Fingerprint), ClientError> {
     let (origin, config) = tokio::join!(origin(&client, node), client.get_config());
-    let sign = match config {
-        Ok((members, _)) if !members.is_empty() => Sign::Members(members),
+    let fingerprint = match config {
+        Ok((members, _)) if !members.is_empty() => Fingerprint::Members(members),
         Err(error) if !is_answer(&error) => return Err(error),
-        _ => Sign::Address(server.to_string()),
+        _ => Fingerprint::Address(server.to_string()),
     };
-    Ok((origin?, sign))
+    Ok((origin?, fingerprint))
 }
 
 async fn origin(client: &Client, node: &str) -> Result<Origin, ClientError> {

@@ -46,7 +46,7 @@ fn flaw(modes: &[Mode], index: usize) -> Option<Flaw> {
         Some(_) if holds(modes, index, 0) => return Some(Flaw::WaitsNeedlessly),
         Some(Obstacle::OnlyWriter(path)) if !holds(modes, index, bit(&path)) => return Some(Flaw::GrantedEarly),
         Some(Obstacle::OnlyWriter(path) | Obstacle::Node(path)) => bit(&path),
-        Some(Obstacle::NoRoom) => usize::MAX,
+        Some(Obstacle::NoFreePermit) => usize::MAX,
     };
     (0..1 << index).any(|gone| holds(modes, index, gone) && gone & watched == 0).then_some(Flaw::MissesItsTurn)
 }

@@ -1,4 +1,4 @@
-//! Credentials and access rights.
+//! Credentials and permissions.
 
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ async fn an_acquisition_dropped_at_any_moment_leaves_no_node() {
     let locks = locks(&ours);
     for round in 0..100 {
         let lock = locks.lock("free").unwrap();
-        // The limits are spread over the steps of an acquire.
+        // The timeouts are spread over the steps of an acquire.
         let limit = Duration::from_micros(40 * round);
         drop(tokio::time::timeout(limit, lock.acquire()).await);
     }

@@ -12,7 +12,7 @@ use lock_testkit::support::{acquire, acquire_with_retries, eventually, soon};
 use lock_zookeeper::ZooKeeper;
 use zookeeper_client::{Acls, CreateMode};
 
-use crate::fixture::{Fixture, SHORT_LIMIT, builder, claim, connector, millis, nodes, open, patient};
+use crate::fixture::{Fixture, SHORT_TIMEOUT, builder, claim, connector, millis, nodes, open, patient};
 use crate::old_server::OLD_SERVER;
 
 /// The client library chooses a server at random. One of this many clients is all but certain to choose the wrong one.
@@ -201,7 +201,7 @@ async fn an_undecided_vote_is_repeated_and_requests_wait_for_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_vote_that_no_host_answers_costs_no_lock() {
     let addresses = Addresses::new().await;
-    let client = open(&addresses.hosts(), patient().with_request_limit(SHORT_LIMIT)).await;
+    let client = open(&addresses.hosts(), patient().with_request_limit(SHORT_TIMEOUT)).await;
     let grant = acquire_with_retries(&client, &claim("a")).await;
     let reconnection = addresses.hold_reconnection().await;
     // Two hosts refuse the connection, and one is silent.

@@ -9,7 +9,7 @@ use lock_testkit::support::eventually;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::fixture::{Fixture, SHORT_LIMIT, claim, make_path, millis, open, patient};
+use crate::fixture::{Fixture, SHORT_TIMEOUT, claim, make_path, millis, open, patient};
 
 /// `SYSTEMERROR` of `KeeperException.Code`.
 const SYSTEM_ERROR: i32 = -1;
@@ -26,7 +26,7 @@ async fn later_claims_leave_a_server_that_keeps_failing() {
             tokio::spawn(relay(client, TcpStream::connect(server).await.unwrap(), first.take().unwrap_or_default()));
         }
     });
-    let ours = open(&(hosts + &fixture.root), patient().with_request_limit(SHORT_LIMIT)).await;
+    let ours = open(&(hosts + &fixture.root), patient().with_request_limit(SHORT_TIMEOUT)).await;
     fails.store(true, Ordering::Relaxed);
     eventually("another server answers", async || {
         tokio::time::sleep(millis(50)).await;

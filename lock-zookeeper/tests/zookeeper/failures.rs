@@ -12,7 +12,7 @@ use lock_testkit::support::{TEST_LIMIT, acquire_with_retries, eventually};
 use tokio::time::timeout;
 use zookeeper_client::{Acl, Acls, AuthId, CreateMode, Permission};
 
-use crate::fixture::{Fixture, SHORT_LIMIT, builder, claim, connector, locks, millis, open, patient, short_session};
+use crate::fixture::{Fixture, SHORT_TIMEOUT, builder, claim, connector, locks, millis, open, patient, short_session};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_ensemble_serves_without_its_leader_but_not_without_a_majority() {
@@ -51,7 +51,7 @@ async fn a_lock_survives_a_killed_leader_or_is_lost_on_time(ensemble: &ZooKeeper
 
 /// One of the three members is already down.
 async fn without_a_majority_nothing_is_granted_and_every_call_ends(ensemble: &ZooKeeperEnsemble) {
-    let config = short_session().with_request_limit(millis(1_000)).with_connect_limit(SHORT_LIMIT);
+    let config = short_session().with_request_limit(millis(1_000)).with_connect_limit(SHORT_TIMEOUT);
     let ours = open(&ensemble.hosts(), config).await;
     let options = Options::new().with_unavailable_after(millis(2_000));
     let locks = lock_core::Locks::with_options(Arc::clone(&ours), options);

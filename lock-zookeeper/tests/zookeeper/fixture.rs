@@ -18,8 +18,8 @@ pub(crate) const LONG_SESSION: Duration = Duration::from_secs(600);
 /// The timeout of a session whose silence or end a test waits for. A quarter of it outlasts a stall of a busy machine.
 pub(crate) const SHORT_SESSION: Duration = Duration::from_secs(10);
 
-/// A limit that one request must exceed and another must meet. It outlasts a stall of a busy machine.
-pub(crate) const SHORT_LIMIT: Duration = Duration::from_secs(4);
+/// A timeout that one request must exceed and another must meet. It outlasts a stall of a busy machine.
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// An ensemble with a proxy in front of its first server.
 pub(crate) struct Fixture {

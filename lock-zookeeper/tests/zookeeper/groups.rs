@@ -28,7 +28,7 @@ async fn counts(backend: &dyn Backend, name: &str) -> (Option<u64>, Option<u64>)
 async fn holds_have_the_documented_names_and_wait_for_foreign_nodes() {
     let fixture = Fixture::new().await;
     let admin = fixture.admin().await;
-    // These rights are all that an exclusive lock needs.
+    // These permissions are all that an exclusive lock needs.
     let rights = [Acl::new(Permission::CREATE | Permission::READ | Permission::DELETE, AuthId::anyone())];
     let (id, uuid) = (0x8ef8_5463_0bb3_4529_9249_7670_28c8_9b94, "8ef85463-0bb3-4529-9249-767028c89b94");
     let hex = uuid.replace('-', "");

@@ -9,15 +9,15 @@ use lock_testkit::fault::Request;
 use lock_testkit::support::{Waiter, acquire, eventually, soon};
 use lock_testkit::tier::quick_or_full;
 
-use crate::fixture::{Fixture, SHORT_LIMIT, claim, open, patient};
+use crate::fixture::{Fixture, SHORT_TIMEOUT, claim, open, patient};
 
 /// The requests have a lower bound on their time, so a slow machine cannot fail the test.
 #[tokio::test(flavor = "multi_thread")]
 async fn idle_waiters_send_few_requests() {
     let (count, checks) = quick_or_full((10, 3), (50, 5));
     let (fixture, began) = (Fixture::new().await, Moment::now());
-    // In the full tier, a proof with this limit expires unless another one follows.
-    let backend = open(&fixture.proxy_hosts(), patient().with_request_limit(SHORT_LIMIT * 2)).await;
+    // In the full tier, a proof with this timeout expires unless another one follows.
+    let backend = open(&fixture.proxy_hosts(), patient().with_request_limit(SHORT_TIMEOUT * 2)).await;
     let _held = acquire(&backend, &claim("idle")).await;
     let (entered, mut waiters) = (Moment::now(), Vec::new());
     for _ in 0..count {

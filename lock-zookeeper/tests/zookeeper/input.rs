@@ -30,7 +30,7 @@ async fn the_error_for_an_unreadable_connect_string_or_prefix_says_what_to_write
 }
 
 #[tokio::test]
-async fn a_limit_of_zero_is_refused() {
+async fn a_timeout_of_zero_is_refused() {
     let (options, closed) = (ZooKeeperOptions::new, WrongAddress::closed().unwrap());
     for (options, message) in [
         (options().with_request_limit(millis(0)), "`request_limit` is zero"),
@@ -43,10 +43,10 @@ async fn a_limit_of_zero_is_refused() {
 }
 
 #[tokio::test]
-async fn a_server_that_refuses_or_is_silent_is_unavailable_within_the_limit() {
+async fn a_server_that_refuses_or_is_silent_is_unavailable_within_the_timeout() {
     for wrong in [WrongAddress::closed().unwrap(), WrongAddress::silent().unwrap()] {
         let config = patient().with_connect_limit(millis(300));
-        // Without the limit, the client would try for its whole session timeout.
+        // Without the connect timeout, the client would try for its whole session timeout.
         let error = soon(ZooKeeper::connect_with(&wrong.to_string(), config)).await.unwrap_err();
         assert_eq!((error.kind(), error.effect()), (ErrorKind::Unavailable, Effect::None), "{error}");
     }

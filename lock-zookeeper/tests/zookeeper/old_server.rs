@@ -10,9 +10,9 @@ use crate::fixture::builder;
 /// The lock `full` has one number left, and the counter of `negative` has wrapped around. Its zxid is far ahead, so it
 /// does not turn away a client of another server for having seen a greater one.
 pub(crate) static OLD_SERVER: LazyLock<(ZooKeeperEnsemble, TempFolder)> = LazyLock::new(|| {
-    let data = TempFolder::new("hasp-snapshot-").expect("a folder");
+    let data = TempFolder::new("hasp-snapshot-").expect("a directory");
     let counters = [("", 1), ("/hasp", 2), ("/hasp/full", i32::MAX - 1), ("/hasp/negative", i32::MIN)];
-    fs::create_dir(data.path().join("version-2")).expect("a folder");
+    fs::create_dir(data.path().join("version-2")).expect("a directory");
     fs::write(data.path().join("version-2/snapshot.10000000"), snapshot(&counters)).expect("a file");
     (builder(1).config("dataDir", &data.path().to_string_lossy()).start().expect("ZooKeeper starts"), data)
 });

@@ -9,7 +9,7 @@ use zookeeper_client::Acls;
 use crate::fixture::{Fixture, claim, connector, locks, open, patient};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_may_arrive_after_the_old_one_has_lost_its_rights() {
+async fn a_password_may_arrive_after_the_old_one_has_lost_its_permissions() {
     let (fixture, source) = (Fixture::new().await, Secrets::new(login("first")));
     let options = || {
         let source = source.clone();
@@ -70,7 +70,7 @@ async fn unusable_secrets_fail_at_the_start() {
         #[cfg(feature = "tls")]
         (with(Login::new().with_certificate("", "hunter2")).with_tls(), "or its key cannot be read"),
         #[cfg(feature = "tls")]
-        (with(Login::new().with_authority("none")).with_tls(), "the authority of the secrets"),
+        (with(Login::new().with_authority("none")).with_tls(), "the CA certificate of the secrets"),
     ] {
         let error = ZooKeeper::connect_with(&fixture.hosts(), options.clone()).await.unwrap_err();
         assert!(error.kind() == ErrorKind::InvalidInput && error.to_string().contains(message), "{error}");

@@ -9,7 +9,7 @@ use super::Session;
 use crate::error::{Failure, ends_session, is_answer, is_server_fault};
 use crate::sessions::vote::Approval;
 
-/// Requests that are sent together on an open connection, with one limit for all.
+/// Requests that are sent together on an open connection, with one timeout for all.
 ///
 /// The client library sends each request when its method is called, and not when its future is polled. So the order of
 /// the calls is the order of the requests.
@@ -43,21 +43,21 @@ impl Call<'_> {
 
     /// Waits for several joined replies. Pass each one to [`check`](Call::check).
     pub(crate) fn replies<T>(&self, replies: impl Future<Output = T>) -> impl Future<Output = Result<T, Failure>> {
-        let limit = &self.session.dialer.limit;
+        let limit = &self.session.dialer.request_timeout;
         // The future of an `async fn` would be twice as large.
         limit.timeout(self.until.remaining(), replies.map(Ok::<T, Infallible>)).map(move |replies| match replies {
             Ok(Ok(replies)) => Ok(replies),
             Err(waited) => {
-                // The server answers in order.
+                // The server answers in order, so the reply to a `sync` shows when the late replies have arrived.
                 let client = Arc::clone(&self.client);
                 limit.await_late_reply(waited, async move { client.sync("/").await.is_ok() });
-                Err(Failure::Limit(self.session.limit()))
+                Err(Failure::Timeout(self.session.current_request_timeout()))
             }
         })
     }
 
-    /// Sends a write that changes nothing. Its answer proves the session (see [`Proofs`](super::Proofs)), and later reads see
-    /// everything that a majority had agreed on.
+    /// Sends a write that changes nothing. Its answer proves that the session is alive (see [`Proofs`](super::Proofs)),
+    /// and later reads see everything that a majority had agreed on.
     pub(crate) fn confirm(&self) -> impl Future<Output = Result<(), ClientError>> {
         let committed = self.client.new_check_writer("/", None).expect("the root is a valid path").commit();
         async move {
@@ -79,7 +79,7 @@ impl Call<'_> {
     }
 
     /// The children of a node, read after a `sync`; none if there is no such node. This needs no write, but a leader
-    /// that was replaced gives an old answer.
+    /// that was replaced gives a stale answer.
     pub(crate) async fn children(&self, path: &str) -> Result<Option<Vec<String>>, Failure> {
         self.children_after(self.client.sync(path), path).await
     }

@@ -14,11 +14,11 @@ use zookeeper_client::MultiWriteError;
 use super::Session;
 use crate::error::{Failure, is_answer};
 
-/// While so many requests are on their way, further releases collect. A busy server answers one request at a time, so
-/// releases are seldom ready at the same moment.
-const REQUESTS: usize = 8;
+/// While this many requests are in flight, further releases wait and form a batch. A busy server answers one request at
+/// a time, so releases would otherwise seldom be ready at the same moment.
+const MAX_IN_FLIGHT: usize = 8;
 
-/// How long they collect at most. The server may be silent, or the tasks of those requests may stand still.
+/// The longest that a batch waits, because the server or the tasks of the requests in flight may be stalled.
 const LONGEST_WAIT: Duration = Duration::from_millis(20);
 
 pub(crate) struct Releases {
@@ -29,10 +29,10 @@ pub(crate) struct Releases {
 
 impl Releases {
     pub(super) fn new() -> Self {
-        Self { collected: Batches::default(), turns: Arc::new(Semaphore::new(REQUESTS)) }
+        Self { collected: Batches::default(), turns: Arc::new(Semaphore::new(MAX_IN_FLIGHT)) }
     }
 
-    /// Deletes the node at `path` with others or `alone`, and returns whether it existed.
+    /// Deletes the node at `path` in a batch, or else by running `alone`. Returns whether the node existed.
     pub(crate) async fn delete(
         &self,
         session: &Arc<Session>,

@@ -12,11 +12,11 @@ use crate::ZooKeeperOptions;
 use crate::error::Failure;
 use crate::sessions::logins::DIGEST;
 
-/// How often the secrets are reloaded if nodes admit only their creator. Nothing refuses the old password then, but
-/// clients with the new one depend on [`extend_acls`].
+/// How often the secrets are reloaded if nodes admit only their creator. The old password still works then, so no
+/// refusal triggers a reload. But clients that have only the new password need [`extend_acls`] to run.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Below the prefix are the locks, and below those the claims.
+/// The number of levels below the prefix: the locks, and their claims.
 const DEPTH: usize = 2;
 
 /// Follows the secrets until the session ends. Reloads them when the connection changes or a request is denied.
@@ -24,7 +24,7 @@ pub(super) async fn follow(session: Weak<Session>, secrets: Secrets, options: Zo
     let signals = session.upgrade().map(|session| (session.states.clone(), Arc::clone(&session.denied)));
     let Some((mut states, denied)) = signals else { return };
     let of_creator: Vec<_> = options.acls.into_iter().filter(|acl| *acl.auth_id() == AuthId::authed()).collect();
-    // Without a prefix, locks cannot be told from the nodes of other programs.
+    // Without a prefix, locks cannot be distinguished from the nodes of other programs.
     let extends = !of_creator.is_empty() && !options.prefix.is_empty();
     let (mut login, mut admitted) = (secrets.current(), 1);
     while let Some(session) = session.upgrade() {
@@ -52,7 +52,7 @@ pub(super) async fn follow(session: Weak<Session>, secrets: Secrets, options: Zo
     }
 }
 
-/// Admits the session's digests to the existing nodes, so that a client which knows only the newest can use them.
+/// Adds the session's digests to the ACLs of existing nodes, so that a client with only the newest digest has access.
 async fn extend_acls(session: &Session, prefix: &str, of_creator: &[Acl]) -> Result<(), Failure> {
     let mut pending = vec![(prefix.to_owned(), 0)];
     while let Some((path, depth)) = pending.pop() {

@@ -51,13 +51,14 @@ async fn approve(session: &Weak<Session>, connection: &StateWatcher, options: &Z
         let Some(client) = session.usage().client.as_ref().map(Arc::clone) else { break };
         let digests = session.present_digests();
         // A vote takes several round trips.
-        let limit = options.connect_limit.saturating_add(session.dialer.limit.grown().unwrap_or_default());
+        let limit = options.connect_limit.saturating_add(session.dialer.request_timeout.grown().unwrap_or_default());
         match timeout(limit, Vote::repeat(&session.dialer, options, &client)).await {
             Ok(Ok(Verdict::Accepted)) => {
                 session.usage().approval = Approval::new(&session.dialer, connection);
                 break;
             }
-            // With a newer password, the servers may have shown a node that the session could not see.
+            // If the password has changed meanwhile, vote again: the servers may have disagreed only because the vote's
+            // sessions had other permissions than this session.
             Ok(Ok(Verdict::Outvoted)) if session.present_digests() == digests => {
                 tracing::warn!("a session is given up, because its server has left the ZooKeeper ensemble");
                 session.note_end(ClientError::SessionExpired);
@@ -75,8 +76,8 @@ async fn approve(session: &Weak<Session>, connection: &StateWatcher, options: &Z
 }
 
 /// Monitors a session for as long as it is referenced: notes its end, and sends heartbeats, because a later request
-/// proves less after a silence (see [`Proofs`](super::Proofs)). The client's own pings would be enough, but the client does not report
-/// them.
+/// proves less after a silence (see [`Proofs`](super::Proofs)). The client's own pings would be enough, but the client
+/// does not report them.
 pub(super) async fn monitor(session: Weak<Session>, mut states: watch::Receiver<SessionState>, every: Duration) {
     let mut heartbeats = interval(every.max(Duration::from_millis(1)));
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -103,9 +104,9 @@ pub(super) async fn monitor(session: Weak<Session>, mut states: watch::Receiver<
 }
 
 async fn heartbeat(session: &Session) -> Result<(), Failure> {
-    let call = session.patient_call().await?;
-    // Not a write, so that an idle session costs the servers no disk.
+    let call = session.long_call().await?;
+    // Not a write, so that an idle session causes no disk writes.
     call.reply(call.client().sync("/")).await?;
-    session.dialer.limit.note_delay(Moment::now().saturating_duration_since(call.sent_at));
+    session.dialer.request_timeout.note_delay(Moment::now().saturating_duration_since(call.sent_at));
     Ok(())
 }
