@@ -1,28 +1,24 @@
-//! Advice for a reader who has written a URL, and not the options of a backend.
+//! Rewrites the advice in errors, so that it names the parameters of a URL instead of the options of a backend.
 
 use lock_core::{Advice, Error, Remedy};
 
 use crate::input;
 use crate::store::url::Url;
 
-/// What to do about the server's certificate, by the words of rustls. The clients pass on only its text.
+/// Advice about the server's certificate, for each fragment of an error of rustls. The client libraries pass on only
+/// the text of such an error.
 const SERVER_CERTIFICATE: &[(&str, &str)] = &[
-    (
-        "UnknownIssuer",
-        "its authority is unknown, so name a file with the authority's certificate in ?sslrootcert=FILE or in \
-         SSL_CERT_FILE",
-    ),
-    ("BadSignature", "another authority of the same name has signed it, so correct ?sslrootcert=FILE"),
+    ("UnknownIssuer", "its CA is unknown, so name the CA certificate in ?sslrootcert=FILE or in SSL_CERT_FILE"),
+    ("BadSignature", "another CA with the same name has signed it, so correct ?sslrootcert=FILE"),
     ("not valid for name", "write a host that the certificate names, or add this one to its subjectAltName"),
     ("expired", "renew the server's certificate, or correct the clock of this machine"),
     ("not valid yet", "correct the clock of this machine, or wait"),
     (
         "CaUsedAsEndEntity",
-        "it is the certificate of an authority, so name it in ?sslrootcert=FILE, or issue one with CA:FALSE for the \
-         server",
+        "it is a CA certificate, so name it in ?sslrootcert=FILE, or issue one with CA:FALSE for the server",
     ),
     ("UnsupportedSignatureAlgorithm", "have it signed with RSA, Ed25519, or ECDSA with SHA-256 or SHA-384"),
-    ("UnsupportedCertVersion", "it is of X.509 version 1, so issue it again with a subjectAltName"),
+    ("UnsupportedCertVersion", "it uses X.509 version 1, so issue it again with a subjectAltName"),
     ("invalid peer certificate", "correct the server's certificate"),
 ];
 
@@ -54,30 +50,30 @@ pub fn name_in_url(error: &Error) -> Option<&'static str> {
     })
 }
 
-/// Explains why the store at `urls` cannot be connected.
+/// Adapts the advice of a connection error to `urls`.
 pub fn for_urls(error: Error, urls: &[Url]) -> Error {
     let name = name_in_url(&error);
-    match particular(&error, urls) {
+    match specific_advice(&error, urls) {
         Some(advice) => error.with_advice(advice),
         None => renamed(error, name),
     }
 }
 
 /// The advice that depends on what the URLs contain.
-fn particular(error: &Error, urls: &[Url]) -> Option<Advice> {
+fn specific_advice(error: &Error, urls: &[Url]) -> Option<Advice> {
     let (remedy, is_tls) = (remedy(error)?, urls.iter().any(|url| url.is_tls));
     let has = |parameter| urls.iter().any(|url| url.has(parameter));
     let text = match remedy {
         Remedy::Authority if has("sslrootcert") && error.problem().contains("UnknownIssuer") => {
-            "its authority is unknown, so name the right one in ?sslrootcert=FILE"
+            "its CA is unknown, so name the correct CA certificate in ?sslrootcert=FILE"
         }
         Remedy::Authority => SERVER_CERTIFICATE.iter().find(|(words, _)| error.problem().contains(words))?.1,
         Remedy::Certificate | Remedy::Network if error.problem().contains("HandshakeFailure") => {
-            "give the server a key of RSA, P-256, P-384 or Ed25519, and if it demands one, name a client certificate \
+            "give the server an RSA, P-256, P-384 or Ed25519 key, and if it demands one, name a client certificate \
              with ?sslcert=FILE&sslkey=FILE"
         }
         Remedy::Certificate if has("sslcert") => {
-            "check the authority, the dates and the name of the client certificate in `sslcert`"
+            "check the CA, the dates and the name of the client certificate in `sslcert`"
         }
         Remedy::Certificate => "name a client certificate with ?sslcert=FILE&sslkey=FILE",
         // With TLS 1.3 the server's reason is often lost with the connection.

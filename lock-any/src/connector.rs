@@ -33,7 +33,7 @@ pub struct Connector {
 }
 
 impl Connector {
-    /// Begins with the default settings. The URL is read when you connect.
+    /// Creates a connector with the default settings. The URL is parsed when you connect.
     #[must_use]
     pub fn new(url: impl Into<String>) -> Self {
         let connect = Duration::from_secs(10);
@@ -41,13 +41,14 @@ impl Connector {
         Self { url: url.into(), options: Options::default(), secrets: None, limits }
     }
 
-    /// Sets the options of the locks. If they change the lease, ZooKeeper is asked for a session that can carry it.
+    /// Sets the options of the locks. If they change the lease, ZooKeeper is asked for a session of at least twice its
+    /// ttl.
     #[must_use]
     pub fn with_options(self, options: Options) -> Self {
         Self { options, ..self }
     }
 
-    /// Sets a login that the program can replace while it runs. Each part that is set replaces that of the URL.
+    /// Sets a login that the program can replace while it runs. The parts that it sets override those in the URL.
     ///
     /// `memory:` and `local` have no login, and Kubernetes uses its kubeconfig, so these ignore the secrets.
     #[must_use]
@@ -55,13 +56,13 @@ impl Connector {
         Self { secrets: Some(secrets), ..self }
     }
 
-    /// Sets the timeout for a connection and its login; 10 s unless set.
+    /// Sets the timeout for connecting and logging in. The default is 10 s.
     #[must_use]
     pub fn with_connect_limit(self, limit: Duration) -> Self {
         Self { limits: Limits { connect: limit, is_connect_set: true, ..self.limits }, ..self }
     }
 
-    /// Sets the timeout for one request. Unless it is set, it is that of the strategy, which
+    /// Sets the timeout for one request. The default is the strategy's own timeout, which
     /// [grows](lock_core::backend::RequestLimit) while the store is slow.
     #[must_use]
     pub fn with_request_limit(self, limit: Duration) -> Self {
@@ -85,8 +86,8 @@ impl Connector {
     ///
     /// # Errors
     ///
-    /// `InvalidInput` if the URL cannot be read, or needs a feature that is not enabled. What only the backend checks,
-    /// such as the length of a prefix, is reported by the first call.
+    /// `InvalidInput` if the URL is invalid, or needs a feature that is not enabled. Only the backend checks some
+    /// values, such as the length of a prefix, so the first use of a lock reports those errors.
     pub fn connect_lazy(self) -> Result<Locks> {
         let store = self.read()?;
         Ok(Locks::with_options(Lazy::new(move || open(store.clone())), self.options))
@@ -118,7 +119,8 @@ async fn open((mut kind, urls): (Kind, Vec<Url>)) -> Result<Arc<dyn Backend>> {
     kind.connect().await.map_err(|error| without_password(advice::for_urls(error, &urls)))
 }
 
-/// After a wrong separator, a password is part of another value, which `error` and its source may quote.
+/// Removes a password from `error`. If the URL has a wrong separator, the password becomes part of another value, which
+/// the error and its source may quote.
 fn without_password(error: Error) -> Error {
     let text = error.problem().to_ascii_lowercase();
     let starts =

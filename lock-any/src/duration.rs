@@ -28,7 +28,7 @@ fn is_number(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') && text.parse::<f64>().is_ok()
 }
 
-/// humantime 2.4 panics if a carry from the nanoseconds overflows its own sum, so it reads one part at a time.
+/// Parses one part at a time, because humantime 2.4 panics if a carry from the nanoseconds overflows its own sum.
 fn sum_of_parts(mut text: &str) -> Option<Duration> {
     let mut sum = Duration::ZERO;
     loop {

@@ -20,7 +20,7 @@ const BOM: char = '\u{feff}';
 /// Each opening quote with its closing one.
 const QUOTES: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('`', '`'), ('“', '”'), ('‘', '’')];
 
-/// Whether a reader cannot see the character, or a terminal obeys it.
+/// Whether a reader cannot see the character, or a terminal interprets it as a command.
 pub fn is_invisible(char: char) -> bool {
     char.is_whitespace()
         || char.is_control()
@@ -38,7 +38,7 @@ pub fn clean(text: &str) -> &str {
     clean_start(text).trim_end_matches(is_invisible)
 }
 
-/// As [`clean`], but keeps what is invisible at the end of the value, because that may belong to a name.
+/// Like [`clean`], but keeps invisible characters at the end, because they may be part of a lock's name.
 pub fn clean_start(mut text: &str) -> &str {
     while let Some(inner) = unquoted(text.trim_matches(is_invisible)) {
         text = inner;
@@ -46,7 +46,7 @@ pub fn clean_start(mut text: &str) -> &str {
     text.trim_start_matches(is_invisible)
 }
 
-/// For a name that may end with a space, but with no control character.
+/// Removes only final line ends. A name may end with a space, but never with a control character.
 pub fn without_line_end(text: &str) -> &str {
     text.trim_end_matches(['\r', '\n'])
 }
@@ -55,7 +55,7 @@ fn unquoted(text: &str) -> Option<&str> {
     QUOTES.iter().find_map(|(opening, closing)| text.strip_prefix(*opening)?.strip_suffix(*closing))
 }
 
-/// Describes what a text has beyond what it seems to be, such as "ends with a space".
+/// Describes the invisible characters or surrounding quotes of a text, as in "ends with a space".
 pub fn extras(text: &str) -> Option<String> {
     // Emoji and some scripts need the joiners.
     let is_odd = |char: &char| is_invisible(*char) && !matches!(char, ' ' | '\u{200c}' | '\u{200d}');
@@ -66,16 +66,16 @@ pub fn extras(text: &str) -> Option<String> {
     } else if let Some(inner) = text.chars().find(is_odd) {
         Some(format!("contains {}", name_of(inner)))
     } else {
-        unquoted(text).map(|_| "stands in quotes".to_owned())
+        unquoted(text).map(|_| "is in quotes".to_owned())
     }
 }
 
-/// Warns if a part of a lock's name is not what it seems to be. `what` is, for example, "the key".
+/// Warns if a part of a lock's name has [`extras`]. `what` is, for example, "the key".
 pub fn warn_of_extras(what: &str, text: &str) {
     if let Some(extras) = extras(text) {
         tracing::warn!(
-            "{what} `{text}` {extras}, so it selects another lock than it seems to; unless that is intended, correct \
-             it for all clients at the same time"
+            "{what} `{text}` {extras}, so it selects another lock; unless that is intended, correct it for all \
+             clients at the same time"
         );
     }
 }
@@ -105,7 +105,7 @@ pub fn read_file(path: &Path, limit: usize) -> io::Result<String> {
     }
     String::from_utf8(bytes).map_err(|error| match error.as_bytes() {
         [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => io::Error::other("it is saved as UTF-16, and must be UTF-8"),
-        _ => io::Error::other("it is not text in UTF-8"),
+        _ => io::Error::other("it is not UTF-8 text"),
     })
 }
 
@@ -120,8 +120,8 @@ mod tests {
             (" a b", "begins with a space"),
             ("\u{feff}a b", "begins with a byte order mark (BOM)"),
             ("a b\u{a0}", "ends with the invisible character U+00A0"),
-            ("\"a b\"", "stands in quotes"),
-            ("“a b”", "stands in quotes"),
+            ("\"a b\"", "is in quotes"),
+            ("“a b”", "is in quotes"),
             ("\"'a b' \"\r", "ends with a line end"),
         ] {
             assert_eq!((clean(text), extras(text).as_deref()), ("a b", Some(expected)), "{text:?}");

@@ -1,31 +1,8 @@
-//! Distributed locks in the store that a URL names, so that a service can take its store from its configuration.
+#![doc = include_str!("../README.md")]
 //!
-//! ```
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> lock_any::Result<()> {
-//! let locks = lock_any::connect("memory:").await?; // or "redis://10.0.0.1?prefix=jobs:"
-//! locks.lock("orders/42")?.run(async |_| println!("paid")).await?;
-//! locks.shutdown().await
-//! # }
-//! ```
+//! ## Where to start
 //!
-//! A URL means the same locks as it does for the program `hasp`, and `hasp help run` lists its parameters. A
-//! [`Connector`] adds options, secrets and a lazy start. **The locks themselves, and a map of all crates, are in
-//! [`lock_core`].**
-//!
-//! # Features
-//!
-//! | feature | URLs |
-//! | --- | --- |
-//! | none | `memory:`, which is one table for this process |
-//! | `local` | `local`, `local:FOLDER` |
-//! | `redis` | `redis://HOST`, `redis+unix:///PATH`, `redis-cluster://HOST,HOST`, `redis-sentinel://HOST,HOST/MASTER`, `redlock:URL,URL,URL` |
-//! | `etcd` | `etcd://HOST,HOST` |
-//! | `zookeeper` | `zookeeper://HOST,HOST/CHROOT` |
-//! | `postgres` | `postgres://HOST/DATABASE`, `host=HOST dbname=DATABASE` |
-//! | `kubernetes` | `kubernetes:NAMESPACE`, always with ring |
-//! | `tls` | `rediss://`, `etcds://`, `zookeepers://` and `?sslmode=verify-full`, with rustls and ring |
-//! | `tls-no-provider` | the same without ring, for a program that has its own provider for rustls |
+//! Call [`connect`], or use a [`Connector`]. The locks themselves, and a map of all crates, are in [`lock_core`].
 
 #![cfg_attr(
     not(all(

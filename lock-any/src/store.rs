@@ -30,14 +30,14 @@ use lock_memory::Memory;
 
 use self::url::Url;
 
-/// The store of `memory:`. As with every other URL, two connections must exclude each other.
+/// The store of `memory:`. It is global, so that two connections to this URL share their locks, as with any other URL.
 static MEMORY: LazyLock<Memory> = LazyLock::new(Memory::new);
 
-/// How long the store may take.
+/// The timeouts of a store, and whether to connect for a short-lived program.
 #[derive(Clone, Copy)]
 pub struct Limits {
     pub connect: Duration,
-    /// Kubernetes has another default.
+    /// Whether the user has chosen `connect`. If not, Kubernetes uses its own default.
     pub is_connect_set: bool,
     /// `None` for the default of the strategy.
     pub request: Option<Duration>,
@@ -68,12 +68,12 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The URL may raise the connect limit.
+    /// Reads the settings of the store from `urls`. A PostgreSQL URL may raise the connect timeout in `limits`.
     pub fn read(urls: &[Url], is_redlock: bool, limits: &mut Limits) -> Result<Self, String> {
         let url = urls[0].clone();
         let feature = if is_redlock { "redis" } else { url.scheme.feature() };
         if !cfg!(feature = "tls-no-provider") && urls.iter().any(|url| url.is_tls) {
-            return Err(missing("tls"));
+            return Err(missing_feature("tls"));
         }
         match feature {
             "memory" => Ok(Self::Memory),
@@ -91,11 +91,11 @@ impl Kind {
             "zookeeper" => zookeeper::ZooKeeper::read(url, *limits).map(Self::ZooKeeper),
             #[cfg(feature = "kubernetes")]
             "kubernetes" => kubernetes::Kubernetes::read(url, *limits).map(Self::Kubernetes),
-            _ => Err(missing(feature)),
+            _ => Err(missing_feature(feature)),
         }
     }
 
-    /// Prepares a store whose leases depend on its session for leases of `ttl`.
+    /// On ZooKeeper, asks for a session that is long enough for leases of `ttl`.
     pub fn fit(&mut self, ttl: Duration) {
         #[cfg(feature = "zookeeper")]
         if let Self::ZooKeeper(zookeeper) = self {
@@ -125,6 +125,6 @@ impl Kind {
     }
 }
 
-fn missing(feature: &str) -> String {
+fn missing_feature(feature: &str) -> String {
     format!("this program was built without the feature `{feature}` of lock-any, which the URL needs; enable it")
 }

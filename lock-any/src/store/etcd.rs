@@ -39,7 +39,7 @@ impl Etcd {
         let files = Files::take(&mut url);
         url.check_parameters(&[], "prefix, names, sslrootcert, sslcert, sslkey")?;
         if !matches!(&*url.path, "" | "/") {
-            let message = "the URL of an etcd has no path; write ?prefix=PATH/ to keep the locks below a path";
+            let message = "an etcd URL cannot have a path; write ?prefix=PATH/ to keep the locks below a path";
             return Err(message.to_owned());
         }
         url.check_login("etcd")?;
@@ -50,7 +50,7 @@ impl Etcd {
         }
         #[cfg(feature = "tls-no-provider")]
         if url.is_tls {
-            // Without this the client trusts no certificate at all. An authority in the secrets replaces it.
+            // Without this the client trusts no certificate at all. A CA in the secrets replaces these roots.
             options.client = options.client.with_tls(etcd_client::TlsOptions::new().with_enabled_roots());
         }
         let scheme = if url.is_tls { "https" } else { "http" };

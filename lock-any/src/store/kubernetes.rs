@@ -25,7 +25,7 @@ impl Kubernetes {
         if let Some(limit) = limits.request {
             options = options.with_request_limit(limit);
         }
-        // The default of `hasp` is too short for a plug-in.
+        // The default of `hasp` is too short for a login plug-in.
         if limits.is_connect_set {
             options = options.with_connect_limit(limits.connect);
         }

@@ -1,4 +1,4 @@
-//! Locks in a folder of this machine.
+//! Locks in a directory of this machine.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use lock_local::Options;
 use crate::store::Limits;
 use crate::store::url::Url;
 
-/// The folder, and how the locks are named there.
+/// The directory, and how the locks are named there.
 #[derive(Clone)]
 pub struct Local {
-    /// `None` for the default folder.
+    /// `None` for the default directory.
     pub folder: Option<PathBuf>,
     options: Options,
 }
@@ -37,7 +37,7 @@ impl Local {
 
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
         Ok(Arc::new(match &self.folder {
-            Some(folder) => lock_local::Local::open_with(folder, self.options.clone()).await?,
+            Some(directory) => lock_local::Local::open_with(directory, self.options.clone()).await?,
             None => lock_local::Local::open_default_with(self.options.clone()).await?,
         }))
     }

@@ -34,16 +34,16 @@ impl PasswordFile {
     }
 }
 
-/// `source` is what an error asks to correct.
+/// Reads a password. An error tells the user to correct `source`, such as an option or a variable.
 pub fn read_file(path: &Path, source: &str) -> Result<String, String> {
     let refused = |name: &str, cause: &str| format!("cannot use the password file{name}: {cause}; correct {source}");
     let name = format!(" {}", path.display());
     let text = input::read_file(path, LIMIT).map_err(|error| {
-        // Instead of the name of a file, it may be the password itself.
+        // The user may have passed the password itself instead of a file name, so the error must not show it.
         let may_be_password = error.kind() == ErrorKind::NotFound && !path.is_absolute();
         refused(if may_be_password { "" } else { &name }, &error.to_string())
     })?;
-    // Editors end the last line, too.
+    // Editors add a final line end.
     match input::without_line_end(&text) {
         "" => Err(refused(&name, "it is empty")),
         password => Ok(password.to_owned()),

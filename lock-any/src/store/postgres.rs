@@ -19,14 +19,15 @@ use crate::store::tls::Files;
 use crate::store::url::Url;
 use crate::store::{Limits, secrets};
 
-/// A space at the end of the database's name is part of it only before one of these. Other locks would be meant otherwise.
-const AFTER_A_SPACE: &str =
+/// A trailing space is part of the database's name only if the URL has one of these parameters. A change of this list
+/// would move some clients to another database, and so to other locks.
+const KEEP_TRAILING_SPACE: &str =
     "application_name fallback_application_name options requiressl ssl sslcert sslkey sslmode sslrootcert";
 
 /// A PostgreSQL server, and the names of our tables there.
 #[derive(Clone)]
 pub struct Postgres {
-    /// Has only the parameters of the client.
+    /// Has only the connection parameters. Those of the locks are in `options`.
     url: Url,
     pub options: LeaseOptions,
     logs_out: bool,
@@ -35,7 +36,7 @@ pub struct Postgres {
 impl Postgres {
     pub(super) fn read(mut url: Url, limits: &mut Limits) -> std::result::Result<Self, String> {
         url.take_strategy(&["lease"], "postgres-")?;
-        limits.connect = take_connect_limit(&mut url, limits.connect)?;
+        limits.connect = take_connect_timeout(&mut url, limits.connect)?;
         let mut options = LeaseOptions::new().with_connect_limit(limits.connect);
         if let Some(limit) = limits.request {
             options = options.with_request_limit(limit);
@@ -63,7 +64,7 @@ impl Postgres {
             }
         }
         check_parameters(&url)?;
-        if !AFTER_A_SPACE.split(' ').any(|name| url.has(name)) {
+        if !KEEP_TRAILING_SPACE.split(' ').any(|name| url.has(name)) {
             url.path.truncate(url.path.trim_ascii_end().len());
         }
         read_user(&mut url)?;
@@ -127,16 +128,16 @@ impl Postgres {
 }
 
 /// Removes `connect_timeout`, and returns it or `limit`, whichever is longer.
-fn take_connect_limit(url: &mut Url, limit: Duration) -> Result<Duration, String> {
+fn take_connect_timeout(url: &mut Url, limit: Duration) -> Result<Duration, String> {
     match url.take("connect_timeout").map(|seconds| seconds.parse::<i32>()) {
         None => Ok(limit),
         Some(Ok(seconds)) => Ok(limit.max(Duration::from_secs(seconds.try_into().unwrap_or_default()))),
-        Some(Err(_)) => Err("`connect_timeout` is no number; write whole seconds, such as 10".to_owned()),
+        Some(Err(_)) => Err("`connect_timeout` is not a number; write whole seconds, such as 10".to_owned()),
     }
 }
 
-/// Refuses the parameters of which the library would only warn. The same settings in `PG` variables cause only the
-/// library's warning.
+/// Refuses unsupported parameters, about which the library would only warn. The same settings in `PG` variables cause
+/// only the library's warning.
 fn check_parameters(url: &Url) -> Result<(), String> {
     let mut rest = url.clone();
     for name in parameter_names() {
@@ -147,7 +148,7 @@ fn check_parameters(url: &Url) -> Result<(), String> {
     rest.check_parameters(&[], "prefix, schema, pooler, retention, and those of psql")
 }
 
-/// Writes the variables for TLS into the URL, without what a `.env` file has left around them.
+/// If a `.env` file has left spaces or quotes around a `PGSSL*` variable, writes the clean value into the URL.
 fn clean_variables(url: &mut Url) {
     let variable = |name: &str| {
         let value = env::var(format!("PG{}", name.to_ascii_uppercase())).ok()?;
@@ -178,7 +179,7 @@ fn lacks_tables(error: &Error) -> bool {
     has_code(error, &["42P01", "42883"])
 }
 
-/// The backend's advice for a missing privilege (42501) assumes that the tables exist.
+/// Replaces the backend's advice for a missing privilege (42501), because that advice assumes that the tables exist.
 fn explain_migration(error: Error) -> Error {
     let advice = "run {this program} once as a user that may create tables there, and give this user SELECT, INSERT, \
                   UPDATE and DELETE on them";

@@ -88,7 +88,7 @@ impl Server {
                 let database = take_database(&mut url, &path)?;
                 url.check_parameters(&[], PARAMETERS)?;
                 if !matches!(&*database, "" | "0") {
-                    let message = "a Redis Cluster has only the database 0; remove the other from the URL of the store";
+                    let message = "a Redis Cluster has only the database 0; remove the database from the URL";
                     return Err(message.to_owned());
                 }
                 Ok(Self::Cluster(url.hosts.iter().map(|host| url.of_redis(host, "").with_password()).collect()))
@@ -142,7 +142,7 @@ pub(super) fn server(mut url: Url, known: &str) -> Result<String, String> {
     Ok(url.with_password())
 }
 
-/// Removes the parameter `retention`, and checks it, because the backends know it by another name.
+/// Removes the parameter `retention`, and checks it here, because an error of the backend would use another name.
 pub(super) fn take_retention(url: &mut Url) -> Result<Option<Duration>, String> {
     let retention = url.take_duration("retention")?;
     if retention > Some(Lease::MAX_TTL) {
@@ -160,6 +160,6 @@ fn take_database(url: &mut Url, path: &str) -> Result<String, String> {
         Some(Ok(_)) => {
             Err("the URL of the store has one database in its path and another in `db`; remove one".to_owned())
         }
-        Some(Err(_)) => Err("`db` in the URL of the store is no number; write ?db=1 or the path /1".to_owned()),
+        Some(Err(_)) => Err("`db` in the URL of the store is not a number; write ?db=1 or the path /1".to_owned()),
     }
 }

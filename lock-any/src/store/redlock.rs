@@ -11,7 +11,7 @@ use crate::store::redis::{self, Access};
 use crate::store::tls::Files;
 use crate::store::url::Url;
 
-/// The nodes of a Redlock. Its parameters stand in the URL of the last node.
+/// The nodes of a Redlock. Its parameters are in the URL of the last node.
 #[derive(Clone)]
 pub struct Redlock {
     /// URLs for lock-redis. They may contain passwords.

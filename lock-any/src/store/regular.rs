@@ -5,7 +5,7 @@ use std::path::{self, Path, PathBuf};
 
 use crate::input;
 
-/// Linux follows no more links than these.
+/// The number of symbolic links that Linux follows in one path.
 const LINK_LIMIT: usize = 40;
 
 /// Whether [`input::read_file`] finds a regular file, directly or through symbolic links.
@@ -16,8 +16,8 @@ pub(super) fn is_regular(path: impl AsRef<Path>) -> bool {
     let path = path.to_str().filter(|_| !path.exists()).map_or(path, |name| Path::new(input::clean(name)));
     let target = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
     let names = iter::successors(path::absolute(path).ok(), target).take(LINK_LIMIT);
-    let mut folders = names.filter_map(|name| name.parent()?.canonicalize().ok());
-    path.is_file() && !folders.any(|folder| folder.starts_with("/proc"))
+    let mut directories = names.filter_map(|name| name.parent()?.canonicalize().ok());
+    path.is_file() && !directories.any(|directory| directory.starts_with("/proc"))
 }
 
 #[cfg(test)]
@@ -32,8 +32,8 @@ mod tests {
 
     #[test]
     fn a_link_to_a_file_counts_but_no_descriptor_or_pipe() {
-        let folder = TempFolder::new("hasp-regular-").unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let directory = TempFolder::new("hasp-regular-").unwrap();
+        let path = |name: &str| directory.path().join(name);
         let file = File::create(path("file")).unwrap();
         let descriptor = format!("/dev/fd/{}", file.as_raw_fd());
         for (link, target) in [("link", "file"), ("stdin", &descriptor), ("circle", "circle")] {

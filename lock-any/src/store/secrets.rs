@@ -13,12 +13,12 @@ pub(super) fn read(url: &Url, files: &Files) -> Result<Secrets, String> {
     Ok(reloading(url, files, read_certificates(files)?))
 }
 
-/// The first step of [`read`], for URLs that share their files. A pipe can be read only once.
+/// Reads the files for TLS. URLs that share their files call this only once, because a pipe cannot be read again.
 pub(super) fn read_certificates(files: &Files) -> Result<Login, String> {
     with_files(Login::new(), files)
 }
 
-/// The second step of [`read`].
+/// Combines `certificates` with the password of `url`, and reads the regular files again for each login.
 pub(super) fn reloading(url: &Url, files: &Files, certificates: Login) -> Secrets {
     let login = if url.password.is_empty() { certificates } else { certificates.with_password(&url.password) };
     let secrets = Secrets::new(login.clone());
@@ -31,16 +31,16 @@ pub(super) fn reloading(url: &Url, files: &Files, certificates: Login) -> Secret
 }
 
 struct Reader {
-    /// Each with the problem of its last reading, so that a problem is reported once.
+    /// Each part with the error of its last read, so that an error is logged only once.
     parts: Vec<(Part, Option<String>)>,
     login: Login,
 }
 
 impl Reader {
     fn new(url: &Url, files: &Files, login: Login) -> Self {
-        let authority = Files { authority: files.authority.clone(), ..Files::default() };
-        let client = Files { authority: None, ..files.clone() };
-        let tls = [authority, client].into_iter().filter(|files| *files != Files::default() && are_regular(files));
+        let ca = Files { ca: files.ca.clone(), ..Files::default() };
+        let client = Files { ca: None, ..files.clone() };
+        let tls = [ca, client].into_iter().filter(|files| *files != Files::default() && are_regular(files));
         let parts = tls.map(Part::Tls).chain(url.password_file.clone().map(Part::Password));
         Self { parts: parts.map(|part| (part, None)).collect(), login }
     }
@@ -60,10 +60,10 @@ impl Reader {
     }
 }
 
-/// What is replaced as a whole.
+/// A part of the login that is reloaded as a whole.
 enum Part {
     Password(PasswordFile),
-    /// The authority, or the certificate with its key.
+    /// The CA certificate, or the client certificate with its key.
     Tls(Files),
 }
 
@@ -85,13 +85,13 @@ impl Part {
 }
 
 fn are_regular(files: &Files) -> bool {
-    [&files.authority, &files.certificate, &files.key].into_iter().flatten().all(is_regular)
+    [&files.ca, &files.certificate, &files.key].into_iter().flatten().all(is_regular)
 }
 
 fn with_files(mut login: Login, files: &Files) -> Result<Login, String> {
     let certificates = files.read()?;
-    if let Some(authority) = certificates.authority {
-        login = login.with_authority(authority);
+    if let Some(ca) = certificates.ca {
+        login = login.with_authority(ca);
     }
     if let Some((certificate, key)) = certificates.client {
         login = login.with_certificate(certificate, key);

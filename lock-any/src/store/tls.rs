@@ -5,25 +5,25 @@ mod pem;
 
 use super::url::Url;
 
-pub(super) const AUTHORITY: &str = "sslrootcert";
+pub(super) const CA: &str = "sslrootcert";
 pub(super) const CERTIFICATE: &str = "sslcert";
 pub(super) const KEY: &str = "sslkey";
 
-/// The value of [`AUTHORITY`] for the authorities that the system trusts.
+/// The value of [`CA`] for the CAs that the system trusts.
 pub(super) const SYSTEM: &str = "system";
 
 /// The names of the files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Files {
-    pub(super) authority: Option<String>,
+    pub(super) ca: Option<String>,
     pub(super) certificate: Option<String>,
     pub(super) key: Option<String>,
 }
 
 /// What the files contain, in PEM.
 pub(super) struct Certificates {
-    /// The authorities to trust instead of the system's.
-    pub(super) authority: Option<String>,
+    /// The CAs to trust instead of the system's.
+    pub(super) ca: Option<String>,
     /// The certificate of the client, and its key.
     pub(super) client: Option<(String, String)>,
 }
@@ -32,10 +32,10 @@ impl Files {
     /// Removes the parameters from `url`.
     pub(super) fn take(url: &mut Url) -> Self {
         let mut take = |name| url.take(name).filter(|file| !file.is_empty());
-        Self { authority: take(AUTHORITY), certificate: take(CERTIFICATE), key: take(KEY) }
+        Self { ca: take(CA), certificate: take(CERTIFICATE), key: take(KEY) }
     }
 
-    /// Fails if there are files, but the URL's scheme is not `scheme`, the one with TLS. It reads nothing.
+    /// Fails if there are files, but the URL does not ask for TLS. `scheme` is the store's scheme with TLS.
     pub(super) fn check_scheme(&self, is_tls: bool, scheme: &str) -> Result<(), String> {
         if !is_tls && *self != Self::default() {
             return Err(format!(
@@ -48,19 +48,18 @@ impl Files {
     /// Reads and checks the files, because the errors of the clients name neither the file nor the cause.
     #[cfg(feature = "tls-no-provider")]
     pub(super) fn read(&self) -> Result<Certificates, String> {
-        let authority =
-            self.authority.as_deref().filter(|file| *file != SYSTEM).map(pem::read_authority).transpose()?;
+        let ca = self.ca.as_deref().filter(|file| *file != SYSTEM).map(pem::read_ca).transpose()?;
         let client = match (&self.certificate, &self.key) {
             (None, None) => None,
             (None, Some(_)) => return Err(format!("`{KEY}` needs a certificate; add {CERTIFICATE}=FILE")),
             (Some(certificate), key) => Some(pem::read_client(certificate, key.as_deref())?),
         };
-        Ok(Certificates { authority, client })
+        Ok(Certificates { ca, client })
     }
 
     /// Without TLS, a URL with files has been refused already.
     #[cfg(not(feature = "tls-no-provider"))]
     pub(super) fn read(&self) -> Result<Certificates, String> {
-        Ok(Certificates { authority: None, client: None })
+        Ok(Certificates { ca: None, client: None })
     }
 }

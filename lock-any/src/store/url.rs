@@ -26,7 +26,7 @@ const ENCODE: &str = "percent-encode special characters in the password (`%23` f
 const FORMS: &str = "write redis://HOST, redis+unix:///PATH, redis-cluster://HOST,HOST, \
                      redis-sentinel://HOST,HOST/MASTER, redlock:URL,URL,URL, etcd://HOST,HOST, \
                      zookeeper://HOST,HOST/PATH, postgres://HOST/DATABASE, kubernetes:NAMESPACE, local or \
-                     local:FOLDER";
+                     local:DIRECTORY";
 
 /// The parameters for user and password in the URL of a socket, which has no place for them before the host.
 const USER: &str = "user";
@@ -44,16 +44,16 @@ const PASSWORDS: [&str; 2] = [PASSWORD, "password"];
 pub struct Url {
     pub scheme: Scheme,
     pub is_tls: bool,
-    /// The scheme as it is written again.
+    /// The name of the scheme, for turning the URL back into text.
     name: String,
-    /// Empty without a user, and so is the password.
+    /// A missing user or password is empty.
     pub user: String,
     pub password: String,
     /// Where the password came from, if it can be read there again.
     pub password_file: Option<PasswordFile>,
-    /// The program's own, whose parts replace those of the URL.
+    /// The secrets that the program has passed. The parts that they set override those in the URL.
     pub secrets: Option<Secrets>,
-    /// Host and port of each server; none for a socket of Redis and for a folder.
+    /// Host and port of each server; none for a socket of Redis and for a directory.
     pub hosts: Vec<String>,
     /// With the slash at its beginning, if there is a path. It is not decoded. For Kubernetes, the namespace.
     pub path: String,
@@ -74,12 +74,12 @@ impl Url {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        // Free text, and the passwords themselves.
-        const ANY: [&str; 5] = ["prefix", "schema", "options", "application_name", SENTINEL_PASSWORD];
+        // These parameters are free text or a password, so they may contain `password=`.
+        const FREE_TEXT: [&str; 5] = ["prefix", "schema", "options", "application_name", SENTINEL_PASSWORD];
 
         let url = Self::split(text)?;
         // After a wrong separator the password is part of another value, which errors and servers would show.
-        let values = url.parameters.iter().filter(|(name, _)| !ANY.contains(&&**name)).map(|(_, value)| value);
+        let values = url.parameters.iter().filter(|(name, _)| !FREE_TEXT.contains(&&**name)).map(|(_, value)| value);
         let path = (!matches!(url.scheme, Scheme::Local | Scheme::ZooKeeper)).then_some(&url.path);
         let has_password =
             |text: &String| percent_decode_str(text).decode_utf8_lossy().to_ascii_lowercase().contains("password=");
@@ -112,7 +112,7 @@ impl Url {
             return if is_bare { Ok(url) } else { refuse("has more than `memory:`; remove the rest") };
         }
         if scheme == Scheme::Local {
-            url.path = folder(input::clean(address))?;
+            url.path = directory(input::clean(address))?;
             return url.read_query(query).map(|()| url);
         }
         if scheme == Scheme::Kubernetes {
@@ -150,7 +150,7 @@ impl Url {
     }
 
     fn new(scheme: Scheme, is_tls: bool, name: &str) -> Self {
-        // An earlier release in the command of `hasp run` does not know the other names.
+        // `hasp run` passes the URL to its command, which may run an older `hasp` that does not know the aliases.
         let name = match scheme {
             Scheme::ZooKeeper if !is_tls => "zookeeper",
             _ if name.starts_with("postgresql+") => "postgresql",
@@ -171,7 +171,7 @@ impl Url {
             let name = decoded(input::clean(name))?.to_ascii_lowercase();
             let value = match (&*name, self.scheme) {
                 _ if is_login(&name) => value,
-                // On these stores, no lock has ever had such characters around its prefix.
+                // On these stores, no existing lock has such characters around its prefix, so cleaning is safe.
                 ("prefix", Scheme::Local | Scheme::Postgres | Scheme::ZooKeeper) => input::clean(value),
                 ("prefix", _) => as_written("the prefix", input::without_line_end(value)),
                 ("schema", _) => as_written("the schema", value),
@@ -244,11 +244,11 @@ impl Url {
     /// Removes a parameter and returns its value as a duration.
     pub(super) fn take_duration(&mut self, name: &str) -> Result<Option<Duration>, String> {
         let read = self.take(name).map(|text| duration::parse(&text)).transpose();
-        read.map_err(|message| format!("`{name}` in the URL of the store is no duration; {message}"))
+        read.map_err(|message| format!("`{name}` in the URL of the store is not a duration; {message}"))
     }
 
-    /// Removes the parameter `strategy`, and returns the strategy with that name. Accepts the names with `prefix`, too,
-    /// which the comparison uses. The first strategy is the default.
+    /// Removes the parameter `strategy`, and returns the strategy with that name. A name may begin with `prefix`, as in
+    /// the comparison's `redis-fair`. The first strategy is the default.
     pub(super) fn take_strategy(&mut self, known: &[&'static str], prefix: &str) -> Result<&'static str, String> {
         let Some(name) = self.take_word("strategy") else { return Ok(known[0]) };
         let name = name.strip_prefix(prefix).unwrap_or(&name);
@@ -258,7 +258,7 @@ impl Url {
         })
     }
 
-    /// Fails if there is another parameter than those in `left`. `known` are the names that the error suggests.
+    /// Fails if a parameter remains that is not in `left`. `known` are the names that the error suggests.
     pub(super) fn check_parameters(&self, left: &[&str], known: &str) -> Result<(), String> {
         let Some((name, _)) = self.parameters.iter().find(|(name, _)| !left.contains(&&**name)) else { return Ok(()) };
         if self.after_password.contains(name) {
@@ -293,7 +293,7 @@ impl Url {
         [&mut self.password, &mut self.user].into_iter().chain(of_sentinels.map(|(_, value)| value))
     }
 
-    /// The folder of a local store, unless it is the default one.
+    /// The directory of a local store, unless it is the default one.
     pub fn folder(&self) -> Option<PathBuf> {
         (!self.path.is_empty()).then(|| decoded_path(&self.path))
     }
@@ -381,10 +381,10 @@ fn refuse<T>(message: &str) -> Result<T, String> {
     Err(format!("the URL of the store {message}"))
 }
 
-/// Says what is wrong with a text that has `name` before its first colon. It may be anything, so it is not shown.
+/// Explains why `name`, the text before the first colon, is not a scheme. It may be a password, so it is not shown.
 fn unknown_form(name: &str) -> String {
     if name == "jdbc" {
-        "is one for JDBC, whose parameters mean other things; remove `jdbc:`, and write them as for psql".to_owned()
+        "is a JDBC URL, whose parameters mean other things; remove `jdbc:`, and write them as for psql".to_owned()
     } else if name.starts_with(input::is_quote) {
         "begins with a quote, but does not end with it; remove the quote".to_owned()
     } else if name.contains(['=', ' ']) {
@@ -398,27 +398,28 @@ fn is_login(name: &str) -> bool {
     USERS.contains(&name) || PASSWORDS.contains(&name) || [SENTINEL_USER, SENTINEL_PASSWORD].contains(&name)
 }
 
-/// A part of a lock's name.
+/// Returns a part of a lock's name unchanged, and warns if it has invisible characters or quotes.
 fn as_written<'a>(what: &str, text: &'a str) -> &'a str {
     input::warn_of_extras(what, text);
     text
 }
 
-/// The absolute path for what follows `local`, because the command of `hasp run` may change its working directory.
-fn folder(address: &str) -> Result<String, String> {
-    let Some(folder) = address.strip_prefix(':').map(input::clean) else { return Ok(String::new()) };
-    if folder.is_empty() {
-        return refuse("names no folder after `local:`; write local:FOLDER, or local for the default one");
+/// The path that follows `local`. It is made absolute, because the command of `hasp run` may change its working
+/// directory.
+fn directory(address: &str) -> Result<String, String> {
+    let Some(directory) = address.strip_prefix(':').map(input::clean) else { return Ok(String::new()) };
+    if directory.is_empty() {
+        return refuse("names no directory after `local:`; write local:DIRECTORY, or local for the default one");
     }
-    if folder.starts_with('~') {
-        return refuse("has a `~` that no shell has replaced; write local:$HOME/FOLDER");
+    if directory.starts_with('~') {
+        return refuse("has a `~` that no shell has expanded; write local:$HOME/DIRECTORY");
     }
-    if folder.strip_prefix("//").is_some_and(|rest| !rest.starts_with('/')) {
-        return refuse("has `//` before its folder; write local:/PATH, or local:FOLDER in the working directory");
+    if directory.strip_prefix("//").is_some_and(|rest| !rest.starts_with('/')) {
+        return refuse("has `//` before its directory; write local:/PATH, or local:DIRECTORY in the working directory");
     }
-    match path::absolute(decoded_path(folder)) {
-        Ok(folder) => Ok(percent_encode(folder.as_os_str().as_encoded_bytes(), PARAMETER).to_string()),
-        Err(error) => refuse(&format!("has a folder that cannot be found ({error}); write local:/PATH")),
+    match path::absolute(decoded_path(directory)) {
+        Ok(directory) => Ok(percent_encode(directory.as_os_str().as_encoded_bytes(), PARAMETER).to_string()),
+        Err(error) => refuse(&format!("has a directory that cannot be found ({error}); write local:/PATH")),
     }
 }
 
@@ -466,7 +467,7 @@ fn with_port(address: &str, scheme: Scheme) -> Result<String, String> {
         Ok(port) => Ok(format!("{host}:{port}")),
         Err(_) if port.is_empty() => Ok(format!("{host}:{}", scheme.default_port())),
         Err(_) => {
-            refuse(&format!("has no port (a number up to 65535) after the `:` of a host; correct it, or {ENCODE}"))
+            refuse(&format!("has an invalid port after the `:` of a host; write a number up to 65535, or {ENCODE}"))
         }
     }
 }

@@ -37,7 +37,7 @@ impl ZooKeeper {
             None | Some("curator") => {}
             Some("kazoo") => options = options.with_naming(Naming::Kazoo),
             Some(_) => {
-                let message = "the URL of the store has an unknown value of `naming`; write curator or kazoo, after \
+                let message = "the URL of the store has an unknown value of `naming`; write curator or kazoo, to match \
                                the library that uses the same locks";
                 return Err(message.to_owned());
             }
@@ -68,19 +68,19 @@ impl ZooKeeper {
         Ok(Self { chroot: url.path.trim_end_matches('/').to_owned(), hosts: url.hosts, options })
     }
 
-    /// Asks for a session that can carry a lease of `ttl`, which is at most half of it.
+    /// Asks for a session of twice `ttl`, because a lease is at most half of its session.
     ///
     /// The session timeout is at least 10 s. A longer connect timeout raises this minimum, up to 30 s.
     pub(super) fn fit_session(&mut self, ttl: Duration) {
         /// The protocol counts milliseconds in 31 bits.
         const LONGEST: Duration = Duration::from_secs(24 * 24 * 60 * 60);
 
-        // The client gives up a login that takes most of a session.
+        // The client gives up a login that takes most of the session timeout, so a slow login needs a longer session.
         let shortest = self.options.connect_limit.clamp(Duration::from_secs(5), Duration::from_secs(15)) * 2;
         let session = ttl.saturating_mul(2).clamp(shortest, LONGEST);
         self.options.connector = self.options.connector.clone().with_session_timeout(session);
         if ttl < Duration::from_secs(15) {
-            // Such a lease cannot wait as long for a silent server as the default one.
+            // With a short lease, the client must leave a silent server sooner to renew in time.
             self.options.connector = self.options.connector.clone().with_connection_timeout(Duration::from_secs(3));
         }
     }
@@ -92,7 +92,7 @@ impl ZooKeeper {
         one.connect().await
     }
 
-    /// The client tries again by itself, until the connect limit has passed.
+    /// The client tries again by itself, until the connect timeout has passed.
     pub(super) async fn connect(&self) -> Result<Arc<dyn Backend>> {
         // The client opens three files and a socket, and panics if it cannot open the files.
         if let Err(error) = io::pipe().and_then(|first| Ok([first, io::pipe()?])) {

@@ -1,5 +1,6 @@
-//! Creates the functions for shared locks and permits when a claim first needs them. An earlier version has not created
-//! them, and a user of exclusive locks may lack the right to do so.
+//! Creates the functions for shared locks and permits when a claim first needs them. A database that an older client
+//! has set up lacks them. They are not created on connecting, because a user who needs only exclusive locks may lack
+//! the permission.
 
 use std::time::Duration;
 
@@ -13,12 +14,12 @@ use super::{as_owner, lacks_tables};
 #[derive(Debug)]
 pub(super) struct Migrating {
     pub(super) lease: Lease,
-    /// Whether no lock uses the backend after `close`.
+    /// Whether `close` logs out. Set it only if no lock uses the backend afterwards.
     pub(super) logs_out: bool,
 }
 
 impl Migrating {
-    /// Migrates if `claim` has failed for want of its function. Otherwise returns `error`.
+    /// Migrates if `claim` has failed because its function is missing. Otherwise returns `error`.
     async fn repair(&self, claim: &Claim, error: Error) -> Result<()> {
         if claim.mode.is_exclusive() || !lacks_tables(&error) {
             return Err(error);

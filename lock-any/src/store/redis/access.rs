@@ -21,7 +21,7 @@ impl Access {
         Ok(Self { limits, certificates: secrets::read_certificates(&files)?, files })
     }
 
-    /// The options with the certificates of the start.
+    /// The connection options, with the certificates that were read at the start.
     pub fn options(&self) -> ConnectionOptions {
         let mut options = ConnectionOptions::new()
             .with_quick_start(self.limits.starts_quickly)
@@ -36,7 +36,8 @@ impl Access {
     pub(in crate::store) fn secrets(&self, url: &Url) -> Secrets {
         let mut url = url.clone();
         if url.password_file.is_none() {
-            // No newer password can follow, so its refusal must not count as an outage.
+            // A refused password in the secrets counts as an outage, because a new one may follow. This password cannot
+            // change, so it stays out of the secrets.
             url.password.clear();
         }
         secrets::reloading(&url, &self.files, self.certificates.clone())

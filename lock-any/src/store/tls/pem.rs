@@ -8,21 +8,21 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, RootCertStore};
 
-use super::{AUTHORITY, CERTIFICATE, KEY};
+use super::{CA, CERTIFICATE, KEY};
 use crate::input;
 
-/// A bundle of all public authorities has about 200 KiB.
+/// A bundle of all public CAs has about 200 KiB.
 const FILE_LIMIT: usize = 4 << 20;
 
-pub(super) fn read_authority(file: &str) -> Result<String, String> {
-    let (text, certificates) = read_certificates(AUTHORITY, file)?;
+pub(super) fn read_ca(file: &str) -> Result<String, String> {
+    let (text, certificates) = read_certificates(CA, file)?;
     match RootCertStore::empty().add_parsable_certificates(certificates) {
         (_, 0) => Ok(text),
-        _ => Err(unusable(AUTHORITY, file, "a certificate in it is damaged; copy the file again")),
+        _ => Err(unusable(CA, file, "a certificate in it is damaged; copy the file again")),
     }
 }
 
-/// Without a file for the key, the key follows the certificate.
+/// Reads the client certificate and its key. Without `key_file`, the key must be in the certificate's file.
 pub(super) fn read_client(file: &str, key_file: Option<&str>) -> Result<(String, String), String> {
     let (certificate, chain) = read_certificates(CERTIFICATE, file)?;
     let (parameter, key_file) = key_file.map_or((CERTIFICATE, file), |file| (KEY, file));
@@ -34,7 +34,7 @@ pub(super) fn read_client(file: &str, key_file: Option<&str>) -> Result<(String,
             Ok(_) => return Ok((certificate, text)),
             Err(Error::InconsistentKeys(_)) => "the key belongs to another certificate; name the matching files",
             Err(Error::InvalidCertificate(_)) => {
-                let problem = "it is damaged or of X.509 version 1; issue it again, with an extension such as \
+                let problem = "it is damaged or uses X.509 version 1; issue it again, with an extension such as \
                                extendedKeyUsage=clientAuth";
                 return Err(unusable(CERTIFICATE, file, problem));
             }
@@ -48,23 +48,23 @@ fn read_certificates(parameter: &str, file: &str) -> Result<(String, Vec<Certifi
     let text = read_pem(parameter, file)?;
     match tls::certificates(text.as_bytes()) {
         Some(certificates) if !certificates.is_empty() => Ok((text, certificates)),
-        _ => Err(unusable(parameter, file, "it contains no whole certificate; name a file in PEM")),
+        _ => Err(unusable(parameter, file, "it contains no complete certificate; name a PEM file")),
     }
 }
 
 fn read_pem(parameter: &str, file: &str) -> Result<String, String> {
-    // It may be a key.
+    // The value may be a private key, so the error must not show it.
     if file.contains("-----BEGIN") {
         return Err(format!("`{parameter}` contains PEM itself; write that into a file, and name the file"));
     }
     match input::read_file(Path::new(file), FILE_LIMIT) {
         Ok(text) => Ok(format!("{}\n", input::clean(&text))),
-        Err(error) => Err(unusable(parameter, file, &format!("{error}; name a readable file in PEM"))),
+        Err(error) => Err(unusable(parameter, file, &format!("{error}; name a readable PEM file"))),
     }
 }
 
 fn unusable(parameter: &str, file: &str, problem: &str) -> String {
-    // Instead of the name of a file, it may be a key in base64.
+    // A long value may be a key in base64 instead of a file name, so the error must not show it.
     let name = if Path::new(file).is_relative() && file.len() >= 64 { String::new() } else { format!(" `{file}`") };
     format!("cannot use the file{name} of `{parameter}`: {problem}")
 }

@@ -20,8 +20,8 @@ pub(super) fn keywords(text: &str) -> Option<Result<Vec<(String, String)>, Strin
     text.split(' ').any(|word| word.starts_with("host=") || word.starts_with("dbname=")).then(|| Ok(Vec::new()))
 }
 
-/// Sets the hosts and the database of `url`, so that it names the same server in any environment. `hosts` is that part
-/// of its text. As in `psql`, parameters replace the parts of the URL.
+/// Sets the hosts and the database of `url`, so that it names the same server in any environment. `hosts` is the list
+/// of hosts as the user wrote it. As in `psql`, parameters replace the parts of the URL.
 pub(super) fn locate(url: &mut Url, hosts: &str) -> Result<(), String> {
     let mut take = |name| url.take(name).filter(|value| !value.is_empty());
     let (host, mut address, port, database) = (take("host"), take("hostaddr"), take("port"), take("dbname"));
@@ -42,7 +42,7 @@ pub(super) fn locate(url: &mut Url, hosts: &str) -> Result<(), String> {
     let port = port.or_else(|| variable("PGPORT").filter(|_| hosts.is_empty()));
     let ports = match &port {
         Some(list) if list.split(',').any(|port| !port.is_empty() && port.parse::<u16>().is_err()) => {
-            return refuse("has no port (one number up to 65535) in `port` or PGPORT; correct it");
+            return refuse("has an invalid port in `port` or PGPORT; write a number up to 65535");
         }
         Some(list) => list.split(',').collect(),
         None => written_ports,
@@ -57,10 +57,10 @@ pub(super) fn locate(url: &mut Url, hosts: &str) -> Result<(), String> {
     let hosts = match host.or(address).or_else(of_variables) {
         Some(list) => list.split(',').map(as_in_url).collect(),
         None if has_host => written_hosts,
-        None => vec![as_in_url(socket_folder())],
+        None => vec![as_in_url(socket_directory())],
     };
     if ports.len() > 1 && ports.len() != hosts.len() {
-        return refuse("has more or fewer ports than hosts; write one port, or one for each host");
+        return refuse("has different numbers of ports and hosts; write one port, or one for each host");
     }
     let hosts = hosts.iter().zip(ports.iter().cycle());
     url.hosts =
@@ -72,7 +72,7 @@ fn variable(name: &str) -> Option<String> {
     env::var(name).ok().map(|value| input::clean(&value).to_owned()).filter(|value| !value.is_empty())
 }
 
-/// The name of a host, an address, or the folder of a socket.
+/// Encodes a host name, an IP address or the directory of a socket for a URL.
 fn as_in_url(host: &str) -> String {
     match host.trim_matches(['[', ']']) {
         address if address.parse::<std::net::Ipv6Addr>().is_ok() => format!("[{address}]"),
@@ -80,8 +80,8 @@ fn as_in_url(host: &str) -> String {
     }
 }
 
-/// Where the packages of the distributions, or else PostgreSQL's own build, keep the socket.
-fn socket_folder() -> &'static str {
+/// The default directory of the socket: that of the distributions' packages, or else that of PostgreSQL's own build.
+fn socket_directory() -> &'static str {
     const USUAL: &str = "/var/run/postgresql";
 
     if Path::new(USUAL).exists() { USUAL } else { "/tmp" }
